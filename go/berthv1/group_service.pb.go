@@ -1243,8 +1243,8 @@ func (*BindGroupRequest_CompositePodGroup) isBindGroupRequest_What() {}
 
 func (*BindGroupRequest_Member) isBindGroupRequest_What() {}
 
-// The result of each write. A failure does not undo the other assignments; reserve the group again to place the
-// remaining members.
+// The result of each write. A failure does not undo the other assignments. If it has the metadata `kept`, that
+// member is still reserved: repeat the call. Otherwise reserve the group again to place the remaining members.
 type BindGroupResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Members []*MemberBinding       `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`

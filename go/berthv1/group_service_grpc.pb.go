@@ -31,7 +31,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Places PodGroups and CompositePodGroups of scheduling.k8s.io. Requires `groups` in the server's configuration.
+// Places gangs and trees of groups. PodGroups and CompositePodGroups of scheduling.k8s.io require `groups` in the
+// server's configuration; gangs that a label declares do not.
 type GroupServiceClient interface {
 	// PlanGroup decides where each member of a tree of groups would go, and reserves nothing. It also works for groups
 	// whose members belong to another scheduler.
@@ -98,7 +99,8 @@ func (c *groupServiceClient) ReleaseGroup(ctx context.Context, in *ReleaseGroupR
 // All implementations must embed UnimplementedGroupServiceServer
 // for forward compatibility.
 //
-// Places PodGroups and CompositePodGroups of scheduling.k8s.io. Requires `groups` in the server's configuration.
+// Places gangs and trees of groups. PodGroups and CompositePodGroups of scheduling.k8s.io require `groups` in the
+// server's configuration; gangs that a label declares do not.
 type GroupServiceServer interface {
 	// PlanGroup decides where each member of a tree of groups would go, and reserves nothing. It also works for groups
 	// whose members belong to another scheduler.

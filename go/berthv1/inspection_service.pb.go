@@ -2146,7 +2146,7 @@ type ExplainResponse struct {
 	Notes []string `protobuf:"bytes,21,rep,name=notes,proto3" json:"notes,omitempty"`
 	// The same as in `plan`.
 	Verdict *Verdict `protobuf:"bytes,22,opt,name=verdict,proto3" json:"verdict,omitempty"`
-	// Why a Pod waits. Unset for a Run, and for a Pod that does not wait.
+	// Why a Pod waits or is not ready. Unset for a Run, and for a Pod without trouble.
 	Cause *Cause `protobuf:"bytes,30,opt,name=cause,proto3" json:"cause,omitempty"`
 	// Up to 3 changes, the least harmful first. With each one, the Pod fits together with the other Pending Pods of its
 	// controller, or its group fits. Empty for callers who may not list Nodes.
@@ -2850,8 +2850,15 @@ type ExplainPendingResponse struct {
 	// Whether `pending` may be too low, because Pods were not looked at or the namespace does not exist. `notes` says why.
 	Incomplete bool `protobuf:"varint,15,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	// Up to `max_names`, workloads first. `stalled_count` includes those that are left out.
-	Stalled       []*Stalled `protobuf:"bytes,30,rep,name=stalled,proto3" json:"stalled,omitempty"`
-	StalledCount  int32      `protobuf:"varint,31,opt,name=stalled_count,json=stalledCount,proto3" json:"stalled_count,omitempty"`
+	Stalled      []*Stalled `protobuf:"bytes,30,rep,name=stalled,proto3" json:"stalled,omitempty"`
+	StalledCount int32      `protobuf:"varint,31,opt,name=stalled_count,json=stalledCount,proto3" json:"stalled_count,omitempty"`
+	// At most 50 causes of the Pods that are not Pending, but are not ready, have failed or are terminating. Those of
+	// failed Pods come last. They do not affect `verdict`.
+	UnreadyCauses []*PendingCause `protobuf:"bytes,32,rep,name=unready_causes,json=unreadyCauses,proto3" json:"unready_causes,omitempty"`
+	// The number of those Pods, including those of the causes that are left out.
+	Unready int32 `protobuf:"varint,33,opt,name=unready,proto3" json:"unready,omitempty"`
+	// The state of the request's `workload`. Unset if Berth cannot read it.
+	Workload      *WorkloadState `protobuf:"bytes,34,opt,name=workload,proto3" json:"workload,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2949,6 +2956,91 @@ func (x *ExplainPendingResponse) GetStalledCount() int32 {
 	return 0
 }
 
+func (x *ExplainPendingResponse) GetUnreadyCauses() []*PendingCause {
+	if x != nil {
+		return x.UnreadyCauses
+	}
+	return nil
+}
+
+func (x *ExplainPendingResponse) GetUnready() int32 {
+	if x != nil {
+		return x.Unready
+	}
+	return 0
+}
+
+func (x *ExplainPendingResponse) GetWorkload() *WorkloadState {
+	if x != nil {
+		return x.Workload
+	}
+	return nil
+}
+
+// What a workload's own spec and status say.
+type WorkloadState struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False if there is no such object. Its Pods may remain.
+	Exists bool `protobuf:"varint,1,opt,name=exists,proto3" json:"exists,omitempty"`
+	// Its counts, such as `3 of 4 ready, 1 updated`.
+	Summary string `protobuf:"bytes,2,opt,name=summary,proto3" json:"summary,omitempty"`
+	// Sentences about what holds it back, such as a pause or a failing condition.
+	Facts         []string `protobuf:"bytes,3,rep,name=facts,proto3" json:"facts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkloadState) Reset() {
+	*x = WorkloadState{}
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkloadState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkloadState) ProtoMessage() {}
+
+func (x *WorkloadState) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkloadState.ProtoReflect.Descriptor instead.
+func (*WorkloadState) Descriptor() ([]byte, []int) {
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *WorkloadState) GetExists() bool {
+	if x != nil {
+		return x.Exists
+	}
+	return false
+}
+
+func (x *WorkloadState) GetSummary() string {
+	if x != nil {
+		return x.Summary
+	}
+	return ""
+}
+
+func (x *WorkloadState) GetFacts() []string {
+	if x != nil {
+		return x.Facts
+	}
+	return nil
+}
+
 // When a waiting item is expected to get capacity. It can be sooner if running items end before their time limit.
 type ExpectedStart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2964,7 +3056,7 @@ type ExpectedStart struct {
 
 func (x *ExpectedStart) Reset() {
 	*x = ExpectedStart{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2976,7 +3068,7 @@ func (x *ExpectedStart) String() string {
 func (*ExpectedStart) ProtoMessage() {}
 
 func (x *ExpectedStart) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2989,7 +3081,7 @@ func (x *ExpectedStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectedStart.ProtoReflect.Descriptor instead.
 func (*ExpectedStart) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{30}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ExpectedStart) GetEarliest() *timestamppb.Timestamp {
@@ -3022,7 +3114,7 @@ type GetServerInfoRequest struct {
 
 func (x *GetServerInfoRequest) Reset() {
 	*x = GetServerInfoRequest{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3034,7 +3126,7 @@ func (x *GetServerInfoRequest) String() string {
 func (*GetServerInfoRequest) ProtoMessage() {}
 
 func (x *GetServerInfoRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3047,7 +3139,7 @@ func (x *GetServerInfoRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServerInfoRequest.ProtoReflect.Descriptor instead.
 func (*GetServerInfoRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{31}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{32}
 }
 
 // One plugin of a profile.
@@ -3063,7 +3155,7 @@ type PluginInfo struct {
 
 func (x *PluginInfo) Reset() {
 	*x = PluginInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3075,7 +3167,7 @@ func (x *PluginInfo) String() string {
 func (*PluginInfo) ProtoMessage() {}
 
 func (x *PluginInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3088,7 +3180,7 @@ func (x *PluginInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PluginInfo.ProtoReflect.Descriptor instead.
 func (*PluginInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{32}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PluginInfo) GetName() string {
@@ -3124,7 +3216,7 @@ type ProfileInfo struct {
 
 func (x *ProfileInfo) Reset() {
 	*x = ProfileInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3136,7 +3228,7 @@ func (x *ProfileInfo) String() string {
 func (*ProfileInfo) ProtoMessage() {}
 
 func (x *ProfileInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3149,7 +3241,7 @@ func (x *ProfileInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProfileInfo.ProtoReflect.Descriptor instead.
 func (*ProfileInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{33}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ProfileInfo) GetName() string {
@@ -3189,7 +3281,7 @@ type ViewInfo struct {
 
 func (x *ViewInfo) Reset() {
 	*x = ViewInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3201,7 +3293,7 @@ func (x *ViewInfo) String() string {
 func (*ViewInfo) ProtoMessage() {}
 
 func (x *ViewInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3214,7 +3306,7 @@ func (x *ViewInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewInfo.ProtoReflect.Descriptor instead.
 func (*ViewInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{34}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ViewInfo) GetKind() string {
@@ -3281,15 +3373,17 @@ type GetServerInfoResponse struct {
 	// Why the driver has stopped taking items, if it has.
 	Brake string `protobuf:"bytes,9,opt,name=brake,proto3" json:"brake,omitempty"`
 	// For a cluster loaded from files, the time against which freshness is evaluated.
-	AsOf          *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
-	Cluster       *ClusterInfo           `protobuf:"bytes,11,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	AsOf    *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
+	Cluster *ClusterInfo           `protobuf:"bytes,11,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	// The commit of the server's build, followed by `-dirty` if its tree had changes. Empty if it is not known.
+	Revision      string `protobuf:"bytes,12,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetServerInfoResponse) Reset() {
 	*x = GetServerInfoResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3301,7 +3395,7 @@ func (x *GetServerInfoResponse) String() string {
 func (*GetServerInfoResponse) ProtoMessage() {}
 
 func (x *GetServerInfoResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3314,7 +3408,7 @@ func (x *GetServerInfoResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServerInfoResponse.ProtoReflect.Descriptor instead.
 func (*GetServerInfoResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{35}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GetServerInfoResponse) GetVersion() string {
@@ -3394,6 +3488,13 @@ func (x *GetServerInfoResponse) GetCluster() *ClusterInfo {
 	return nil
 }
 
+func (x *GetServerInfoResponse) GetRevision() string {
+	if x != nil {
+		return x.Revision
+	}
+	return ""
+}
+
 // The cluster that a server answers about.
 type ClusterInfo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3409,7 +3510,7 @@ type ClusterInfo struct {
 
 func (x *ClusterInfo) Reset() {
 	*x = ClusterInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[36]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3421,7 +3522,7 @@ func (x *ClusterInfo) String() string {
 func (*ClusterInfo) ProtoMessage() {}
 
 func (x *ClusterInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[36]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3434,7 +3535,7 @@ func (x *ClusterInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterInfo.ProtoReflect.Descriptor instead.
 func (*ClusterInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{36}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ClusterInfo) GetName() string {
@@ -3701,7 +3802,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05cause\x18\x04 \x01(\v2\x0f.berth.v1.CauseR\x05cause\x12\x18\n" +
 	"\amissing\x18\x05 \x01(\x05R\amissing\x12\x16\n" +
 	"\x06wanted\x18\x06 \x01(\x05R\x06wanted\x12*\n" +
-	"\areports\x18\a \x03(\v2\x10.berth.v1.ReportR\areports\"\xc9\x02\n" +
+	"\areports\x18\a \x03(\v2\x10.berth.v1.ReportR\areports\"\xd7\x03\n" +
 	"\x16ExplainPendingResponse\x12.\n" +
 	"\x06causes\x18\x01 \x03(\v2\x16.berth.v1.PendingCauseR\x06causes\x12\x18\n" +
 	"\apending\x18\x02 \x01(\x05R\apending\x12\x1a\n" +
@@ -3713,7 +3814,14 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"incomplete\x18\x0f \x01(\bR\n" +
 	"incomplete\x12+\n" +
 	"\astalled\x18\x1e \x03(\v2\x11.berth.v1.StalledR\astalled\x12#\n" +
-	"\rstalled_count\x18\x1f \x01(\x05R\fstalledCount\"\x9b\x01\n" +
+	"\rstalled_count\x18\x1f \x01(\x05R\fstalledCount\x12=\n" +
+	"\x0eunready_causes\x18  \x03(\v2\x16.berth.v1.PendingCauseR\runreadyCauses\x12\x18\n" +
+	"\aunready\x18! \x01(\x05R\aunready\x123\n" +
+	"\bworkload\x18\" \x01(\v2\x17.berth.v1.WorkloadStateR\bworkload\"W\n" +
+	"\rWorkloadState\x12\x16\n" +
+	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x18\n" +
+	"\asummary\x18\x02 \x01(\tR\asummary\x12\x14\n" +
+	"\x05facts\x18\x03 \x03(\tR\x05facts\"\x9b\x01\n" +
 	"\rExpectedStart\x126\n" +
 	"\bearliest\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\bearliest\x122\n" +
 	"\x06latest\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06latest\x12\x1e\n" +
@@ -3741,7 +3849,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x06absent\x18\x06 \x01(\tR\x06absent\x12\x1e\n" +
 	"\n" +
 	"limitation\x18\a \x01(\tR\n" +
-	"limitation\"\xf2\x03\n" +
+	"limitation\"\x8e\x04\n" +
 	"\x15GetServerInfoResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1a\n" +
 	"\binstance\x18\x02 \x01(\tR\binstance\x12\x16\n" +
@@ -3756,7 +3864,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05brake\x18\t \x01(\tR\x05brake\x12/\n" +
 	"\x05as_of\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\x04asOf\x12/\n" +
-	"\acluster\x18\v \x01(\v2\x15.berth.v1.ClusterInfoR\acluster\x1a9\n" +
+	"\acluster\x18\v \x01(\v2\x15.berth.v1.ClusterInfoR\acluster\x12\x1a\n" +
+	"\brevision\x18\f \x01(\tR\brevision\x1a9\n" +
 	"\vCountsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"R\n" +
@@ -3824,7 +3933,7 @@ func file_berth_v1_inspection_service_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_inspection_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(GroupState)(0),                   // 0: berth.v1.GroupState
 	(PendingState)(0),                 // 1: berth.v1.PendingState
@@ -3859,142 +3968,145 @@ var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(*PendingCause)(nil),              // 30: berth.v1.PendingCause
 	(*Stalled)(nil),                   // 31: berth.v1.Stalled
 	(*ExplainPendingResponse)(nil),    // 32: berth.v1.ExplainPendingResponse
-	(*ExpectedStart)(nil),             // 33: berth.v1.ExpectedStart
-	(*GetServerInfoRequest)(nil),      // 34: berth.v1.GetServerInfoRequest
-	(*PluginInfo)(nil),                // 35: berth.v1.PluginInfo
-	(*ProfileInfo)(nil),               // 36: berth.v1.ProfileInfo
-	(*ViewInfo)(nil),                  // 37: berth.v1.ViewInfo
-	(*GetServerInfoResponse)(nil),     // 38: berth.v1.GetServerInfoResponse
-	(*ClusterInfo)(nil),               // 39: berth.v1.ClusterInfo
-	nil,                               // 40: berth.v1.RunSummary.RequestsEntry
-	nil,                               // 41: berth.v1.PodSummary.RequestsEntry
-	nil,                               // 42: berth.v1.CandidateSummary.ResourcesEntry
-	nil,                               // 43: berth.v1.CandidateSummary.LabelsEntry
-	nil,                               // 44: berth.v1.PluginInfo.ArgumentsEntry
-	nil,                               // 45: berth.v1.GetServerInfoResponse.CountsEntry
-	(*ObjectKey)(nil),                 // 46: berth.v1.ObjectKey
-	(*CandidateRef)(nil),              // 47: berth.v1.CandidateRef
-	(*timestamppb.Timestamp)(nil),     // 48: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 49: google.protobuf.Duration
-	(*Reservation)(nil),               // 50: berth.v1.Reservation
-	(*Item)(nil),                      // 51: berth.v1.Item
-	(*ReadOptions)(nil),               // 52: berth.v1.ReadOptions
-	(*Rejection)(nil),                 // 53: berth.v1.Rejection
-	(*PluginScore)(nil),               // 54: berth.v1.PluginScore
-	(*PlanResponse)(nil),              // 55: berth.v1.PlanResponse
-	(*Verdict)(nil),                   // 56: berth.v1.Verdict
-	(*Cause)(nil),                     // 57: berth.v1.Cause
-	(*Remedy)(nil),                    // 58: berth.v1.Remedy
-	(*ReasonCount)(nil),               // 59: berth.v1.ReasonCount
-	(*SimulateRequest)(nil),           // 60: berth.v1.SimulateRequest
-	(*PreviewPreemptionRequest)(nil),  // 61: berth.v1.PreviewPreemptionRequest
-	(*WatchDecisionsRequest)(nil),     // 62: berth.v1.WatchDecisionsRequest
-	(*DumpRequest)(nil),               // 63: berth.v1.DumpRequest
-	(*SimulateResponse)(nil),          // 64: berth.v1.SimulateResponse
-	(*PreviewPreemptionResponse)(nil), // 65: berth.v1.PreviewPreemptionResponse
-	(*WatchDecisionsResponse)(nil),    // 66: berth.v1.WatchDecisionsResponse
-	(*DumpResponse)(nil),              // 67: berth.v1.DumpResponse
+	(*WorkloadState)(nil),             // 33: berth.v1.WorkloadState
+	(*ExpectedStart)(nil),             // 34: berth.v1.ExpectedStart
+	(*GetServerInfoRequest)(nil),      // 35: berth.v1.GetServerInfoRequest
+	(*PluginInfo)(nil),                // 36: berth.v1.PluginInfo
+	(*ProfileInfo)(nil),               // 37: berth.v1.ProfileInfo
+	(*ViewInfo)(nil),                  // 38: berth.v1.ViewInfo
+	(*GetServerInfoResponse)(nil),     // 39: berth.v1.GetServerInfoResponse
+	(*ClusterInfo)(nil),               // 40: berth.v1.ClusterInfo
+	nil,                               // 41: berth.v1.RunSummary.RequestsEntry
+	nil,                               // 42: berth.v1.PodSummary.RequestsEntry
+	nil,                               // 43: berth.v1.CandidateSummary.ResourcesEntry
+	nil,                               // 44: berth.v1.CandidateSummary.LabelsEntry
+	nil,                               // 45: berth.v1.PluginInfo.ArgumentsEntry
+	nil,                               // 46: berth.v1.GetServerInfoResponse.CountsEntry
+	(*ObjectKey)(nil),                 // 47: berth.v1.ObjectKey
+	(*CandidateRef)(nil),              // 48: berth.v1.CandidateRef
+	(*timestamppb.Timestamp)(nil),     // 49: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 50: google.protobuf.Duration
+	(*Reservation)(nil),               // 51: berth.v1.Reservation
+	(*Item)(nil),                      // 52: berth.v1.Item
+	(*ReadOptions)(nil),               // 53: berth.v1.ReadOptions
+	(*Rejection)(nil),                 // 54: berth.v1.Rejection
+	(*PluginScore)(nil),               // 55: berth.v1.PluginScore
+	(*PlanResponse)(nil),              // 56: berth.v1.PlanResponse
+	(*Verdict)(nil),                   // 57: berth.v1.Verdict
+	(*Cause)(nil),                     // 58: berth.v1.Cause
+	(*Remedy)(nil),                    // 59: berth.v1.Remedy
+	(*ReasonCount)(nil),               // 60: berth.v1.ReasonCount
+	(*SimulateRequest)(nil),           // 61: berth.v1.SimulateRequest
+	(*PreviewPreemptionRequest)(nil),  // 62: berth.v1.PreviewPreemptionRequest
+	(*WatchDecisionsRequest)(nil),     // 63: berth.v1.WatchDecisionsRequest
+	(*DumpRequest)(nil),               // 64: berth.v1.DumpRequest
+	(*SimulateResponse)(nil),          // 65: berth.v1.SimulateResponse
+	(*PreviewPreemptionResponse)(nil), // 66: berth.v1.PreviewPreemptionResponse
+	(*WatchDecisionsResponse)(nil),    // 67: berth.v1.WatchDecisionsResponse
+	(*DumpResponse)(nil),              // 68: berth.v1.DumpResponse
 }
 var file_berth_v1_inspection_service_proto_depIdxs = []int32{
-	46, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
-	47, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
-	40, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
-	48, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
+	47, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
+	48, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
+	41, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
+	49, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
 	4,  // 4: berth.v1.ListRunsResponse.runs:type_name -> berth.v1.RunSummary
-	46, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
-	47, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
-	41, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
-	48, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
+	47, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
+	48, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
+	42, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
+	49, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
 	7,  // 9: berth.v1.ListPodsResponse.pods:type_name -> berth.v1.PodSummary
-	46, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
+	47, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
 	0,  // 11: berth.v1.GroupSummary.state:type_name -> berth.v1.GroupState
-	49, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
-	48, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
+	50, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
+	49, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
 	10, // 14: berth.v1.ListGroupsResponse.groups:type_name -> berth.v1.GroupSummary
-	47, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
-	42, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
-	43, // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
+	48, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
+	43, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
+	44, // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
 	14, // 18: berth.v1.ListCandidatesResponse.candidates:type_name -> berth.v1.CandidateSummary
-	50, // 19: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
-	46, // 20: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
+	51, // 19: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
+	47, // 20: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
 	1,  // 21: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
-	48, // 22: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
-	49, // 23: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
-	48, // 24: berth.v1.PendingItem.wait_until:type_name -> google.protobuf.Timestamp
+	49, // 22: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
+	50, // 23: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
+	49, // 24: berth.v1.PendingItem.wait_until:type_name -> google.protobuf.Timestamp
 	19, // 25: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
-	51, // 26: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
-	52, // 27: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
+	52, // 26: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
+	53, // 27: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
 	19, // 28: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
-	47, // 29: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
-	53, // 30: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
-	54, // 31: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
+	48, // 29: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
+	54, // 30: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
+	55, // 31: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
 	23, // 32: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
-	55, // 33: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
-	48, // 34: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
-	48, // 35: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
+	56, // 33: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
+	49, // 34: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
+	49, // 35: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
 	22, // 36: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
 	24, // 37: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
-	33, // 38: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
+	34, // 38: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
 	27, // 39: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
-	56, // 40: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
-	57, // 41: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
-	58, // 42: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
+	57, // 40: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
+	58, // 41: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
+	59, // 42: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
 	26, // 43: berth.v1.ExplainResponse.reports:type_name -> berth.v1.Report
 	2,  // 44: berth.v1.Report.meaning:type_name -> berth.v1.ReportMeaning
-	49, // 45: berth.v1.Report.age:type_name -> google.protobuf.Duration
-	47, // 46: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
-	59, // 47: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
-	52, // 48: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
-	46, // 49: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
+	50, // 45: berth.v1.Report.age:type_name -> google.protobuf.Duration
+	48, // 46: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
+	60, // 47: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
+	53, // 48: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
+	47, // 49: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
 	29, // 50: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
 	25, // 51: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
-	57, // 52: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
+	58, // 52: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
 	26, // 53: berth.v1.Stalled.reports:type_name -> berth.v1.Report
 	30, // 54: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
-	56, // 55: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
+	57, // 55: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
 	31, // 56: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
-	48, // 57: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
-	48, // 58: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
-	44, // 59: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
-	35, // 60: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
-	49, // 61: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
-	37, // 62: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
-	36, // 63: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
-	45, // 64: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
-	48, // 65: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
-	39, // 66: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
-	13, // 67: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	3,  // 68: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
-	6,  // 69: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
-	9,  // 70: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
-	12, // 71: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
-	16, // 72: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
-	18, // 73: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
-	21, // 74: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
-	28, // 75: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
-	60, // 76: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
-	61, // 77: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
-	34, // 78: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
-	62, // 79: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
-	63, // 80: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
-	5,  // 81: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
-	8,  // 82: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
-	11, // 83: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
-	15, // 84: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
-	17, // 85: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
-	20, // 86: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
-	25, // 87: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
-	32, // 88: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
-	64, // 89: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
-	65, // 90: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
-	38, // 91: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
-	66, // 92: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
-	67, // 93: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
-	81, // [81:94] is the sub-list for method output_type
-	68, // [68:81] is the sub-list for method input_type
-	68, // [68:68] is the sub-list for extension type_name
-	68, // [68:68] is the sub-list for extension extendee
-	0,  // [0:68] is the sub-list for field type_name
+	30, // 57: berth.v1.ExplainPendingResponse.unready_causes:type_name -> berth.v1.PendingCause
+	33, // 58: berth.v1.ExplainPendingResponse.workload:type_name -> berth.v1.WorkloadState
+	49, // 59: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
+	49, // 60: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
+	45, // 61: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
+	36, // 62: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
+	50, // 63: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
+	38, // 64: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
+	37, // 65: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
+	46, // 66: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
+	49, // 67: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
+	40, // 68: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
+	13, // 69: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	3,  // 70: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
+	6,  // 71: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
+	9,  // 72: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
+	12, // 73: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
+	16, // 74: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
+	18, // 75: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
+	21, // 76: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
+	28, // 77: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
+	61, // 78: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
+	62, // 79: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
+	35, // 80: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
+	63, // 81: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
+	64, // 82: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
+	5,  // 83: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
+	8,  // 84: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
+	11, // 85: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
+	15, // 86: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
+	17, // 87: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
+	20, // 88: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
+	25, // 89: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
+	32, // 90: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
+	65, // 91: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
+	66, // 92: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
+	39, // 93: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
+	67, // 94: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
+	68, // 95: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
+	83, // [83:96] is the sub-list for method output_type
+	70, // [70:83] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_inspection_service_proto_init() }
@@ -4013,7 +4125,7 @@ func file_berth_v1_inspection_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_inspection_service_proto_rawDesc), len(file_berth_v1_inspection_service_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   43,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

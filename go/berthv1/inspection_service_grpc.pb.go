@@ -45,8 +45,8 @@ type InspectionServiceClient interface {
 	// ListPods lists the Pods that the server sees, ordered by namespace and name. Requires `kinds.pod` in the server's
 	// configuration.
 	ListPods(ctx context.Context, in *ListPodsRequest, opts ...grpc.CallOption) (*ListPodsResponse, error)
-	// ListGroups lists PodGroups and CompositePodGroups with their state, ordered by namespace and name. Requires
-	// `groups` in the server's configuration.
+	// ListGroups lists PodGroups and CompositePodGroups with their state, ordered by namespace and name. It also
+	// lists the gangs that a label declares.
 	ListGroups(ctx context.Context, in *ListGroupsRequest, opts ...grpc.CallOption) (*ListGroupsResponse, error)
 	// ListCandidates lists Runtime Pods or Nodes with their capacity and use, ordered by namespace and name.
 	ListCandidates(ctx context.Context, in *ListCandidatesRequest, opts ...grpc.CallOption) (*ListCandidatesResponse, error)
@@ -237,8 +237,8 @@ type InspectionServiceServer interface {
 	// ListPods lists the Pods that the server sees, ordered by namespace and name. Requires `kinds.pod` in the server's
 	// configuration.
 	ListPods(context.Context, *ListPodsRequest) (*ListPodsResponse, error)
-	// ListGroups lists PodGroups and CompositePodGroups with their state, ordered by namespace and name. Requires
-	// `groups` in the server's configuration.
+	// ListGroups lists PodGroups and CompositePodGroups with their state, ordered by namespace and name. It also
+	// lists the gangs that a label declares.
 	ListGroups(context.Context, *ListGroupsRequest) (*ListGroupsResponse, error)
 	// ListCandidates lists Runtime Pods or Nodes with their capacity and use, ordered by namespace and name.
 	ListCandidates(context.Context, *ListCandidatesRequest) (*ListCandidatesResponse, error)

@@ -1794,6 +1794,470 @@ func (x *GetReservationResponse) GetReservation() *Reservation {
 	return nil
 }
 
+// Names the reservations to extend: at most 1000 in all.
+type RenewReservationsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Renewals      []*Renewal             `protobuf:"bytes,1,rep,name=renewals,proto3" json:"renewals,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewReservationsRequest) Reset() {
+	*x = RenewReservationsRequest{}
+	mi := &file_berth_v1_placement_service_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewReservationsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewReservationsRequest) ProtoMessage() {}
+
+func (x *RenewReservationsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_placement_service_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewReservationsRequest.ProtoReflect.Descriptor instead.
+func (*RenewReservationsRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *RenewReservationsRequest) GetRenewals() []*Renewal {
+	if x != nil {
+		return x.Renewals
+	}
+	return nil
+}
+
+// Reservations that have the same term and owner token.
+type Renewal struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The `id` of each reservation. That of any member stands for its group.
+	ReservationIds []string `protobuf:"bytes,1,rep,name=reservation_ids,json=reservationIds,proto3" json:"reservation_ids,omitempty"`
+	// How long they are held from now on, at least. Defaults to 30 s; at most 120 s.
+	Hold *durationpb.Duration `protobuf:"bytes,2,opt,name=hold,proto3" json:"hold,omitempty"`
+	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
+	OwnerToken    string `protobuf:"bytes,3,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Renewal) Reset() {
+	*x = Renewal{}
+	mi := &file_berth_v1_placement_service_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Renewal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Renewal) ProtoMessage() {}
+
+func (x *Renewal) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_placement_service_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Renewal.ProtoReflect.Descriptor instead.
+func (*Renewal) Descriptor() ([]byte, []int) {
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *Renewal) GetReservationIds() []string {
+	if x != nil {
+		return x.ReservationIds
+	}
+	return nil
+}
+
+func (x *Renewal) GetHold() *durationpb.Duration {
+	if x != nil {
+		return x.Hold
+	}
+	return nil
+}
+
+func (x *Renewal) GetOwnerToken() string {
+	if x != nil {
+		return x.OwnerToken
+	}
+	return ""
+}
+
+// The reservations that were not extended.
+type RenewReservationsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// By ID, the error that RenewReservation would have returned.
+	Failures      map[string]*Failure `protobuf:"bytes,1,rep,name=failures,proto3" json:"failures,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewReservationsResponse) Reset() {
+	*x = RenewReservationsResponse{}
+	mi := &file_berth_v1_placement_service_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewReservationsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewReservationsResponse) ProtoMessage() {}
+
+func (x *RenewReservationsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_placement_service_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewReservationsResponse.ProtoReflect.Descriptor instead.
+func (*RenewReservationsResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *RenewReservationsResponse) GetFailures() map[string]*Failure {
+	if x != nil {
+		return x.Failures
+	}
+	return nil
+}
+
+// Names what to wait for.
+type WaitForReservationRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Set exactly one, with its uid. A group or a member selects the whole tree that contains it.
+	//
+	// Types that are valid to be assigned to What:
+	//
+	//	*WaitForReservationRequest_Item
+	//	*WaitForReservationRequest_PodGroup
+	//	*WaitForReservationRequest_CompositePodGroup
+	What isWaitForReservationRequest_What `protobuf_oneof:"what"`
+	// The longest wait. It also ends just before the call's deadline. Defaults to 30 s.
+	Wait *durationpb.Duration `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`
+	// How long the reservations are held once they are made. Defaults to 30 s; at most 120 s.
+	Hold *durationpb.Duration `protobuf:"bytes,5,opt,name=hold,proto3" json:"hold,omitempty"`
+	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
+	OwnerToken    string `protobuf:"bytes,6,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WaitForReservationRequest) Reset() {
+	*x = WaitForReservationRequest{}
+	mi := &file_berth_v1_placement_service_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WaitForReservationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WaitForReservationRequest) ProtoMessage() {}
+
+func (x *WaitForReservationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_placement_service_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WaitForReservationRequest.ProtoReflect.Descriptor instead.
+func (*WaitForReservationRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *WaitForReservationRequest) GetWhat() isWaitForReservationRequest_What {
+	if x != nil {
+		return x.What
+	}
+	return nil
+}
+
+func (x *WaitForReservationRequest) GetItem() *Item {
+	if x != nil {
+		if x, ok := x.What.(*WaitForReservationRequest_Item); ok {
+			return x.Item
+		}
+	}
+	return nil
+}
+
+func (x *WaitForReservationRequest) GetPodGroup() *ObjectKey {
+	if x != nil {
+		if x, ok := x.What.(*WaitForReservationRequest_PodGroup); ok {
+			return x.PodGroup
+		}
+	}
+	return nil
+}
+
+func (x *WaitForReservationRequest) GetCompositePodGroup() *ObjectKey {
+	if x != nil {
+		if x, ok := x.What.(*WaitForReservationRequest_CompositePodGroup); ok {
+			return x.CompositePodGroup
+		}
+	}
+	return nil
+}
+
+func (x *WaitForReservationRequest) GetWait() *durationpb.Duration {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
+}
+
+func (x *WaitForReservationRequest) GetHold() *durationpb.Duration {
+	if x != nil {
+		return x.Hold
+	}
+	return nil
+}
+
+func (x *WaitForReservationRequest) GetOwnerToken() string {
+	if x != nil {
+		return x.OwnerToken
+	}
+	return ""
+}
+
+type isWaitForReservationRequest_What interface {
+	isWaitForReservationRequest_What()
+}
+
+type WaitForReservationRequest_Item struct {
+	Item *Item `protobuf:"bytes,1,opt,name=item,proto3,oneof"`
+}
+
+type WaitForReservationRequest_PodGroup struct {
+	PodGroup *ObjectKey `protobuf:"bytes,2,opt,name=pod_group,json=podGroup,proto3,oneof"`
+}
+
+type WaitForReservationRequest_CompositePodGroup struct {
+	CompositePodGroup *ObjectKey `protobuf:"bytes,3,opt,name=composite_pod_group,json=compositePodGroup,proto3,oneof"`
+}
+
+func (*WaitForReservationRequest_Item) isWaitForReservationRequest_What() {}
+
+func (*WaitForReservationRequest_PodGroup) isWaitForReservationRequest_What() {}
+
+func (*WaitForReservationRequest_CompositePodGroup) isWaitForReservationRequest_What() {}
+
+// The reservations, or why there are none.
+type WaitForReservationResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One for the item, or for each placed member. Empty if the time is up, or if a group of the tree does not exist yet.
+	Reservations []*Reservation `protobuf:"bytes,1,rep,name=reservations,proto3" json:"reservations,omitempty"`
+	// Without reservations: why it still waited, in one word, such as Unschedulable or Preempting.
+	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The same as a sentence.
+	Message       string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WaitForReservationResponse) Reset() {
+	*x = WaitForReservationResponse{}
+	mi := &file_berth_v1_placement_service_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WaitForReservationResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WaitForReservationResponse) ProtoMessage() {}
+
+func (x *WaitForReservationResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_placement_service_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WaitForReservationResponse.ProtoReflect.Descriptor instead.
+func (*WaitForReservationResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *WaitForReservationResponse) GetReservations() []*Reservation {
+	if x != nil {
+		return x.Reservations
+	}
+	return nil
+}
+
+func (x *WaitForReservationResponse) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *WaitForReservationResponse) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+// Names a reservation, and the item that takes its place. Neither item may be in a group.
+type TransferReservationRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ReservationId string                 `protobuf:"bytes,1,opt,name=reservation_id,json=reservationId,proto3" json:"reservation_id,omitempty"`
+	// `run.uid` or `pod.uid` is required.
+	Item *Item `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
+	// How long the new reservation is held. Defaults to 30 s; at most 120 s.
+	Hold *durationpb.Duration `protobuf:"bytes,3,opt,name=hold,proto3" json:"hold,omitempty"`
+	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
+	OwnerToken    string `protobuf:"bytes,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransferReservationRequest) Reset() {
+	*x = TransferReservationRequest{}
+	mi := &file_berth_v1_placement_service_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransferReservationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransferReservationRequest) ProtoMessage() {}
+
+func (x *TransferReservationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_placement_service_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransferReservationRequest.ProtoReflect.Descriptor instead.
+func (*TransferReservationRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *TransferReservationRequest) GetReservationId() string {
+	if x != nil {
+		return x.ReservationId
+	}
+	return ""
+}
+
+func (x *TransferReservationRequest) GetItem() *Item {
+	if x != nil {
+		return x.Item
+	}
+	return nil
+}
+
+func (x *TransferReservationRequest) GetHold() *durationpb.Duration {
+	if x != nil {
+		return x.Hold
+	}
+	return nil
+}
+
+func (x *TransferReservationRequest) GetOwnerToken() string {
+	if x != nil {
+		return x.OwnerToken
+	}
+	return ""
+}
+
+// The new reservation, which has an ID of its own.
+type TransferReservationResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reservation   *Reservation           `protobuf:"bytes,1,opt,name=reservation,proto3" json:"reservation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransferReservationResponse) Reset() {
+	*x = TransferReservationResponse{}
+	mi := &file_berth_v1_placement_service_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransferReservationResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransferReservationResponse) ProtoMessage() {}
+
+func (x *TransferReservationResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_placement_service_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransferReservationResponse.ProtoReflect.Descriptor instead.
+func (*TransferReservationResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *TransferReservationResponse) GetReservation() *Reservation {
+	if x != nil {
+		return x.Reservation
+	}
+	return nil
+}
+
 // Names the reservation to release.
 type ReleaseRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1807,7 +2271,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_berth_v1_placement_service_proto_msgTypes[23]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1819,7 +2283,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_placement_service_proto_msgTypes[23]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1832,7 +2296,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReleaseRequest) GetReservationId() string {
@@ -1859,7 +2323,7 @@ type ReleaseResponse struct {
 
 func (x *ReleaseResponse) Reset() {
 	*x = ReleaseResponse{}
-	mi := &file_berth_v1_placement_service_proto_msgTypes[24]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1871,7 +2335,7 @@ func (x *ReleaseResponse) String() string {
 func (*ReleaseResponse) ProtoMessage() {}
 
 func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_placement_service_proto_msgTypes[24]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1884,7 +2348,7 @@ func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReleaseResponse) GetReleased() bool {
@@ -1906,7 +2370,7 @@ type BindTarget struct {
 
 func (x *BindTarget) Reset() {
 	*x = BindTarget{}
-	mi := &file_berth_v1_placement_service_proto_msgTypes[25]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1918,7 +2382,7 @@ func (x *BindTarget) String() string {
 func (*BindTarget) ProtoMessage() {}
 
 func (x *BindTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_placement_service_proto_msgTypes[25]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1931,7 +2395,7 @@ func (x *BindTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindTarget.ProtoReflect.Descriptor instead.
 func (*BindTarget) Descriptor() ([]byte, []int) {
-	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *BindTarget) GetItem() *Item {
@@ -1968,7 +2432,7 @@ type BindRequest struct {
 
 func (x *BindRequest) Reset() {
 	*x = BindRequest{}
-	mi := &file_berth_v1_placement_service_proto_msgTypes[26]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1980,7 +2444,7 @@ func (x *BindRequest) String() string {
 func (*BindRequest) ProtoMessage() {}
 
 func (x *BindRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_placement_service_proto_msgTypes[26]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1993,7 +2457,7 @@ func (x *BindRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindRequest.ProtoReflect.Descriptor instead.
 func (*BindRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *BindRequest) GetWhat() isBindRequest_What {
@@ -2067,7 +2531,7 @@ type BindResponse struct {
 
 func (x *BindResponse) Reset() {
 	*x = BindResponse{}
-	mi := &file_berth_v1_placement_service_proto_msgTypes[27]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2079,7 +2543,7 @@ func (x *BindResponse) String() string {
 func (*BindResponse) ProtoMessage() {}
 
 func (x *BindResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_placement_service_proto_msgTypes[27]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2092,7 +2556,7 @@ func (x *BindResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindResponse.ProtoReflect.Descriptor instead.
 func (*BindResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BindResponse) GetOutcome() BindOutcome {
@@ -2246,6 +2710,39 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\vowner_token\x18\x02 \x01(\tR\n" +
 	"ownerToken\"Q\n" +
 	"\x16GetReservationResponse\x127\n" +
+	"\vreservation\x18\x01 \x01(\v2\x15.berth.v1.ReservationR\vreservation\"I\n" +
+	"\x18RenewReservationsRequest\x12-\n" +
+	"\brenewals\x18\x01 \x03(\v2\x11.berth.v1.RenewalR\brenewals\"\x82\x01\n" +
+	"\aRenewal\x12'\n" +
+	"\x0freservation_ids\x18\x01 \x03(\tR\x0ereservationIds\x12-\n" +
+	"\x04hold\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04hold\x12\x1f\n" +
+	"\vowner_token\x18\x03 \x01(\tR\n" +
+	"ownerToken\"\xba\x01\n" +
+	"\x19RenewReservationsResponse\x12M\n" +
+	"\bfailures\x18\x01 \x03(\v21.berth.v1.RenewReservationsResponse.FailuresEntryR\bfailures\x1aN\n" +
+	"\rFailuresEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.berth.v1.FailureR\x05value:\x028\x01\"\xc3\x02\n" +
+	"\x19WaitForReservationRequest\x12$\n" +
+	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemH\x00R\x04item\x122\n" +
+	"\tpod_group\x18\x02 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\bpodGroup\x12E\n" +
+	"\x13composite_pod_group\x18\x03 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\x11compositePodGroup\x12-\n" +
+	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12-\n" +
+	"\x04hold\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x04hold\x12\x1f\n" +
+	"\vowner_token\x18\x06 \x01(\tR\n" +
+	"ownerTokenB\x06\n" +
+	"\x04what\"\x89\x01\n" +
+	"\x1aWaitForReservationResponse\x129\n" +
+	"\freservations\x18\x01 \x03(\v2\x15.berth.v1.ReservationR\freservations\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\"\xb7\x01\n" +
+	"\x1aTransferReservationRequest\x12%\n" +
+	"\x0ereservation_id\x18\x01 \x01(\tR\rreservationId\x12\"\n" +
+	"\x04item\x18\x02 \x01(\v2\x0e.berth.v1.ItemR\x04item\x12-\n" +
+	"\x04hold\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04hold\x12\x1f\n" +
+	"\vowner_token\x18\x04 \x01(\tR\n" +
+	"ownerToken\"V\n" +
+	"\x1bTransferReservationResponse\x127\n" +
 	"\vreservation\x18\x01 \x01(\v2\x15.berth.v1.ReservationR\vreservation\"X\n" +
 	"\x0eReleaseRequest\x12%\n" +
 	"\x0ereservation_id\x18\x01 \x01(\tR\rreservationId\x12\x1f\n" +
@@ -2283,7 +2780,7 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\vBindOutcome\x12\x1c\n" +
 	"\x18BIND_OUTCOME_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12BIND_OUTCOME_BOUND\x10\x01\x12\x1e\n" +
-	"\x1aBIND_OUTCOME_ALREADY_BOUND\x10\x022\xed\x04\n" +
+	"\x1aBIND_OUTCOME_ALREADY_BOUND\x10\x022\x90\a\n" +
 	"\x10PlacementService\x12;\n" +
 	"\x06Filter\x12\x17.berth.v1.FilterRequest\x1a\x18.berth.v1.FilterResponse\x128\n" +
 	"\x05Score\x12\x16.berth.v1.ScoreRequest\x1a\x17.berth.v1.ScoreResponse\x125\n" +
@@ -2291,7 +2788,10 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\tPlanBatch\x12\x1a.berth.v1.PlanBatchRequest\x1a\x1b.berth.v1.PlanBatchResponse\x12>\n" +
 	"\aReserve\x12\x18.berth.v1.ReserveRequest\x1a\x19.berth.v1.ReserveResponse\x12Y\n" +
 	"\x10RenewReservation\x12!.berth.v1.RenewReservationRequest\x1a\".berth.v1.RenewReservationResponse\x12S\n" +
-	"\x0eGetReservation\x12\x1f.berth.v1.GetReservationRequest\x1a .berth.v1.GetReservationResponse\x12>\n" +
+	"\x0eGetReservation\x12\x1f.berth.v1.GetReservationRequest\x1a .berth.v1.GetReservationResponse\x12\\\n" +
+	"\x11RenewReservations\x12\".berth.v1.RenewReservationsRequest\x1a#.berth.v1.RenewReservationsResponse\x12_\n" +
+	"\x12WaitForReservation\x12#.berth.v1.WaitForReservationRequest\x1a$.berth.v1.WaitForReservationResponse\x12b\n" +
+	"\x13TransferReservation\x12$.berth.v1.TransferReservationRequest\x1a%.berth.v1.TransferReservationResponse\x12>\n" +
 	"\aRelease\x12\x18.berth.v1.ReleaseRequest\x1a\x19.berth.v1.ReleaseResponse\x125\n" +
 	"\x04Bind\x12\x15.berth.v1.BindRequest\x1a\x16.berth.v1.BindResponseb\x06proto3"
 
@@ -2308,133 +2808,161 @@ func file_berth_v1_placement_service_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_placement_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_placement_service_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_berth_v1_placement_service_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_berth_v1_placement_service_proto_goTypes = []any{
-	(IneligibleReason)(0),            // 0: berth.v1.IneligibleReason
-	(BindOutcome)(0),                 // 1: berth.v1.BindOutcome
-	(*FilterRequest)(nil),            // 2: berth.v1.FilterRequest
-	(*FilterRow)(nil),                // 3: berth.v1.FilterRow
-	(*FilterResponse)(nil),           // 4: berth.v1.FilterResponse
-	(*ScoreRequest)(nil),             // 5: berth.v1.ScoreRequest
-	(*ScoreResponse)(nil),            // 6: berth.v1.ScoreResponse
-	(*PlanRequest)(nil),              // 7: berth.v1.PlanRequest
-	(*Fits)(nil),                     // 8: berth.v1.Fits
-	(*Unschedulable)(nil),            // 9: berth.v1.Unschedulable
-	(*Ineligible)(nil),               // 10: berth.v1.Ineligible
-	(*AlreadyAssigned)(nil),          // 11: berth.v1.AlreadyAssigned
-	(*Invalid)(nil),                  // 12: berth.v1.Invalid
-	(*Violation)(nil),                // 13: berth.v1.Violation
-	(*PlanResponse)(nil),             // 14: berth.v1.PlanResponse
-	(*PlanBatchRequest)(nil),         // 15: berth.v1.PlanBatchRequest
-	(*Failure)(nil),                  // 16: berth.v1.Failure
-	(*PlanBatchResult)(nil),          // 17: berth.v1.PlanBatchResult
-	(*PlanBatchResponse)(nil),        // 18: berth.v1.PlanBatchResponse
-	(*ReserveRequest)(nil),           // 19: berth.v1.ReserveRequest
-	(*ReserveResponse)(nil),          // 20: berth.v1.ReserveResponse
-	(*RenewReservationRequest)(nil),  // 21: berth.v1.RenewReservationRequest
-	(*RenewReservationResponse)(nil), // 22: berth.v1.RenewReservationResponse
-	(*GetReservationRequest)(nil),    // 23: berth.v1.GetReservationRequest
-	(*GetReservationResponse)(nil),   // 24: berth.v1.GetReservationResponse
-	(*ReleaseRequest)(nil),           // 25: berth.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),          // 26: berth.v1.ReleaseResponse
-	(*BindTarget)(nil),               // 27: berth.v1.BindTarget
-	(*BindRequest)(nil),              // 28: berth.v1.BindRequest
-	(*BindResponse)(nil),             // 29: berth.v1.BindResponse
-	nil,                              // 30: berth.v1.Failure.MetadataEntry
-	(*Item)(nil),                     // 31: berth.v1.Item
-	(*ReadOptions)(nil),              // 32: berth.v1.ReadOptions
-	(*CandidateRef)(nil),             // 33: berth.v1.CandidateRef
-	(*Rejection)(nil),                // 34: berth.v1.Rejection
-	(*Snapshot)(nil),                 // 35: berth.v1.Snapshot
-	(*Pool)(nil),                     // 36: berth.v1.Pool
-	(*Diagnosis)(nil),                // 37: berth.v1.Diagnosis
-	(*Verdict)(nil),                  // 38: berth.v1.Verdict
-	(*ScoredCandidate)(nil),          // 39: berth.v1.ScoredCandidate
-	(*durationpb.Duration)(nil),      // 40: google.protobuf.Duration
-	(*Reservation)(nil),              // 41: berth.v1.Reservation
-	(*timestamppb.Timestamp)(nil),    // 42: google.protobuf.Timestamp
+	(IneligibleReason)(0),               // 0: berth.v1.IneligibleReason
+	(BindOutcome)(0),                    // 1: berth.v1.BindOutcome
+	(*FilterRequest)(nil),               // 2: berth.v1.FilterRequest
+	(*FilterRow)(nil),                   // 3: berth.v1.FilterRow
+	(*FilterResponse)(nil),              // 4: berth.v1.FilterResponse
+	(*ScoreRequest)(nil),                // 5: berth.v1.ScoreRequest
+	(*ScoreResponse)(nil),               // 6: berth.v1.ScoreResponse
+	(*PlanRequest)(nil),                 // 7: berth.v1.PlanRequest
+	(*Fits)(nil),                        // 8: berth.v1.Fits
+	(*Unschedulable)(nil),               // 9: berth.v1.Unschedulable
+	(*Ineligible)(nil),                  // 10: berth.v1.Ineligible
+	(*AlreadyAssigned)(nil),             // 11: berth.v1.AlreadyAssigned
+	(*Invalid)(nil),                     // 12: berth.v1.Invalid
+	(*Violation)(nil),                   // 13: berth.v1.Violation
+	(*PlanResponse)(nil),                // 14: berth.v1.PlanResponse
+	(*PlanBatchRequest)(nil),            // 15: berth.v1.PlanBatchRequest
+	(*Failure)(nil),                     // 16: berth.v1.Failure
+	(*PlanBatchResult)(nil),             // 17: berth.v1.PlanBatchResult
+	(*PlanBatchResponse)(nil),           // 18: berth.v1.PlanBatchResponse
+	(*ReserveRequest)(nil),              // 19: berth.v1.ReserveRequest
+	(*ReserveResponse)(nil),             // 20: berth.v1.ReserveResponse
+	(*RenewReservationRequest)(nil),     // 21: berth.v1.RenewReservationRequest
+	(*RenewReservationResponse)(nil),    // 22: berth.v1.RenewReservationResponse
+	(*GetReservationRequest)(nil),       // 23: berth.v1.GetReservationRequest
+	(*GetReservationResponse)(nil),      // 24: berth.v1.GetReservationResponse
+	(*RenewReservationsRequest)(nil),    // 25: berth.v1.RenewReservationsRequest
+	(*Renewal)(nil),                     // 26: berth.v1.Renewal
+	(*RenewReservationsResponse)(nil),   // 27: berth.v1.RenewReservationsResponse
+	(*WaitForReservationRequest)(nil),   // 28: berth.v1.WaitForReservationRequest
+	(*WaitForReservationResponse)(nil),  // 29: berth.v1.WaitForReservationResponse
+	(*TransferReservationRequest)(nil),  // 30: berth.v1.TransferReservationRequest
+	(*TransferReservationResponse)(nil), // 31: berth.v1.TransferReservationResponse
+	(*ReleaseRequest)(nil),              // 32: berth.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),             // 33: berth.v1.ReleaseResponse
+	(*BindTarget)(nil),                  // 34: berth.v1.BindTarget
+	(*BindRequest)(nil),                 // 35: berth.v1.BindRequest
+	(*BindResponse)(nil),                // 36: berth.v1.BindResponse
+	nil,                                 // 37: berth.v1.Failure.MetadataEntry
+	nil,                                 // 38: berth.v1.RenewReservationsResponse.FailuresEntry
+	(*Item)(nil),                        // 39: berth.v1.Item
+	(*ReadOptions)(nil),                 // 40: berth.v1.ReadOptions
+	(*CandidateRef)(nil),                // 41: berth.v1.CandidateRef
+	(*Rejection)(nil),                   // 42: berth.v1.Rejection
+	(*Snapshot)(nil),                    // 43: berth.v1.Snapshot
+	(*Pool)(nil),                        // 44: berth.v1.Pool
+	(*Diagnosis)(nil),                   // 45: berth.v1.Diagnosis
+	(*Verdict)(nil),                     // 46: berth.v1.Verdict
+	(*ScoredCandidate)(nil),             // 47: berth.v1.ScoredCandidate
+	(*durationpb.Duration)(nil),         // 48: google.protobuf.Duration
+	(*Reservation)(nil),                 // 49: berth.v1.Reservation
+	(*timestamppb.Timestamp)(nil),       // 50: google.protobuf.Timestamp
+	(*ObjectKey)(nil),                   // 51: berth.v1.ObjectKey
 }
 var file_berth_v1_placement_service_proto_depIdxs = []int32{
-	31, // 0: berth.v1.FilterRequest.item:type_name -> berth.v1.Item
-	32, // 1: berth.v1.FilterRequest.read:type_name -> berth.v1.ReadOptions
-	33, // 2: berth.v1.FilterRow.candidate:type_name -> berth.v1.CandidateRef
-	34, // 3: berth.v1.FilterRow.rejections:type_name -> berth.v1.Rejection
-	35, // 4: berth.v1.FilterResponse.snapshot:type_name -> berth.v1.Snapshot
-	36, // 5: berth.v1.FilterResponse.pool:type_name -> berth.v1.Pool
-	37, // 6: berth.v1.FilterResponse.diagnosis:type_name -> berth.v1.Diagnosis
+	39, // 0: berth.v1.FilterRequest.item:type_name -> berth.v1.Item
+	40, // 1: berth.v1.FilterRequest.read:type_name -> berth.v1.ReadOptions
+	41, // 2: berth.v1.FilterRow.candidate:type_name -> berth.v1.CandidateRef
+	42, // 3: berth.v1.FilterRow.rejections:type_name -> berth.v1.Rejection
+	43, // 4: berth.v1.FilterResponse.snapshot:type_name -> berth.v1.Snapshot
+	44, // 5: berth.v1.FilterResponse.pool:type_name -> berth.v1.Pool
+	45, // 6: berth.v1.FilterResponse.diagnosis:type_name -> berth.v1.Diagnosis
 	3,  // 7: berth.v1.FilterResponse.rows:type_name -> berth.v1.FilterRow
-	38, // 8: berth.v1.FilterResponse.verdict:type_name -> berth.v1.Verdict
-	31, // 9: berth.v1.ScoreRequest.item:type_name -> berth.v1.Item
-	32, // 10: berth.v1.ScoreRequest.read:type_name -> berth.v1.ReadOptions
-	35, // 11: berth.v1.ScoreResponse.snapshot:type_name -> berth.v1.Snapshot
-	36, // 12: berth.v1.ScoreResponse.pool:type_name -> berth.v1.Pool
-	37, // 13: berth.v1.ScoreResponse.diagnosis:type_name -> berth.v1.Diagnosis
-	33, // 14: berth.v1.ScoreResponse.chosen:type_name -> berth.v1.CandidateRef
-	39, // 15: berth.v1.ScoreResponse.rows:type_name -> berth.v1.ScoredCandidate
-	38, // 16: berth.v1.ScoreResponse.verdict:type_name -> berth.v1.Verdict
-	31, // 17: berth.v1.PlanRequest.item:type_name -> berth.v1.Item
-	32, // 18: berth.v1.PlanRequest.read:type_name -> berth.v1.ReadOptions
-	40, // 19: berth.v1.PlanRequest.hold:type_name -> google.protobuf.Duration
-	33, // 20: berth.v1.Fits.candidate:type_name -> berth.v1.CandidateRef
-	41, // 21: berth.v1.Fits.reservation:type_name -> berth.v1.Reservation
-	41, // 22: berth.v1.Unschedulable.reservation:type_name -> berth.v1.Reservation
+	46, // 8: berth.v1.FilterResponse.verdict:type_name -> berth.v1.Verdict
+	39, // 9: berth.v1.ScoreRequest.item:type_name -> berth.v1.Item
+	40, // 10: berth.v1.ScoreRequest.read:type_name -> berth.v1.ReadOptions
+	43, // 11: berth.v1.ScoreResponse.snapshot:type_name -> berth.v1.Snapshot
+	44, // 12: berth.v1.ScoreResponse.pool:type_name -> berth.v1.Pool
+	45, // 13: berth.v1.ScoreResponse.diagnosis:type_name -> berth.v1.Diagnosis
+	41, // 14: berth.v1.ScoreResponse.chosen:type_name -> berth.v1.CandidateRef
+	47, // 15: berth.v1.ScoreResponse.rows:type_name -> berth.v1.ScoredCandidate
+	46, // 16: berth.v1.ScoreResponse.verdict:type_name -> berth.v1.Verdict
+	39, // 17: berth.v1.PlanRequest.item:type_name -> berth.v1.Item
+	40, // 18: berth.v1.PlanRequest.read:type_name -> berth.v1.ReadOptions
+	48, // 19: berth.v1.PlanRequest.hold:type_name -> google.protobuf.Duration
+	41, // 20: berth.v1.Fits.candidate:type_name -> berth.v1.CandidateRef
+	49, // 21: berth.v1.Fits.reservation:type_name -> berth.v1.Reservation
+	49, // 22: berth.v1.Unschedulable.reservation:type_name -> berth.v1.Reservation
 	0,  // 23: berth.v1.Ineligible.why:type_name -> berth.v1.IneligibleReason
-	42, // 24: berth.v1.Ineligible.until:type_name -> google.protobuf.Timestamp
-	33, // 25: berth.v1.AlreadyAssigned.candidate:type_name -> berth.v1.CandidateRef
+	50, // 24: berth.v1.Ineligible.until:type_name -> google.protobuf.Timestamp
+	41, // 25: berth.v1.AlreadyAssigned.candidate:type_name -> berth.v1.CandidateRef
 	13, // 26: berth.v1.Invalid.violations:type_name -> berth.v1.Violation
-	35, // 27: berth.v1.PlanResponse.snapshot:type_name -> berth.v1.Snapshot
-	36, // 28: berth.v1.PlanResponse.pool:type_name -> berth.v1.Pool
-	37, // 29: berth.v1.PlanResponse.diagnosis:type_name -> berth.v1.Diagnosis
-	39, // 30: berth.v1.PlanResponse.best:type_name -> berth.v1.ScoredCandidate
-	41, // 31: berth.v1.PlanResponse.reserved:type_name -> berth.v1.Reservation
+	43, // 27: berth.v1.PlanResponse.snapshot:type_name -> berth.v1.Snapshot
+	44, // 28: berth.v1.PlanResponse.pool:type_name -> berth.v1.Pool
+	45, // 29: berth.v1.PlanResponse.diagnosis:type_name -> berth.v1.Diagnosis
+	47, // 30: berth.v1.PlanResponse.best:type_name -> berth.v1.ScoredCandidate
+	49, // 31: berth.v1.PlanResponse.reserved:type_name -> berth.v1.Reservation
 	8,  // 32: berth.v1.PlanResponse.fits:type_name -> berth.v1.Fits
 	9,  // 33: berth.v1.PlanResponse.unschedulable:type_name -> berth.v1.Unschedulable
 	10, // 34: berth.v1.PlanResponse.ineligible:type_name -> berth.v1.Ineligible
-	41, // 35: berth.v1.PlanResponse.already_reserved:type_name -> berth.v1.Reservation
+	49, // 35: berth.v1.PlanResponse.already_reserved:type_name -> berth.v1.Reservation
 	11, // 36: berth.v1.PlanResponse.already_assigned:type_name -> berth.v1.AlreadyAssigned
 	12, // 37: berth.v1.PlanResponse.invalid:type_name -> berth.v1.Invalid
-	38, // 38: berth.v1.PlanResponse.verdict:type_name -> berth.v1.Verdict
+	46, // 38: berth.v1.PlanResponse.verdict:type_name -> berth.v1.Verdict
 	7,  // 39: berth.v1.PlanBatchRequest.plans:type_name -> berth.v1.PlanRequest
-	30, // 40: berth.v1.Failure.metadata:type_name -> berth.v1.Failure.MetadataEntry
+	37, // 40: berth.v1.Failure.metadata:type_name -> berth.v1.Failure.MetadataEntry
 	14, // 41: berth.v1.PlanBatchResult.response:type_name -> berth.v1.PlanResponse
 	16, // 42: berth.v1.PlanBatchResult.failure:type_name -> berth.v1.Failure
 	17, // 43: berth.v1.PlanBatchResponse.results:type_name -> berth.v1.PlanBatchResult
-	31, // 44: berth.v1.ReserveRequest.item:type_name -> berth.v1.Item
-	33, // 45: berth.v1.ReserveRequest.candidate:type_name -> berth.v1.CandidateRef
-	40, // 46: berth.v1.ReserveRequest.hold:type_name -> google.protobuf.Duration
-	35, // 47: berth.v1.ReserveResponse.snapshot:type_name -> berth.v1.Snapshot
-	41, // 48: berth.v1.ReserveResponse.reservation:type_name -> berth.v1.Reservation
-	40, // 49: berth.v1.RenewReservationRequest.hold:type_name -> google.protobuf.Duration
-	41, // 50: berth.v1.RenewReservationResponse.reservation:type_name -> berth.v1.Reservation
-	41, // 51: berth.v1.GetReservationResponse.reservation:type_name -> berth.v1.Reservation
-	31, // 52: berth.v1.BindTarget.item:type_name -> berth.v1.Item
-	33, // 53: berth.v1.BindTarget.candidate:type_name -> berth.v1.CandidateRef
-	27, // 54: berth.v1.BindRequest.target:type_name -> berth.v1.BindTarget
-	1,  // 55: berth.v1.BindResponse.outcome:type_name -> berth.v1.BindOutcome
-	33, // 56: berth.v1.BindResponse.candidate:type_name -> berth.v1.CandidateRef
-	2,  // 57: berth.v1.PlacementService.Filter:input_type -> berth.v1.FilterRequest
-	5,  // 58: berth.v1.PlacementService.Score:input_type -> berth.v1.ScoreRequest
-	7,  // 59: berth.v1.PlacementService.Plan:input_type -> berth.v1.PlanRequest
-	15, // 60: berth.v1.PlacementService.PlanBatch:input_type -> berth.v1.PlanBatchRequest
-	19, // 61: berth.v1.PlacementService.Reserve:input_type -> berth.v1.ReserveRequest
-	21, // 62: berth.v1.PlacementService.RenewReservation:input_type -> berth.v1.RenewReservationRequest
-	23, // 63: berth.v1.PlacementService.GetReservation:input_type -> berth.v1.GetReservationRequest
-	25, // 64: berth.v1.PlacementService.Release:input_type -> berth.v1.ReleaseRequest
-	28, // 65: berth.v1.PlacementService.Bind:input_type -> berth.v1.BindRequest
-	4,  // 66: berth.v1.PlacementService.Filter:output_type -> berth.v1.FilterResponse
-	6,  // 67: berth.v1.PlacementService.Score:output_type -> berth.v1.ScoreResponse
-	14, // 68: berth.v1.PlacementService.Plan:output_type -> berth.v1.PlanResponse
-	18, // 69: berth.v1.PlacementService.PlanBatch:output_type -> berth.v1.PlanBatchResponse
-	20, // 70: berth.v1.PlacementService.Reserve:output_type -> berth.v1.ReserveResponse
-	22, // 71: berth.v1.PlacementService.RenewReservation:output_type -> berth.v1.RenewReservationResponse
-	24, // 72: berth.v1.PlacementService.GetReservation:output_type -> berth.v1.GetReservationResponse
-	26, // 73: berth.v1.PlacementService.Release:output_type -> berth.v1.ReleaseResponse
-	29, // 74: berth.v1.PlacementService.Bind:output_type -> berth.v1.BindResponse
-	66, // [66:75] is the sub-list for method output_type
-	57, // [57:66] is the sub-list for method input_type
-	57, // [57:57] is the sub-list for extension type_name
-	57, // [57:57] is the sub-list for extension extendee
-	0,  // [0:57] is the sub-list for field type_name
+	39, // 44: berth.v1.ReserveRequest.item:type_name -> berth.v1.Item
+	41, // 45: berth.v1.ReserveRequest.candidate:type_name -> berth.v1.CandidateRef
+	48, // 46: berth.v1.ReserveRequest.hold:type_name -> google.protobuf.Duration
+	43, // 47: berth.v1.ReserveResponse.snapshot:type_name -> berth.v1.Snapshot
+	49, // 48: berth.v1.ReserveResponse.reservation:type_name -> berth.v1.Reservation
+	48, // 49: berth.v1.RenewReservationRequest.hold:type_name -> google.protobuf.Duration
+	49, // 50: berth.v1.RenewReservationResponse.reservation:type_name -> berth.v1.Reservation
+	49, // 51: berth.v1.GetReservationResponse.reservation:type_name -> berth.v1.Reservation
+	26, // 52: berth.v1.RenewReservationsRequest.renewals:type_name -> berth.v1.Renewal
+	48, // 53: berth.v1.Renewal.hold:type_name -> google.protobuf.Duration
+	38, // 54: berth.v1.RenewReservationsResponse.failures:type_name -> berth.v1.RenewReservationsResponse.FailuresEntry
+	39, // 55: berth.v1.WaitForReservationRequest.item:type_name -> berth.v1.Item
+	51, // 56: berth.v1.WaitForReservationRequest.pod_group:type_name -> berth.v1.ObjectKey
+	51, // 57: berth.v1.WaitForReservationRequest.composite_pod_group:type_name -> berth.v1.ObjectKey
+	48, // 58: berth.v1.WaitForReservationRequest.wait:type_name -> google.protobuf.Duration
+	48, // 59: berth.v1.WaitForReservationRequest.hold:type_name -> google.protobuf.Duration
+	49, // 60: berth.v1.WaitForReservationResponse.reservations:type_name -> berth.v1.Reservation
+	39, // 61: berth.v1.TransferReservationRequest.item:type_name -> berth.v1.Item
+	48, // 62: berth.v1.TransferReservationRequest.hold:type_name -> google.protobuf.Duration
+	49, // 63: berth.v1.TransferReservationResponse.reservation:type_name -> berth.v1.Reservation
+	39, // 64: berth.v1.BindTarget.item:type_name -> berth.v1.Item
+	41, // 65: berth.v1.BindTarget.candidate:type_name -> berth.v1.CandidateRef
+	34, // 66: berth.v1.BindRequest.target:type_name -> berth.v1.BindTarget
+	1,  // 67: berth.v1.BindResponse.outcome:type_name -> berth.v1.BindOutcome
+	41, // 68: berth.v1.BindResponse.candidate:type_name -> berth.v1.CandidateRef
+	16, // 69: berth.v1.RenewReservationsResponse.FailuresEntry.value:type_name -> berth.v1.Failure
+	2,  // 70: berth.v1.PlacementService.Filter:input_type -> berth.v1.FilterRequest
+	5,  // 71: berth.v1.PlacementService.Score:input_type -> berth.v1.ScoreRequest
+	7,  // 72: berth.v1.PlacementService.Plan:input_type -> berth.v1.PlanRequest
+	15, // 73: berth.v1.PlacementService.PlanBatch:input_type -> berth.v1.PlanBatchRequest
+	19, // 74: berth.v1.PlacementService.Reserve:input_type -> berth.v1.ReserveRequest
+	21, // 75: berth.v1.PlacementService.RenewReservation:input_type -> berth.v1.RenewReservationRequest
+	23, // 76: berth.v1.PlacementService.GetReservation:input_type -> berth.v1.GetReservationRequest
+	25, // 77: berth.v1.PlacementService.RenewReservations:input_type -> berth.v1.RenewReservationsRequest
+	28, // 78: berth.v1.PlacementService.WaitForReservation:input_type -> berth.v1.WaitForReservationRequest
+	30, // 79: berth.v1.PlacementService.TransferReservation:input_type -> berth.v1.TransferReservationRequest
+	32, // 80: berth.v1.PlacementService.Release:input_type -> berth.v1.ReleaseRequest
+	35, // 81: berth.v1.PlacementService.Bind:input_type -> berth.v1.BindRequest
+	4,  // 82: berth.v1.PlacementService.Filter:output_type -> berth.v1.FilterResponse
+	6,  // 83: berth.v1.PlacementService.Score:output_type -> berth.v1.ScoreResponse
+	14, // 84: berth.v1.PlacementService.Plan:output_type -> berth.v1.PlanResponse
+	18, // 85: berth.v1.PlacementService.PlanBatch:output_type -> berth.v1.PlanBatchResponse
+	20, // 86: berth.v1.PlacementService.Reserve:output_type -> berth.v1.ReserveResponse
+	22, // 87: berth.v1.PlacementService.RenewReservation:output_type -> berth.v1.RenewReservationResponse
+	24, // 88: berth.v1.PlacementService.GetReservation:output_type -> berth.v1.GetReservationResponse
+	27, // 89: berth.v1.PlacementService.RenewReservations:output_type -> berth.v1.RenewReservationsResponse
+	29, // 90: berth.v1.PlacementService.WaitForReservation:output_type -> berth.v1.WaitForReservationResponse
+	31, // 91: berth.v1.PlacementService.TransferReservation:output_type -> berth.v1.TransferReservationResponse
+	33, // 92: berth.v1.PlacementService.Release:output_type -> berth.v1.ReleaseResponse
+	36, // 93: berth.v1.PlacementService.Bind:output_type -> berth.v1.BindResponse
+	82, // [82:94] is the sub-list for method output_type
+	70, // [70:82] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_placement_service_proto_init() }
@@ -2457,6 +2985,11 @@ func file_berth_v1_placement_service_proto_init() {
 		(*PlanBatchResult_Failure)(nil),
 	}
 	file_berth_v1_placement_service_proto_msgTypes[26].OneofWrappers = []any{
+		(*WaitForReservationRequest_Item)(nil),
+		(*WaitForReservationRequest_PodGroup)(nil),
+		(*WaitForReservationRequest_CompositePodGroup)(nil),
+	}
+	file_berth_v1_placement_service_proto_msgTypes[33].OneofWrappers = []any{
 		(*BindRequest_ReservationId)(nil),
 		(*BindRequest_Target)(nil),
 	}
@@ -2466,7 +2999,7 @@ func file_berth_v1_placement_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_placement_service_proto_rawDesc), len(file_berth_v1_placement_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   29,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,15 +19,18 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	PlacementService_Filter_FullMethodName           = "/berth.v1.PlacementService/Filter"
-	PlacementService_Score_FullMethodName            = "/berth.v1.PlacementService/Score"
-	PlacementService_Plan_FullMethodName             = "/berth.v1.PlacementService/Plan"
-	PlacementService_PlanBatch_FullMethodName        = "/berth.v1.PlacementService/PlanBatch"
-	PlacementService_Reserve_FullMethodName          = "/berth.v1.PlacementService/Reserve"
-	PlacementService_RenewReservation_FullMethodName = "/berth.v1.PlacementService/RenewReservation"
-	PlacementService_GetReservation_FullMethodName   = "/berth.v1.PlacementService/GetReservation"
-	PlacementService_Release_FullMethodName          = "/berth.v1.PlacementService/Release"
-	PlacementService_Bind_FullMethodName             = "/berth.v1.PlacementService/Bind"
+	PlacementService_Filter_FullMethodName              = "/berth.v1.PlacementService/Filter"
+	PlacementService_Score_FullMethodName               = "/berth.v1.PlacementService/Score"
+	PlacementService_Plan_FullMethodName                = "/berth.v1.PlacementService/Plan"
+	PlacementService_PlanBatch_FullMethodName           = "/berth.v1.PlacementService/PlanBatch"
+	PlacementService_Reserve_FullMethodName             = "/berth.v1.PlacementService/Reserve"
+	PlacementService_RenewReservation_FullMethodName    = "/berth.v1.PlacementService/RenewReservation"
+	PlacementService_GetReservation_FullMethodName      = "/berth.v1.PlacementService/GetReservation"
+	PlacementService_RenewReservations_FullMethodName   = "/berth.v1.PlacementService/RenewReservations"
+	PlacementService_WaitForReservation_FullMethodName  = "/berth.v1.PlacementService/WaitForReservation"
+	PlacementService_TransferReservation_FullMethodName = "/berth.v1.PlacementService/TransferReservation"
+	PlacementService_Release_FullMethodName             = "/berth.v1.PlacementService/Release"
+	PlacementService_Bind_FullMethodName                = "/berth.v1.PlacementService/Bind"
 )
 
 // PlacementServiceClient is the client API for PlacementService service.
@@ -53,10 +56,18 @@ type PlacementServiceClient interface {
 	RenewReservation(ctx context.Context, in *RenewReservationRequest, opts ...grpc.CallOption) (*RenewReservationResponse, error)
 	// GetReservation is like RenewReservation, but does not extend the reservation.
 	GetReservation(ctx context.Context, in *GetReservationRequest, opts ...grpc.CallOption) (*GetReservationResponse, error)
+	// RenewReservations extends many reservations in one cheap call, and reports those that have ended.
+	RenewReservations(ctx context.Context, in *RenewReservationsRequest, opts ...grpc.CallOption) (*RenewReservationsResponse, error)
+	// WaitForReservation keeps an item or a tree of groups in the queue for as long as the call is open, and returns its
+	// reservations. Meanwhile it has its priority, may preempt, and may get a standing reservation.
+	WaitForReservation(ctx context.Context, in *WaitForReservationRequest, opts ...grpc.CallOption) (*WaitForReservationResponse, error)
+	// TransferReservation gives the place of a reservation to another item, atomically. If that item does not fit there,
+	// the call fails and the reservation stays.
+	TransferReservation(ctx context.Context, in *TransferReservationRequest, opts ...grpc.CallOption) (*TransferReservationResponse, error)
 	// Release frees the capacity of a held reservation.
 	Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseResponse, error)
 	// Bind checks the reservation again, writes the assignment, and returns when the outcome is known. A repeated call
-	// waits for the same write.
+	// waits for the same write. If an error has the metadata `kept`, the reservation stays: repeat the call.
 	Bind(ctx context.Context, in *BindRequest, opts ...grpc.CallOption) (*BindResponse, error)
 }
 
@@ -138,6 +149,36 @@ func (c *placementServiceClient) GetReservation(ctx context.Context, in *GetRese
 	return out, nil
 }
 
+func (c *placementServiceClient) RenewReservations(ctx context.Context, in *RenewReservationsRequest, opts ...grpc.CallOption) (*RenewReservationsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RenewReservationsResponse)
+	err := c.cc.Invoke(ctx, PlacementService_RenewReservations_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *placementServiceClient) WaitForReservation(ctx context.Context, in *WaitForReservationRequest, opts ...grpc.CallOption) (*WaitForReservationResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(WaitForReservationResponse)
+	err := c.cc.Invoke(ctx, PlacementService_WaitForReservation_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *placementServiceClient) TransferReservation(ctx context.Context, in *TransferReservationRequest, opts ...grpc.CallOption) (*TransferReservationResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TransferReservationResponse)
+	err := c.cc.Invoke(ctx, PlacementService_TransferReservation_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *placementServiceClient) Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ReleaseResponse)
@@ -181,10 +222,18 @@ type PlacementServiceServer interface {
 	RenewReservation(context.Context, *RenewReservationRequest) (*RenewReservationResponse, error)
 	// GetReservation is like RenewReservation, but does not extend the reservation.
 	GetReservation(context.Context, *GetReservationRequest) (*GetReservationResponse, error)
+	// RenewReservations extends many reservations in one cheap call, and reports those that have ended.
+	RenewReservations(context.Context, *RenewReservationsRequest) (*RenewReservationsResponse, error)
+	// WaitForReservation keeps an item or a tree of groups in the queue for as long as the call is open, and returns its
+	// reservations. Meanwhile it has its priority, may preempt, and may get a standing reservation.
+	WaitForReservation(context.Context, *WaitForReservationRequest) (*WaitForReservationResponse, error)
+	// TransferReservation gives the place of a reservation to another item, atomically. If that item does not fit there,
+	// the call fails and the reservation stays.
+	TransferReservation(context.Context, *TransferReservationRequest) (*TransferReservationResponse, error)
 	// Release frees the capacity of a held reservation.
 	Release(context.Context, *ReleaseRequest) (*ReleaseResponse, error)
 	// Bind checks the reservation again, writes the assignment, and returns when the outcome is known. A repeated call
-	// waits for the same write.
+	// waits for the same write. If an error has the metadata `kept`, the reservation stays: repeat the call.
 	Bind(context.Context, *BindRequest) (*BindResponse, error)
 	mustEmbedUnimplementedPlacementServiceServer()
 }
@@ -216,6 +265,15 @@ func (UnimplementedPlacementServiceServer) RenewReservation(context.Context, *Re
 }
 func (UnimplementedPlacementServiceServer) GetReservation(context.Context, *GetReservationRequest) (*GetReservationResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method GetReservation not implemented")
+}
+func (UnimplementedPlacementServiceServer) RenewReservations(context.Context, *RenewReservationsRequest) (*RenewReservationsResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method RenewReservations not implemented")
+}
+func (UnimplementedPlacementServiceServer) WaitForReservation(context.Context, *WaitForReservationRequest) (*WaitForReservationResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method WaitForReservation not implemented")
+}
+func (UnimplementedPlacementServiceServer) TransferReservation(context.Context, *TransferReservationRequest) (*TransferReservationResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method TransferReservation not implemented")
 }
 func (UnimplementedPlacementServiceServer) Release(context.Context, *ReleaseRequest) (*ReleaseResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Release not implemented")
@@ -370,6 +428,60 @@ func _PlacementService_GetReservation_Handler(srv interface{}, ctx context.Conte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _PlacementService_RenewReservations_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RenewReservationsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PlacementServiceServer).RenewReservations(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: PlacementService_RenewReservations_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PlacementServiceServer).RenewReservations(ctx, req.(*RenewReservationsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _PlacementService_WaitForReservation_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(WaitForReservationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PlacementServiceServer).WaitForReservation(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: PlacementService_WaitForReservation_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PlacementServiceServer).WaitForReservation(ctx, req.(*WaitForReservationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _PlacementService_TransferReservation_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TransferReservationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PlacementServiceServer).TransferReservation(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: PlacementService_TransferReservation_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PlacementServiceServer).TransferReservation(ctx, req.(*TransferReservationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _PlacementService_Release_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ReleaseRequest)
 	if err := dec(in); err != nil {
@@ -440,6 +552,18 @@ var PlacementService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetReservation",
 			Handler:    _PlacementService_GetReservation_Handler,
+		},
+		{
+			MethodName: "RenewReservations",
+			Handler:    _PlacementService_RenewReservations_Handler,
+		},
+		{
+			MethodName: "WaitForReservation",
+			Handler:    _PlacementService_WaitForReservation_Handler,
+		},
+		{
+			MethodName: "TransferReservation",
+			Handler:    _PlacementService_TransferReservation_Handler,
 		},
 		{
 			MethodName: "Release",

@@ -1383,7 +1383,9 @@ type Reservation struct {
 	// The decision that made the reservation; see WatchDecisions.
 	DecisionId string `protobuf:"bytes,12,opt,name=decision_id,json=decisionId,proto3" json:"decision_id,omitempty"`
 	// What the item waits for in the state PRE_BINDING, such as "PersistentVolumeClaim ns/data to be provisioned".
-	WaitingFor    string `protobuf:"bytes,13,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
+	WaitingFor string `protobuf:"bytes,13,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
+	// The devices that a caller's reservation keeps for the Pod's ResourceClaims. A device plugin chooses its own.
+	Devices       []*ReservedDevice `protobuf:"bytes,14,rep,name=devices,proto3" json:"devices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1495,6 +1497,83 @@ func (x *Reservation) GetWaitingFor() string {
 	return ""
 }
 
+func (x *Reservation) GetDevices() []*ReservedDevice {
+	if x != nil {
+		return x.Devices
+	}
+	return nil
+}
+
+// A device, by its names in a ResourceSlice.
+type ReservedDevice struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the ResourceClaim that gets it.
+	Claim         string `protobuf:"bytes,1,opt,name=claim,proto3" json:"claim,omitempty"`
+	Driver        string `protobuf:"bytes,2,opt,name=driver,proto3" json:"driver,omitempty"`
+	Pool          string `protobuf:"bytes,3,opt,name=pool,proto3" json:"pool,omitempty"`
+	Name          string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReservedDevice) Reset() {
+	*x = ReservedDevice{}
+	mi := &file_berth_v1_resources_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReservedDevice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReservedDevice) ProtoMessage() {}
+
+func (x *ReservedDevice) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resources_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReservedDevice.ProtoReflect.Descriptor instead.
+func (*ReservedDevice) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ReservedDevice) GetClaim() string {
+	if x != nil {
+		return x.Claim
+	}
+	return ""
+}
+
+func (x *ReservedDevice) GetDriver() string {
+	if x != nil {
+		return x.Driver
+	}
+	return ""
+}
+
+func (x *ReservedDevice) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+func (x *ReservedDevice) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
 // Why a Pod or a workload waits. docs/api/Explain.md lists the causes.
 type Cause struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1514,7 +1593,7 @@ type Cause struct {
 
 func (x *Cause) Reset() {
 	*x = Cause{}
-	mi := &file_berth_v1_resources_proto_msgTypes[15]
+	mi := &file_berth_v1_resources_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1526,7 +1605,7 @@ func (x *Cause) String() string {
 func (*Cause) ProtoMessage() {}
 
 func (x *Cause) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[15]
+	mi := &file_berth_v1_resources_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1539,7 +1618,7 @@ func (x *Cause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cause.ProtoReflect.Descriptor instead.
 func (*Cause) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Cause) GetReason() string {
@@ -1590,7 +1669,7 @@ type Toleration struct {
 
 func (x *Toleration) Reset() {
 	*x = Toleration{}
-	mi := &file_berth_v1_resources_proto_msgTypes[16]
+	mi := &file_berth_v1_resources_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1602,7 +1681,7 @@ func (x *Toleration) String() string {
 func (*Toleration) ProtoMessage() {}
 
 func (x *Toleration) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[16]
+	mi := &file_berth_v1_resources_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1615,7 +1694,7 @@ func (x *Toleration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Toleration.ProtoReflect.Descriptor instead.
 func (*Toleration) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Toleration) GetKey() string {
@@ -1659,7 +1738,7 @@ type SelectorFix struct {
 
 func (x *SelectorFix) Reset() {
 	*x = SelectorFix{}
-	mi := &file_berth_v1_resources_proto_msgTypes[17]
+	mi := &file_berth_v1_resources_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1671,7 +1750,7 @@ func (x *SelectorFix) String() string {
 func (*SelectorFix) ProtoMessage() {}
 
 func (x *SelectorFix) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[17]
+	mi := &file_berth_v1_resources_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1684,7 +1763,7 @@ func (x *SelectorFix) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SelectorFix.ProtoReflect.Descriptor instead.
 func (*SelectorFix) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SelectorFix) GetKey() string {
@@ -1727,7 +1806,7 @@ type ClaimFix struct {
 
 func (x *ClaimFix) Reset() {
 	*x = ClaimFix{}
-	mi := &file_berth_v1_resources_proto_msgTypes[18]
+	mi := &file_berth_v1_resources_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1739,7 +1818,7 @@ func (x *ClaimFix) String() string {
 func (*ClaimFix) ProtoMessage() {}
 
 func (x *ClaimFix) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[18]
+	mi := &file_berth_v1_resources_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1752,7 +1831,7 @@ func (x *ClaimFix) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimFix.ProtoReflect.Descriptor instead.
 func (*ClaimFix) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ClaimFix) GetName() string {
@@ -1806,7 +1885,7 @@ type Remedy struct {
 
 func (x *Remedy) Reset() {
 	*x = Remedy{}
-	mi := &file_berth_v1_resources_proto_msgTypes[19]
+	mi := &file_berth_v1_resources_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1818,7 +1897,7 @@ func (x *Remedy) String() string {
 func (*Remedy) ProtoMessage() {}
 
 func (x *Remedy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[19]
+	mi := &file_berth_v1_resources_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1831,7 +1910,7 @@ func (x *Remedy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remedy.ProtoReflect.Descriptor instead.
 func (*Remedy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Remedy) GetKind() RemedyKind {
@@ -2037,7 +2116,7 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\tcandidate\x18\x01 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x03R\x05total\x12-\n" +
 	"\x06scores\x18\x03 \x03(\v2\x15.berth.v1.PluginScoreR\x06scores\x121\n" +
-	"\trejection\x18\x04 \x01(\v2\x13.berth.v1.RejectionR\trejection\"\x8e\x04\n" +
+	"\trejection\x18\x04 \x01(\v2\x13.berth.v1.RejectionR\trejection\"\xc2\x04\n" +
 	"\vReservation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
 	"\x04item\x18\x02 \x01(\v2\x13.berth.v1.ObjectKeyR\x04item\x124\n" +
@@ -2053,10 +2132,16 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\vdecision_id\x18\f \x01(\tR\n" +
 	"decisionId\x12\x1f\n" +
 	"\vwaiting_for\x18\r \x01(\tR\n" +
-	"waitingFor\x1a;\n" +
+	"waitingFor\x122\n" +
+	"\adevices\x18\x0e \x03(\v2\x18.berth.v1.ReservedDeviceR\adevices\x1a;\n" +
 	"\rRequestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x8a\x01\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"f\n" +
+	"\x0eReservedDevice\x12\x14\n" +
+	"\x05claim\x18\x01 \x01(\tR\x05claim\x12\x16\n" +
+	"\x06driver\x18\x02 \x01(\tR\x06driver\x12\x12\n" +
+	"\x04pool\x18\x03 \x01(\tR\x04pool\x12\x12\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\"\x8a\x01\n" +
 	"\x05Cause\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
@@ -2151,7 +2236,7 @@ func file_berth_v1_resources_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_resources_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_berth_v1_resources_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_berth_v1_resources_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_berth_v1_resources_proto_goTypes = []any{
 	(ReservationState)(0),         // 0: berth.v1.ReservationState
 	(Consistency)(0),              // 1: berth.v1.Consistency
@@ -2172,24 +2257,25 @@ var file_berth_v1_resources_proto_goTypes = []any{
 	(*PluginScore)(nil),           // 16: berth.v1.PluginScore
 	(*ScoredCandidate)(nil),       // 17: berth.v1.ScoredCandidate
 	(*Reservation)(nil),           // 18: berth.v1.Reservation
-	(*Cause)(nil),                 // 19: berth.v1.Cause
-	(*Toleration)(nil),            // 20: berth.v1.Toleration
-	(*SelectorFix)(nil),           // 21: berth.v1.SelectorFix
-	(*ClaimFix)(nil),              // 22: berth.v1.ClaimFix
-	(*Remedy)(nil),                // 23: berth.v1.Remedy
-	nil,                           // 24: berth.v1.Reservation.RequestsEntry
-	nil,                           // 25: berth.v1.Remedy.RequestsEntry
-	(*structpb.Struct)(nil),       // 26: google.protobuf.Struct
-	(*timestamppb.Timestamp)(nil), // 27: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 28: google.protobuf.Duration
+	(*ReservedDevice)(nil),        // 19: berth.v1.ReservedDevice
+	(*Cause)(nil),                 // 20: berth.v1.Cause
+	(*Toleration)(nil),            // 21: berth.v1.Toleration
+	(*SelectorFix)(nil),           // 22: berth.v1.SelectorFix
+	(*ClaimFix)(nil),              // 23: berth.v1.ClaimFix
+	(*Remedy)(nil),                // 24: berth.v1.Remedy
+	nil,                           // 25: berth.v1.Reservation.RequestsEntry
+	nil,                           // 26: berth.v1.Remedy.RequestsEntry
+	(*structpb.Struct)(nil),       // 27: google.protobuf.Struct
+	(*timestamppb.Timestamp)(nil), // 28: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 29: google.protobuf.Duration
 }
 var file_berth_v1_resources_proto_depIdxs = []int32{
 	4,  // 0: berth.v1.Item.run:type_name -> berth.v1.ObjectKey
 	4,  // 1: berth.v1.Item.pod:type_name -> berth.v1.ObjectKey
-	26, // 2: berth.v1.Item.manifest:type_name -> google.protobuf.Struct
-	27, // 3: berth.v1.Snapshot.evaluated_at:type_name -> google.protobuf.Timestamp
-	28, // 4: berth.v1.Snapshot.view_age:type_name -> google.protobuf.Duration
-	28, // 5: berth.v1.ReadOptions.max_view_age:type_name -> google.protobuf.Duration
+	27, // 2: berth.v1.Item.manifest:type_name -> google.protobuf.Struct
+	28, // 3: berth.v1.Snapshot.evaluated_at:type_name -> google.protobuf.Timestamp
+	29, // 4: berth.v1.Snapshot.view_age:type_name -> google.protobuf.Duration
+	29, // 5: berth.v1.ReadOptions.max_view_age:type_name -> google.protobuf.Duration
 	1,  // 6: berth.v1.ReadOptions.consistency:type_name -> berth.v1.Consistency
 	2,  // 7: berth.v1.Verdict.code:type_name -> berth.v1.VerdictCode
 	10, // 8: berth.v1.Verdict.invalid_fields:type_name -> berth.v1.InvalidField
@@ -2202,21 +2288,22 @@ var file_berth_v1_resources_proto_depIdxs = []int32{
 	12, // 15: berth.v1.ScoredCandidate.rejection:type_name -> berth.v1.Rejection
 	4,  // 16: berth.v1.Reservation.item:type_name -> berth.v1.ObjectKey
 	6,  // 17: berth.v1.Reservation.candidate:type_name -> berth.v1.CandidateRef
-	24, // 18: berth.v1.Reservation.requests:type_name -> berth.v1.Reservation.RequestsEntry
+	25, // 18: berth.v1.Reservation.requests:type_name -> berth.v1.Reservation.RequestsEntry
 	0,  // 19: berth.v1.Reservation.state:type_name -> berth.v1.ReservationState
-	27, // 20: berth.v1.Reservation.held_until:type_name -> google.protobuf.Timestamp
-	27, // 21: berth.v1.Reservation.created_at:type_name -> google.protobuf.Timestamp
-	3,  // 22: berth.v1.Remedy.kind:type_name -> berth.v1.RemedyKind
-	20, // 23: berth.v1.Remedy.tolerations:type_name -> berth.v1.Toleration
-	21, // 24: berth.v1.Remedy.selector:type_name -> berth.v1.SelectorFix
-	25, // 25: berth.v1.Remedy.requests:type_name -> berth.v1.Remedy.RequestsEntry
-	22, // 26: berth.v1.Remedy.claim:type_name -> berth.v1.ClaimFix
-	4,  // 27: berth.v1.Remedy.awaited:type_name -> berth.v1.ObjectKey
-	28, // [28:28] is the sub-list for method output_type
-	28, // [28:28] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	28, // 20: berth.v1.Reservation.held_until:type_name -> google.protobuf.Timestamp
+	28, // 21: berth.v1.Reservation.created_at:type_name -> google.protobuf.Timestamp
+	19, // 22: berth.v1.Reservation.devices:type_name -> berth.v1.ReservedDevice
+	3,  // 23: berth.v1.Remedy.kind:type_name -> berth.v1.RemedyKind
+	21, // 24: berth.v1.Remedy.tolerations:type_name -> berth.v1.Toleration
+	22, // 25: berth.v1.Remedy.selector:type_name -> berth.v1.SelectorFix
+	26, // 26: berth.v1.Remedy.requests:type_name -> berth.v1.Remedy.RequestsEntry
+	23, // 27: berth.v1.Remedy.claim:type_name -> berth.v1.ClaimFix
+	4,  // 28: berth.v1.Remedy.awaited:type_name -> berth.v1.ObjectKey
+	29, // [29:29] is the sub-list for method output_type
+	29, // [29:29] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_resources_proto_init() }
@@ -2235,7 +2322,7 @@ func file_berth_v1_resources_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_resources_proto_rawDesc), len(file_berth_v1_resources_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

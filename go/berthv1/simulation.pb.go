@@ -1032,8 +1032,8 @@ func (x *SimulationResult) GetForecast() *Forecast {
 type Forecast struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Outcome ForecastOutcome        `protobuf:"varint,1,opt,name=outcome,proto3,enum=berth.v1.ForecastOutcome" json:"outcome,omitempty"`
-	// What blocks it, or may. The reason is one of SimulationResult, or DisruptionBudget, NodeUnreachable, OutdatedPod,
-	// Paused, PodNotReady, PodReturns, UnfinishedRollout, UpdateRefused or VolumeInUse.
+	// What blocks it, or may. The reason is one of SimulationResult, or DisruptionBudget, JobFails, NoController,
+	// NodeUnreachable, OutdatedPod, Paused, PodNotReady, PodReturns, UnfinishedRollout, UpdateRefused or VolumeInUse.
 	Verdict *Verdict `protobuf:"bytes,2,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	// What removes that obstacle.
 	Fix string `protobuf:"bytes,3,opt,name=fix,proto3" json:"fix,omitempty"`

@@ -596,8 +596,8 @@ Global___BindGroupRequest: _TypeAlias = BindGroupRequest  # noqa: Y015
 
 @_typing.final
 class BindGroupResponse(_message.Message):
-    """The result of each write. A failure does not undo the other assignments; reserve the group again to place the
-    remaining members.
+    """The result of each write. A failure does not undo the other assignments. If it has the metadata `kept`, that
+    member is still reserved: repeat the call. Otherwise reserve the group again to place the remaining members.
     """
 
     DESCRIPTOR: _descriptor.Descriptor

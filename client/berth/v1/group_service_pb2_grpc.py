@@ -26,7 +26,8 @@ if _version_not_supported:
 
 
 class GroupServiceStub(object):
-    """Places PodGroups and CompositePodGroups of scheduling.k8s.io. Requires `groups` in the server's configuration.
+    """Places gangs and trees of groups. PodGroups and CompositePodGroups of scheduling.k8s.io require `groups` in the
+    server's configuration; gangs that a label declares do not.
     """
 
     def __init__(self, channel):
@@ -58,7 +59,8 @@ class GroupServiceStub(object):
 
 
 class GroupServiceServicer(object):
-    """Places PodGroups and CompositePodGroups of scheduling.k8s.io. Requires `groups` in the server's configuration.
+    """Places gangs and trees of groups. PodGroups and CompositePodGroups of scheduling.k8s.io require `groups` in the
+    server's configuration; gangs that a label declares do not.
     """
 
     def PlanGroup(self, request, context):
@@ -124,7 +126,8 @@ def add_GroupServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class GroupService(object):
-    """Places PodGroups and CompositePodGroups of scheduling.k8s.io. Requires `groups` in the server's configuration.
+    """Places gangs and trees of groups. PodGroups and CompositePodGroups of scheduling.k8s.io require `groups` in the
+    server's configuration; gangs that a label declares do not.
     """
 
     @staticmethod

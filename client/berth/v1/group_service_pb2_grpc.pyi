@@ -13,7 +13,9 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class GroupServiceStub:
-    """Places PodGroups and CompositePodGroups of scheduling.k8s.io. Requires `groups` in the server's configuration."""
+    """Places gangs and trees of groups. PodGroups and CompositePodGroups of scheduling.k8s.io require `groups` in the
+    server's configuration; gangs that a label declares do not.
+    """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     PlanGroup: _aio.UnaryUnaryMultiCallable[_group_service_pb2.PlanGroupRequest, _group_service_pb2.PlanGroupResponse]
@@ -32,7 +34,9 @@ class GroupServiceStub:
     """ReleaseGroup releases the reservations held for a tree of groups."""
 
 class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Places PodGroups and CompositePodGroups of scheduling.k8s.io. Requires `groups` in the server's configuration."""
+    """Places gangs and trees of groups. PodGroups and CompositePodGroups of scheduling.k8s.io require `groups` in the
+    server's configuration; gangs that a label declares do not.
+    """
 
     @_abc_1.abstractmethod
     def PlanGroup(

@@ -1224,7 +1224,7 @@ class ExplainResponse(_message.Message):
 
     @_builtins.property
     def cause(self) -> _resources_pb2.Cause:
-        """Why a Pod waits. Unset for a Run, and for a Pod that does not wait."""
+        """Why a Pod waits or is not ready. Unset for a Run, and for a Pod without trouble."""
 
     @_builtins.property
     def remedies(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.Remedy]:
@@ -1541,6 +1541,9 @@ class ExplainPendingResponse(_message.Message):
     INCOMPLETE_FIELD_NUMBER: _builtins.int
     STALLED_FIELD_NUMBER: _builtins.int
     STALLED_COUNT_FIELD_NUMBER: _builtins.int
+    UNREADY_CAUSES_FIELD_NUMBER: _builtins.int
+    UNREADY_FIELD_NUMBER: _builtins.int
+    WORKLOAD_FIELD_NUMBER: _builtins.int
     pending: _builtins.int
     """The number of Pending items, including those of the causes that are left out."""
     selected: _builtins.int
@@ -1548,6 +1551,8 @@ class ExplainPendingResponse(_message.Message):
     incomplete: _builtins.bool
     """Whether `pending` may be too low, because Pods were not looked at or the namespace does not exist. `notes` says why."""
     stalled_count: _builtins.int
+    unready: _builtins.int
+    """The number of those Pods, including those of the causes that are left out."""
     @_builtins.property
     def causes(self) -> _containers.RepeatedCompositeFieldContainer[Global___PendingCause]:
         """At most 50 causes: first those whose items do not fit, and among them those with the most items."""
@@ -1570,6 +1575,16 @@ class ExplainPendingResponse(_message.Message):
     def stalled(self) -> _containers.RepeatedCompositeFieldContainer[Global___Stalled]:
         """Up to `max_names`, workloads first. `stalled_count` includes those that are left out."""
 
+    @_builtins.property
+    def unready_causes(self) -> _containers.RepeatedCompositeFieldContainer[Global___PendingCause]:
+        """At most 50 causes of the Pods that are not Pending, but are not ready, have failed or are terminating. Those of
+        failed Pods come last. They do not affect `verdict`.
+        """
+
+    @_builtins.property
+    def workload(self) -> Global___WorkloadState:
+        """The state of the request's `workload`. Unset if Berth cannot read it."""
+
     def __init__(
         self,
         *,
@@ -1582,14 +1597,49 @@ class ExplainPendingResponse(_message.Message):
         incomplete: _builtins.bool = ...,
         stalled: _abc.Iterable[Global___Stalled] | None = ...,
         stalled_count: _builtins.int = ...,
+        unready_causes: _abc.Iterable[Global___PendingCause] | None = ...,
+        unready: _builtins.int = ...,
+        workload: Global___WorkloadState | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["verdict", b"verdict"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["verdict", b"verdict", "workload", b"workload"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "incomplete", b"incomplete", "kinds", b"kinds", "notes", b"notes", "pending", b"pending", "selected", b"selected", "stalled", b"stalled", "stalled_count", b"stalled_count", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "incomplete", b"incomplete", "kinds", b"kinds", "notes", b"notes", "pending", b"pending", "selected", b"selected", "stalled", b"stalled", "stalled_count", b"stalled_count", "unready", b"unready", "unready_causes", b"unready_causes", "verdict", b"verdict", "workload", b"workload"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ExplainPendingResponse: _TypeAlias = ExplainPendingResponse  # noqa: Y015
+
+@_typing.final
+class WorkloadState(_message.Message):
+    """What a workload's own spec and status say."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    EXISTS_FIELD_NUMBER: _builtins.int
+    SUMMARY_FIELD_NUMBER: _builtins.int
+    FACTS_FIELD_NUMBER: _builtins.int
+    exists: _builtins.bool
+    """False if there is no such object. Its Pods may remain."""
+    summary: _builtins.str
+    """Its counts, such as `3 of 4 ready, 1 updated`."""
+    @_builtins.property
+    def facts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Sentences about what holds it back, such as a pause or a failing condition."""
+
+    def __init__(
+        self,
+        *,
+        exists: _builtins.bool = ...,
+        summary: _builtins.str = ...,
+        facts: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["exists", b"exists", "facts", b"facts", "summary", b"summary"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___WorkloadState: _TypeAlias = WorkloadState  # noqa: Y015
 
 @_typing.final
 class ExpectedStart(_message.Message):
@@ -1804,6 +1854,7 @@ class GetServerInfoResponse(_message.Message):
     BRAKE_FIELD_NUMBER: _builtins.int
     AS_OF_FIELD_NUMBER: _builtins.int
     CLUSTER_FIELD_NUMBER: _builtins.int
+    REVISION_FIELD_NUMBER: _builtins.int
     version: _builtins.str
     instance: _builtins.str
     leader: _builtins.bool
@@ -1811,6 +1862,8 @@ class GetServerInfoResponse(_message.Message):
     generation: _builtins.int
     brake: _builtins.str
     """Why the driver has stopped taking items, if it has."""
+    revision: _builtins.str
+    """The commit of the server's build, followed by `-dirty` if its tree had changes. Empty if it is not known."""
     @_builtins.property
     def views(self) -> _containers.RepeatedCompositeFieldContainer[Global___ViewInfo]: ...
     @_builtins.property
@@ -1839,10 +1892,11 @@ class GetServerInfoResponse(_message.Message):
         brake: _builtins.str = ...,
         as_of: _timestamp_pb2.Timestamp | None = ...,
         cluster: Global___ClusterInfo | None = ...,
+        revision: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["as_of", b"as_of", "cluster", b"cluster"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of", b"as_of", "brake", b"brake", "cluster", b"cluster", "counts", b"counts", "generation", b"generation", "instance", b"instance", "leader", b"leader", "profiles", b"profiles", "synced", b"synced", "version", b"version", "views", b"views"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of", b"as_of", "brake", b"brake", "cluster", b"cluster", "counts", b"counts", "generation", b"generation", "instance", b"instance", "leader", b"leader", "profiles", b"profiles", "revision", b"revision", "synced", b"synced", "version", b"version", "views", b"views"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

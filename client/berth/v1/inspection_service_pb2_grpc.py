@@ -125,8 +125,8 @@ class InspectionServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ListGroups(self, request, context):
-        """ListGroups lists PodGroups and CompositePodGroups with their state, ordered by namespace and name. Requires
-        `groups` in the server's configuration.
+        """ListGroups lists PodGroups and CompositePodGroups with their state, ordered by namespace and name. It also
+        lists the gangs that a label declares.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -26,8 +26,8 @@ class InspectionServiceStub:
     configuration.
     """
     ListGroups: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ListGroupsRequest, _inspection_service_pb2.ListGroupsResponse]
-    """ListGroups lists PodGroups and CompositePodGroups with their state, ordered by namespace and name. Requires
-    `groups` in the server's configuration.
+    """ListGroups lists PodGroups and CompositePodGroups with their state, ordered by namespace and name. It also
+    lists the gangs that a label declares.
     """
     ListCandidates: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ListCandidatesRequest, _inspection_service_pb2.ListCandidatesResponse]
     """ListCandidates lists Runtime Pods or Nodes with their capacity and use, ordered by namespace and name."""
@@ -77,8 +77,8 @@ class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _inspection_service_pb2.ListGroupsRequest,
         context: _aio.ServicerContext[_inspection_service_pb2.ListGroupsRequest, _abc.Awaitable[_inspection_service_pb2.ListGroupsResponse]],
     ) -> _abc.Awaitable[_inspection_service_pb2.ListGroupsResponse]:
-        """ListGroups lists PodGroups and CompositePodGroups with their state, ordered by namespace and name. Requires
-        `groups` in the server's configuration.
+        """ListGroups lists PodGroups and CompositePodGroups with their state, ordered by namespace and name. It also
+        lists the gangs that a label declares.
         """
 
     @_abc_1.abstractmethod

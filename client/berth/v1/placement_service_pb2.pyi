@@ -878,6 +878,246 @@ class GetReservationResponse(_message.Message):
 Global___GetReservationResponse: _TypeAlias = GetReservationResponse  # noqa: Y015
 
 @_typing.final
+class RenewReservationsRequest(_message.Message):
+    """Names the reservations to extend: at most 1000 in all."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RENEWALS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def renewals(self) -> _containers.RepeatedCompositeFieldContainer[Global___Renewal]: ...
+    def __init__(
+        self,
+        *,
+        renewals: _abc.Iterable[Global___Renewal] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["renewals", b"renewals"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RenewReservationsRequest: _TypeAlias = RenewReservationsRequest  # noqa: Y015
+
+@_typing.final
+class Renewal(_message.Message):
+    """Reservations that have the same term and owner token."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESERVATION_IDS_FIELD_NUMBER: _builtins.int
+    HOLD_FIELD_NUMBER: _builtins.int
+    OWNER_TOKEN_FIELD_NUMBER: _builtins.int
+    owner_token: _builtins.str
+    """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
+    @_builtins.property
+    def reservation_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The `id` of each reservation. That of any member stands for its group."""
+
+    @_builtins.property
+    def hold(self) -> _duration_pb2.Duration:
+        """How long they are held from now on, at least. Defaults to 30 s; at most 120 s."""
+
+    def __init__(
+        self,
+        *,
+        reservation_ids: _abc.Iterable[_builtins.str] | None = ...,
+        hold: _duration_pb2.Duration | None = ...,
+        owner_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["hold", b"hold"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hold", b"hold", "owner_token", b"owner_token", "reservation_ids", b"reservation_ids"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Renewal: _TypeAlias = Renewal  # noqa: Y015
+
+@_typing.final
+class RenewReservationsResponse(_message.Message):
+    """The reservations that were not extended."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class FailuresEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> Global___Failure: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: Global___Failure | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    FAILURES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def failures(self) -> _containers.MessageMap[_builtins.str, Global___Failure]:
+        """By ID, the error that RenewReservation would have returned."""
+
+    def __init__(
+        self,
+        *,
+        failures: _abc.Mapping[_builtins.str, Global___Failure] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["failures", b"failures"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RenewReservationsResponse: _TypeAlias = RenewReservationsResponse  # noqa: Y015
+
+@_typing.final
+class WaitForReservationRequest(_message.Message):
+    """Names what to wait for."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ITEM_FIELD_NUMBER: _builtins.int
+    POD_GROUP_FIELD_NUMBER: _builtins.int
+    COMPOSITE_POD_GROUP_FIELD_NUMBER: _builtins.int
+    WAIT_FIELD_NUMBER: _builtins.int
+    HOLD_FIELD_NUMBER: _builtins.int
+    OWNER_TOKEN_FIELD_NUMBER: _builtins.int
+    owner_token: _builtins.str
+    """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
+    @_builtins.property
+    def item(self) -> _resources_pb2.Item: ...
+    @_builtins.property
+    def pod_group(self) -> _resources_pb2.ObjectKey: ...
+    @_builtins.property
+    def composite_pod_group(self) -> _resources_pb2.ObjectKey: ...
+    @_builtins.property
+    def wait(self) -> _duration_pb2.Duration:
+        """The longest wait. It also ends just before the call's deadline. Defaults to 30 s."""
+
+    @_builtins.property
+    def hold(self) -> _duration_pb2.Duration:
+        """How long the reservations are held once they are made. Defaults to 30 s; at most 120 s."""
+
+    def __init__(
+        self,
+        *,
+        item: _resources_pb2.Item | None = ...,
+        pod_group: _resources_pb2.ObjectKey | None = ...,
+        composite_pod_group: _resources_pb2.ObjectKey | None = ...,
+        wait: _duration_pb2.Duration | None = ...,
+        hold: _duration_pb2.Duration | None = ...,
+        owner_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "hold", b"hold", "item", b"item", "pod_group", b"pod_group", "wait", b"wait", "what", b"what"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "hold", b"hold", "item", b"item", "owner_token", b"owner_token", "pod_group", b"pod_group", "wait", b"wait", "what", b"what"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["item", "pod_group", "composite_pod_group"]  # noqa: Y015
+    _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
+
+Global___WaitForReservationRequest: _TypeAlias = WaitForReservationRequest  # noqa: Y015
+
+@_typing.final
+class WaitForReservationResponse(_message.Message):
+    """The reservations, or why there are none."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESERVATIONS_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    reason: _builtins.str
+    """Without reservations: why it still waited, in one word, such as Unschedulable or Preempting."""
+    message: _builtins.str
+    """The same as a sentence."""
+    @_builtins.property
+    def reservations(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.Reservation]:
+        """One for the item, or for each placed member. Empty if the time is up, or if a group of the tree does not exist yet."""
+
+    def __init__(
+        self,
+        *,
+        reservations: _abc.Iterable[_resources_pb2.Reservation] | None = ...,
+        reason: _builtins.str = ...,
+        message: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["message", b"message", "reason", b"reason", "reservations", b"reservations"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___WaitForReservationResponse: _TypeAlias = WaitForReservationResponse  # noqa: Y015
+
+@_typing.final
+class TransferReservationRequest(_message.Message):
+    """Names a reservation, and the item that takes its place. Neither item may be in a group."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESERVATION_ID_FIELD_NUMBER: _builtins.int
+    ITEM_FIELD_NUMBER: _builtins.int
+    HOLD_FIELD_NUMBER: _builtins.int
+    OWNER_TOKEN_FIELD_NUMBER: _builtins.int
+    reservation_id: _builtins.str
+    owner_token: _builtins.str
+    """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
+    @_builtins.property
+    def item(self) -> _resources_pb2.Item:
+        """`run.uid` or `pod.uid` is required."""
+
+    @_builtins.property
+    def hold(self) -> _duration_pb2.Duration:
+        """How long the new reservation is held. Defaults to 30 s; at most 120 s."""
+
+    def __init__(
+        self,
+        *,
+        reservation_id: _builtins.str = ...,
+        item: _resources_pb2.Item | None = ...,
+        hold: _duration_pb2.Duration | None = ...,
+        owner_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["hold", b"hold", "item", b"item"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hold", b"hold", "item", b"item", "owner_token", b"owner_token", "reservation_id", b"reservation_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TransferReservationRequest: _TypeAlias = TransferReservationRequest  # noqa: Y015
+
+@_typing.final
+class TransferReservationResponse(_message.Message):
+    """The new reservation, which has an ID of its own."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESERVATION_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def reservation(self) -> _resources_pb2.Reservation: ...
+    def __init__(
+        self,
+        *,
+        reservation: _resources_pb2.Reservation | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["reservation", b"reservation"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["reservation", b"reservation"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TransferReservationResponse: _TypeAlias = TransferReservationResponse  # noqa: Y015
+
+@_typing.final
 class ReleaseRequest(_message.Message):
     """Names the reservation to release."""
 

@@ -71,6 +71,21 @@ class PlacementServiceStub(object):
                 request_serializer=berth_dot_v1_dot_placement__service__pb2.GetReservationRequest.SerializeToString,
                 response_deserializer=berth_dot_v1_dot_placement__service__pb2.GetReservationResponse.FromString,
                 _registered_method=True)
+        self.RenewReservations = channel.unary_unary(
+                '/berth.v1.PlacementService/RenewReservations',
+                request_serializer=berth_dot_v1_dot_placement__service__pb2.RenewReservationsRequest.SerializeToString,
+                response_deserializer=berth_dot_v1_dot_placement__service__pb2.RenewReservationsResponse.FromString,
+                _registered_method=True)
+        self.WaitForReservation = channel.unary_unary(
+                '/berth.v1.PlacementService/WaitForReservation',
+                request_serializer=berth_dot_v1_dot_placement__service__pb2.WaitForReservationRequest.SerializeToString,
+                response_deserializer=berth_dot_v1_dot_placement__service__pb2.WaitForReservationResponse.FromString,
+                _registered_method=True)
+        self.TransferReservation = channel.unary_unary(
+                '/berth.v1.PlacementService/TransferReservation',
+                request_serializer=berth_dot_v1_dot_placement__service__pb2.TransferReservationRequest.SerializeToString,
+                response_deserializer=berth_dot_v1_dot_placement__service__pb2.TransferReservationResponse.FromString,
+                _registered_method=True)
         self.Release = channel.unary_unary(
                 '/berth.v1.PlacementService/Release',
                 request_serializer=berth_dot_v1_dot_placement__service__pb2.ReleaseRequest.SerializeToString,
@@ -139,6 +154,29 @@ class PlacementServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RenewReservations(self, request, context):
+        """RenewReservations extends many reservations in one cheap call, and reports those that have ended.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def WaitForReservation(self, request, context):
+        """WaitForReservation keeps an item or a tree of groups in the queue for as long as the call is open, and returns its
+        reservations. Meanwhile it has its priority, may preempt, and may get a standing reservation.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def TransferReservation(self, request, context):
+        """TransferReservation gives the place of a reservation to another item, atomically. If that item does not fit there,
+        the call fails and the reservation stays.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Release(self, request, context):
         """Release frees the capacity of a held reservation.
         """
@@ -148,7 +186,7 @@ class PlacementServiceServicer(object):
 
     def Bind(self, request, context):
         """Bind checks the reservation again, writes the assignment, and returns when the outcome is known. A repeated call
-        waits for the same write.
+        waits for the same write. If an error has the metadata `kept`, the reservation stays: repeat the call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -191,6 +229,21 @@ def add_PlacementServiceServicer_to_server(servicer, server):
                     servicer.GetReservation,
                     request_deserializer=berth_dot_v1_dot_placement__service__pb2.GetReservationRequest.FromString,
                     response_serializer=berth_dot_v1_dot_placement__service__pb2.GetReservationResponse.SerializeToString,
+            ),
+            'RenewReservations': grpc.unary_unary_rpc_method_handler(
+                    servicer.RenewReservations,
+                    request_deserializer=berth_dot_v1_dot_placement__service__pb2.RenewReservationsRequest.FromString,
+                    response_serializer=berth_dot_v1_dot_placement__service__pb2.RenewReservationsResponse.SerializeToString,
+            ),
+            'WaitForReservation': grpc.unary_unary_rpc_method_handler(
+                    servicer.WaitForReservation,
+                    request_deserializer=berth_dot_v1_dot_placement__service__pb2.WaitForReservationRequest.FromString,
+                    response_serializer=berth_dot_v1_dot_placement__service__pb2.WaitForReservationResponse.SerializeToString,
+            ),
+            'TransferReservation': grpc.unary_unary_rpc_method_handler(
+                    servicer.TransferReservation,
+                    request_deserializer=berth_dot_v1_dot_placement__service__pb2.TransferReservationRequest.FromString,
+                    response_serializer=berth_dot_v1_dot_placement__service__pb2.TransferReservationResponse.SerializeToString,
             ),
             'Release': grpc.unary_unary_rpc_method_handler(
                     servicer.Release,
@@ -394,6 +447,87 @@ class PlacementService(object):
             '/berth.v1.PlacementService/GetReservation',
             berth_dot_v1_dot_placement__service__pb2.GetReservationRequest.SerializeToString,
             berth_dot_v1_dot_placement__service__pb2.GetReservationResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RenewReservations(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/berth.v1.PlacementService/RenewReservations',
+            berth_dot_v1_dot_placement__service__pb2.RenewReservationsRequest.SerializeToString,
+            berth_dot_v1_dot_placement__service__pb2.RenewReservationsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def WaitForReservation(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/berth.v1.PlacementService/WaitForReservation',
+            berth_dot_v1_dot_placement__service__pb2.WaitForReservationRequest.SerializeToString,
+            berth_dot_v1_dot_placement__service__pb2.WaitForReservationResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def TransferReservation(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/berth.v1.PlacementService/TransferReservation',
+            berth_dot_v1_dot_placement__service__pb2.TransferReservationRequest.SerializeToString,
+            berth_dot_v1_dot_placement__service__pb2.TransferReservationResponse.FromString,
             options,
             channel_credentials,
             insecure,

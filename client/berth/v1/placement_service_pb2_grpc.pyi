@@ -36,11 +36,21 @@ class PlacementServiceStub:
     """
     GetReservation: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.GetReservationRequest, _placement_service_pb2.GetReservationResponse]
     """GetReservation is like RenewReservation, but does not extend the reservation."""
+    RenewReservations: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.RenewReservationsRequest, _placement_service_pb2.RenewReservationsResponse]
+    """RenewReservations extends many reservations in one cheap call, and reports those that have ended."""
+    WaitForReservation: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.WaitForReservationRequest, _placement_service_pb2.WaitForReservationResponse]
+    """WaitForReservation keeps an item or a tree of groups in the queue for as long as the call is open, and returns its
+    reservations. Meanwhile it has its priority, may preempt, and may get a standing reservation.
+    """
+    TransferReservation: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.TransferReservationRequest, _placement_service_pb2.TransferReservationResponse]
+    """TransferReservation gives the place of a reservation to another item, atomically. If that item does not fit there,
+    the call fails and the reservation stays.
+    """
     Release: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.ReleaseRequest, _placement_service_pb2.ReleaseResponse]
     """Release frees the capacity of a held reservation."""
     Bind: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.BindRequest, _placement_service_pb2.BindResponse]
     """Bind checks the reservation again, writes the assignment, and returns when the outcome is known. A repeated call
-    waits for the same write.
+    waits for the same write. If an error has the metadata `kept`, the reservation stays: repeat the call.
     """
 
 class PlacementServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -109,6 +119,34 @@ class PlacementServiceServicer(metaclass=_abc_1.ABCMeta):
         """GetReservation is like RenewReservation, but does not extend the reservation."""
 
     @_abc_1.abstractmethod
+    def RenewReservations(
+        self,
+        request: _placement_service_pb2.RenewReservationsRequest,
+        context: _aio.ServicerContext[_placement_service_pb2.RenewReservationsRequest, _abc.Awaitable[_placement_service_pb2.RenewReservationsResponse]],
+    ) -> _abc.Awaitable[_placement_service_pb2.RenewReservationsResponse]:
+        """RenewReservations extends many reservations in one cheap call, and reports those that have ended."""
+
+    @_abc_1.abstractmethod
+    def WaitForReservation(
+        self,
+        request: _placement_service_pb2.WaitForReservationRequest,
+        context: _aio.ServicerContext[_placement_service_pb2.WaitForReservationRequest, _abc.Awaitable[_placement_service_pb2.WaitForReservationResponse]],
+    ) -> _abc.Awaitable[_placement_service_pb2.WaitForReservationResponse]:
+        """WaitForReservation keeps an item or a tree of groups in the queue for as long as the call is open, and returns its
+        reservations. Meanwhile it has its priority, may preempt, and may get a standing reservation.
+        """
+
+    @_abc_1.abstractmethod
+    def TransferReservation(
+        self,
+        request: _placement_service_pb2.TransferReservationRequest,
+        context: _aio.ServicerContext[_placement_service_pb2.TransferReservationRequest, _abc.Awaitable[_placement_service_pb2.TransferReservationResponse]],
+    ) -> _abc.Awaitable[_placement_service_pb2.TransferReservationResponse]:
+        """TransferReservation gives the place of a reservation to another item, atomically. If that item does not fit there,
+        the call fails and the reservation stays.
+        """
+
+    @_abc_1.abstractmethod
     def Release(
         self,
         request: _placement_service_pb2.ReleaseRequest,
@@ -123,7 +161,7 @@ class PlacementServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_placement_service_pb2.BindRequest, _abc.Awaitable[_placement_service_pb2.BindResponse]],
     ) -> _abc.Awaitable[_placement_service_pb2.BindResponse]:
         """Bind checks the reservation again, writes the assignment, and returns when the outcome is known. A repeated call
-        waits for the same write.
+        waits for the same write. If an error has the metadata `kept`, the reservation stays: repeat the call.
         """
 
 def add_PlacementServiceServicer_to_server(servicer: PlacementServiceServicer, server: _aio.Server) -> None: ...

@@ -723,6 +723,7 @@ class Reservation(_message.Message):
     KIND_FIELD_NUMBER: _builtins.int
     DECISION_ID_FIELD_NUMBER: _builtins.int
     WAITING_FOR_FIELD_NUMBER: _builtins.int
+    DEVICES_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     state: Global___ReservationState.ValueType
     owner: _builtins.str
@@ -744,6 +745,10 @@ class Reservation(_message.Message):
 
     @_builtins.property
     def created_at(self) -> _timestamp_pb2.Timestamp: ...
+    @_builtins.property
+    def devices(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReservedDevice]:
+        """The devices that a caller's reservation keeps for the Pod's ResourceClaims. A device plugin chooses its own."""
+
     def __init__(
         self,
         *,
@@ -758,14 +763,46 @@ class Reservation(_message.Message):
         kind: _builtins.str = ...,
         decision_id: _builtins.str = ...,
         waiting_for: _builtins.str = ...,
+        devices: _abc.Iterable[Global___ReservedDevice] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "created_at", b"created_at", "held_until", b"held_until", "item", b"item"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "created_at", b"created_at", "decision_id", b"decision_id", "held_until", b"held_until", "id", b"id", "item", b"item", "kind", b"kind", "owner", b"owner", "requests", b"requests", "state", b"state", "waiting_for", b"waiting_for"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "created_at", b"created_at", "decision_id", b"decision_id", "devices", b"devices", "held_until", b"held_until", "id", b"id", "item", b"item", "kind", b"kind", "owner", b"owner", "requests", b"requests", "state", b"state", "waiting_for", b"waiting_for"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Reservation: _TypeAlias = Reservation  # noqa: Y015
+
+@_typing.final
+class ReservedDevice(_message.Message):
+    """A device, by its names in a ResourceSlice."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CLAIM_FIELD_NUMBER: _builtins.int
+    DRIVER_FIELD_NUMBER: _builtins.int
+    POOL_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    claim: _builtins.str
+    """The name of the ResourceClaim that gets it."""
+    driver: _builtins.str
+    pool: _builtins.str
+    name: _builtins.str
+    def __init__(
+        self,
+        *,
+        claim: _builtins.str = ...,
+        driver: _builtins.str = ...,
+        pool: _builtins.str = ...,
+        name: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["claim", b"claim", "driver", b"driver", "name", b"name", "pool", b"pool"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReservedDevice: _TypeAlias = ReservedDevice  # noqa: Y015
 
 @_typing.final
 class Cause(_message.Message):

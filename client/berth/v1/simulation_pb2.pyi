@@ -544,8 +544,8 @@ class Forecast(_message.Message):
     """With DEPENDS, what decides the outcome. The result's `caveats` have the same text."""
     @_builtins.property
     def verdict(self) -> _resources_pb2.Verdict:
-        """What blocks it, or may. The reason is one of SimulationResult, or DisruptionBudget, NodeUnreachable, OutdatedPod,
-        Paused, PodNotReady, PodReturns, UnfinishedRollout, UpdateRefused or VolumeInUse.
+        """What blocks it, or may. The reason is one of SimulationResult, or DisruptionBudget, JobFails, NoController,
+        NodeUnreachable, OutdatedPod, Paused, PodNotReady, PodReturns, UnfinishedRollout, UpdateRefused or VolumeInUse.
         """
 
     def __init__(
