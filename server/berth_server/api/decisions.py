@@ -5,12 +5,12 @@ dataclasses.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from enum import Enum
 
 import msgspec
 
 from berth_server.api.results import Diagnosis
+from berth_server.objects.frozen import Frozen
 
 
 class Basis(Enum):
@@ -109,8 +109,7 @@ class Decision(msgspec.Struct, frozen=True, gc=False):
     result: Result
 
 
-@dataclass(frozen=True, slots=True)
-class DecisionsRequest:
+class DecisionsRequest(Frozen):
     """Asks for the decisions after `since_id`, or for all stored decisions if `since_id` is empty.
 
     If there are none, the call waits up to `wait` seconds for a new decision.
@@ -121,8 +120,7 @@ class DecisionsRequest:
     wait: float = 0.0
 
 
-@dataclass(frozen=True, slots=True)
-class Gap:
+class Gap(Frozen):
     """Marks decisions that the reader has missed."""
 
     missed: int
@@ -130,8 +128,7 @@ class Gap:
     resume_id: str
 
 
-@dataclass(frozen=True, slots=True)
-class DecisionsResult:
+class DecisionsResult(Frozen):
     """Decisions, oldest first, and the gap before them if there is one. `resume_id` is the next `since_id`."""
 
     decisions: Sequence[Decision]

@@ -4,12 +4,15 @@
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
+from berth_server.objects.frozen import Frozen
+
 POSTPONED: Final = "Postponed"
 """The `why` of a RESERVATION_CONFLICT that only asks a driver to let a key of higher priority go first."""
+KEPT: Final = "kept"
+"""The key in the metadata of a failed bind whose reservation stays, so that the caller can repeat the call."""
 
 
 class Reason(Enum):
@@ -45,8 +48,7 @@ class Reason(Enum):
     INTERNAL = "INTERNAL"
 
 
-@dataclass(frozen=True, slots=True)
-class FieldViolation:
+class FieldViolation(Frozen):
     """An invalid request field: its path in the proto message, and a sentence that says how to fix it."""
 
     field: str

@@ -1,9 +1,11 @@
 """The requests and results of Explain and ExplainPending, as plain values without protobuf."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from datetime import datetime
 from enum import Enum
+
+import msgspec
 
 from berth_server.api.requests import ExistingItem, ItemRef, ReadOptions
 from berth_server.api.results import PendingItem, PlanResult, ReasonCount, Rejection, ScoredCandidate
@@ -11,21 +13,22 @@ from berth_server.api.verdict import PLACED, Verdict, VerdictCode
 from berth_server.objects.advice import REFUSED, Cause, MissingReplicas, Remedy
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.followed import Api
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.read_only import read_only
 from berth_server.objects.selectors import EVERYTHING, Selector
 
 MayList = Callable[[Api, str], Awaitable[bool]]
 """Whether the caller may list a resource of the API server in a namespace. Raises PlacementError."""
 
 
-@dataclass(frozen=True, slots=True)
-class ExplainRequest:
+class ExplainRequest(Frozen):
     """Asks why an item is pending or where it is placed.
 
     `matrix_rows` is the maximum number of candidates in the table of plugin results. 0 omits the table.
     """
 
     item: ItemRef
-    read: ReadOptions = field(default_factory=ReadOptions)
+    read: ReadOptions = msgspec.field(default_factory=ReadOptions)
     matrix_rows: int = 0
     may_list: MayList | None = None
     """None if the caller may see all that the server can read."""
@@ -43,7 +46,7 @@ class ReportMeaning(Enum):
     NOT_ADMITTED = "NotAdmitted"
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class Report:
     """What the program `source` has said about the object `kind`/`name`, in an Event or a condition."""
 
@@ -58,8 +61,7 @@ class Report:
     """The seconds since an Event last happened."""
 
 
-@dataclass(frozen=True, slots=True)
-class QueuePlace:
+class QueuePlace(Frozen):
     """An item's position in the queue."""
 
     item: PendingItem
@@ -69,8 +71,7 @@ class QueuePlace:
     """The number of items in the same queue state and pool."""
 
 
-@dataclass(frozen=True, slots=True)
-class ExpectedStart:
+class ExpectedStart(Frozen):
     """When a pending item is expected to be placed, if `assumption` holds."""
 
     earliest: datetime
@@ -78,16 +79,14 @@ class ExpectedStart:
     assumption: str
 
 
-@dataclass(frozen=True, slots=True)
-class MatrixRow:
+class MatrixRow(Frozen):
     """One candidate with the rejections of all filters. A feasible candidate has all its scores instead."""
 
     scored: ScoredCandidate
     rejections: Sequence[Rejection] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Matrix:
+class Matrix(Frozen):
     """A table of plugin results for each candidate. `left_out` counts the candidates that are not shown."""
 
     filters: Sequence[str]
@@ -96,16 +95,14 @@ class Matrix:
     left_out: int
 
 
-@dataclass(frozen=True, slots=True)
-class NearestCandidate:
+class NearestCandidate(Frozen):
     """The candidate that shows the cause, with one entry for each filter that rejects it."""
 
     candidate: CandidateRef
     reasons: Sequence[ReasonCount]
 
 
-@dataclass(frozen=True, slots=True)
-class ExplainResult:
+class ExplainResult(Frozen):
     """Why an item is pending, or where it is placed."""
 
     reason: str
@@ -131,21 +128,19 @@ class ExplainResult:
     reports: Sequence[Report] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class ExplainPendingRequest:
+class ExplainPendingRequest(Frozen):
     """Asks for the causes of all pending items. An empty `namespace` or `workload` (`Kind/name`) selects all."""
 
     namespace: str = ""
     selector: Selector = EVERYTHING
     workload: str = ""
     max_names: int = 100
-    read: ReadOptions = field(default_factory=ReadOptions)
+    read: ReadOptions = msgspec.field(default_factory=ReadOptions)
     may_list: MayList | None = None
     """As in `ExplainRequest`."""
 
 
-@dataclass(frozen=True, slots=True)
-class PendingWorkload:
+class PendingWorkload(Frozen):
     """A top-level controller, or an item without one, and the number of its items that wait for one cause."""
 
     namespace: str
@@ -154,8 +149,7 @@ class PendingWorkload:
     count: int
 
 
-@dataclass(frozen=True, slots=True)
-class PendingCause:
+class PendingCause(Frozen):
     """The items that wait for the same cause, oldest first. `example` explains the first."""
 
     kind: str
@@ -169,8 +163,7 @@ class PendingCause:
     unschedulable: bool
 
 
-@dataclass(frozen=True, slots=True)
-class Stalled:
+class Stalled(Frozen):
     """A workload that lacks `missing` of its `wanted` items, or an item that has started and waits for a resize."""
 
     namespace: str
@@ -191,8 +184,15 @@ class Stalled:
         return Verdict(code, self.cause.reason, f"{subject} lacks Pods: {self.cause.message}")
 
 
-@dataclass(frozen=True, slots=True)
-class ExplainPendingResult:
+class WorkloadState(Frozen):
+    """What a workload's own spec and status say."""
+
+    exists: bool
+    summary: str = ""
+    facts: Sequence[str] = ()
+
+
+class ExplainPendingResult(Frozen):
     """The most frequent causes, the number of pending items, and the number of selected items in any phase."""
 
     causes: Sequence[PendingCause]
@@ -204,3 +204,6 @@ class ExplainPendingResult:
     incomplete: bool = False
     stalled: Sequence[Stalled] = ()
     stalled_count: int = 0
+    unready_causes: Sequence[PendingCause] = ()
+    unready: int = 0
+    workload: WorkloadState | None = None

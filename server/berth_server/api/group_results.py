@@ -5,7 +5,6 @@ candidates. A domain is one value of a group's topology key, such as one rack.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from datetime import datetime
 from enum import Enum
 
@@ -14,6 +13,7 @@ from berth_server.api.results import BindResult, Diagnosis, Failure, Reservation
 from berth_server.api.verdict import FITS, Verdict
 from berth_server.framework.contracts import Lack
 from berth_server.objects.candidate import CandidateRef, PoolKey
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
 
 
@@ -35,8 +35,7 @@ class GroupOutcome(Enum):
         return self in (GroupOutcome.FITS, GroupOutcome.SCHEDULED)
 
 
-@dataclass(frozen=True, slots=True)
-class MemberResult:
+class MemberResult(Frozen):
     """A member's planned or actual candidate, or the reason why it has none."""
 
     kind: str
@@ -55,8 +54,7 @@ class MemberResult:
     """The scheduling constraints that Berth did not evaluate."""
 
 
-@dataclass(frozen=True, slots=True)
-class NearestMiss:
+class NearestMiss(Frozen):
     """How close a PodGroup came to fitting."""
 
     pod_group: str
@@ -68,8 +66,7 @@ class NearestMiss:
     """For each scarce resource, what the required members need in total and what is free."""
 
 
-@dataclass(frozen=True, slots=True)
-class DomainResult:
+class DomainResult(Frozen):
     """The result of trying a group in one topology domain."""
 
     value: str
@@ -86,8 +83,7 @@ class DomainResult:
     nearest_miss: NearestMiss | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class GroupName:
+class GroupName(Frozen):
     """Identifies a group."""
 
     kind: str
@@ -96,8 +92,7 @@ class GroupName:
     uid: str
 
 
-@dataclass(frozen=True, slots=True)
-class Counts:
+class Counts(Frozen):
     """A group's minimum, and the numbers of members in its whole subtree."""
 
     minimum: int
@@ -107,8 +102,7 @@ class Counts:
     placed: int
 
 
-@dataclass(frozen=True, slots=True)
-class GroupResult:
+class GroupResult(Frozen):
     """The result for one group of a tree. `domain` is the chosen value of `topology_key`."""
 
     group: GroupName
@@ -124,8 +118,7 @@ class GroupResult:
     search: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class PlanGroupResult:
+class PlanGroupResult(Frozen):
     """The result of evaluating a group tree."""
 
     snapshot: SnapshotInfo
@@ -142,8 +135,7 @@ class PlanGroupResult:
     """The verdict on the member that the request names, if the tree fits without it."""
 
 
-@dataclass(frozen=True, slots=True)
-class ReserveGroupResult:
+class ReserveGroupResult(Frozen):
     """The result of reserving a group tree."""
 
     plan: PlanGroupResult
@@ -156,16 +148,14 @@ class ReserveGroupResult:
     reservation_id: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class MemberBound:
+class MemberBound(Frozen):
     """The result of binding one member. A failure does not undo the binds of other members."""
 
     item: ExistingItem
     result: BindResult | Failure
 
 
-@dataclass(frozen=True, slots=True)
-class BindGroupResult:
+class BindGroupResult(Frozen):
     """The result for each member that was to be bound."""
 
     members: Sequence[MemberBound]
@@ -190,8 +180,7 @@ class GroupState(Enum):
     INVALID = "Invalid"
 
 
-@dataclass(frozen=True, slots=True)
-class GroupSummary:
+class GroupSummary(Frozen):
     """One row in a list of groups. The counts include the members of all descendant groups."""
 
     group: Group

@@ -4,12 +4,12 @@ import base64
 import re
 from bisect import bisect_right, insort
 from collections.abc import AsyncIterable, Callable, Mapping, Sequence
-from dataclasses import dataclass
 from hashlib import sha256
 from operator import itemgetter
 from typing import Final, TypeVar
 
 from berth_server.api.errors import FieldViolation, PlacementError, Reason
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.selectors import EVERYTHING, Selector
 
 _SEPARATOR = "\x1f"
@@ -17,8 +17,7 @@ T = TypeVar("T")
 DEFAULT_ROWS: Final = 100
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ListQuery:
+class ListQuery(Frozen, kw_only=True):
     """Asks for one page of a list. An empty field selects everything, and a list ignores the fields that it lacks."""
 
     kind: str = ""

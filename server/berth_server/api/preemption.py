@@ -4,24 +4,25 @@ A preemptor is the Pod, Run or tree of groups that needs capacity.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
+
+import msgspec
 
 from berth_server.api.requests import GroupRef, InlineGroup, ItemRef, ReadOptions
 from berth_server.api.results import SnapshotInfo
 from berth_server.api.verdict import FITS, Verdict
+from berth_server.objects.frozen import Frozen
 
 MAX_LISTED: Final = 5000
 """The most entries in each list of victims, awaited items and budgets in a response."""
 
 
-@dataclass(frozen=True, slots=True)
-class PreviewRequest:
+class PreviewRequest(Frozen):
     """Asks what would be evicted for a preemptor. A member of a group stands for its whole tree."""
 
     what: ItemRef | GroupRef | InlineGroup
-    read: ReadOptions = field(default_factory=ReadOptions)
+    read: ReadOptions = msgspec.field(default_factory=ReadOptions)
 
 
 class PreviewOutcome(Enum):
@@ -35,8 +36,7 @@ class PreviewOutcome(Enum):
     SCHEDULED = "Scheduled"
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class Victim:
+class Victim(Frozen, order=True):
     """An item that must go before the preemptor fits."""
 
     namespace: str
@@ -50,8 +50,7 @@ class Victim:
     owner: str = ""
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class BrokenBudget:
+class BrokenBudget(Frozen, order=True):
     """A PodDisruptionBudget that allows fewer evictions than the preemption needs."""
 
     namespace: str
@@ -60,8 +59,7 @@ class BrokenBudget:
     evictions: int
 
 
-@dataclass(frozen=True, slots=True)
-class Evictions:
+class Evictions(Frozen):
     """What a preemption takes from others. Redaction shortens the lists and keeps the counts."""
 
     victims: Sequence[Victim] = ()
@@ -74,8 +72,7 @@ class Evictions:
     """The number of evictions beyond a budget."""
 
 
-@dataclass(frozen=True, slots=True)
-class PreemptorPlacement:
+class PreemptorPlacement(Frozen):
     """The candidate to which the preemptor, or one of its members, would go."""
 
     kind: str
@@ -84,8 +81,7 @@ class PreemptorPlacement:
     candidate: str
 
 
-@dataclass(frozen=True, slots=True)
-class PreviewResult:
+class PreviewResult(Frozen):
     """What a preemption would do."""
 
     snapshot: SnapshotInfo
@@ -94,7 +90,7 @@ class PreviewResult:
     reason: str = ""
     message: str = ""
     priority: int = 0
-    evictions: Evictions = field(default_factory=Evictions)
+    evictions: Evictions = msgspec.field(default_factory=Evictions)
     placements: Sequence[PreemptorPlacement] = ()
     unplaced: int = 0
     caveats: Sequence[str] = ()

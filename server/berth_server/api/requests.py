@@ -3,8 +3,8 @@
 An inline group is given as manifests, and need not exist in the cluster.
 """
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import field
 from enum import Enum
 from typing import Final
 
@@ -13,6 +13,8 @@ from msgspec import Struct
 from berth_server.api.errors import PlacementError, Reason, invalid_field
 from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import CandidateRef
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.read_only import read_only
 
 MAX_VALUES: Final = 5000
 """The most values in one manifest, counting lists and objects too. A large Deployment has about 400.
@@ -43,7 +45,7 @@ class ExistingItem(Struct, frozen=True):
     """The call waits until the server's watch has reached this resourceVersion. 0 means no wait."""
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class HypotheticalItem:
     """An item that is given as a manifest and need not exist in the cluster."""
 
@@ -63,6 +65,8 @@ class HypotheticalItem:
 
 
 ItemRef = ExistingItem | HypotheticalItem
+Authorize = Callable[[str], Awaitable[None]]
+"""Raises PlacementError unless the caller may reserve in a namespace, which only the service can tell from an ID."""
 
 
 class ReadOptions(Struct, frozen=True):
@@ -78,8 +82,7 @@ class ReadOptions(Struct, frozen=True):
 _DEFAULT_READ: Final = ReadOptions()
 
 
-@dataclass(frozen=True, slots=True)
-class FilterRequest:
+class FilterRequest(Frozen):
     """Asks which candidates are feasible for an item. `page_token` comes from the previous response."""
 
     item: ItemRef
@@ -89,8 +92,7 @@ class FilterRequest:
     page_token: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class ScoreRequest:
+class ScoreRequest(Frozen):
     """Asks for a ranking of the candidates. If `candidates` is set, only those names are returned."""
 
     item: ItemRef
@@ -112,8 +114,7 @@ class PlanRequest(Struct, frozen=True):
     attempt_id: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class GroupRef:
+class GroupRef(Frozen):
     """A reference to a PodGroup or CompositePodGroup in the cluster. The fields are as in `ExistingItem`."""
 
     kind: str
@@ -123,8 +124,7 @@ class GroupRef:
     min_version: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class InlineObject:
+class InlineObject(Frozen):
     """The manifest of a group or a member."""
 
     field: str
@@ -140,24 +140,21 @@ MAX_MEMBERS: Final = 5000
 """The maximum number of members in an inline group."""
 
 
-@dataclass(frozen=True, slots=True)
-class InlineGroup:
+class InlineGroup(Frozen):
     """The group tree that would exist if these objects were applied. They must all be in one namespace."""
 
     namespace: str
     objects: tuple[InlineObject, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class PlanGroupRequest:
+class PlanGroupRequest(Frozen):
     """Asks for a dry run of the whole tree that a group or member belongs to."""
 
     what: GroupRef | ExistingItem | InlineGroup
     read: ReadOptions = _DEFAULT_READ
 
 
-@dataclass(frozen=True, slots=True)
-class ReserveGroupRequest:
+class ReserveGroupRequest(Frozen):
     """Asks to reserve capacity for a whole group tree, all or nothing."""
 
     what: GroupRef | ExistingItem
@@ -170,8 +167,7 @@ class ReserveGroupRequest:
     """Whether the result should describe every group and member."""
 
 
-@dataclass(frozen=True, slots=True)
-class BindGroupRequest:
+class BindGroupRequest(Frozen):
     """Asks to bind all members of a tree that `owner` has reserved."""
 
     what: GroupRef | ExistingItem
@@ -180,8 +176,7 @@ class BindGroupRequest:
     read: ReadOptions = _DEFAULT_READ
 
 
-@dataclass(frozen=True, slots=True)
-class ReleaseGroupRequest:
+class ReleaseGroupRequest(Frozen):
     """Asks to release a tree's reservations. With `of_others`, they may belong to any owner."""
 
     what: GroupRef | ExistingItem
@@ -190,8 +185,7 @@ class ReleaseGroupRequest:
     read: ReadOptions = _DEFAULT_READ
 
 
-@dataclass(frozen=True, slots=True)
-class ReserveRequest:
+class ReserveRequest(Frozen):
     """Asks to reserve a named candidate for `hold` seconds."""
 
     item: ExistingItem
@@ -203,17 +197,51 @@ class ReserveRequest:
     attempt_id: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class RenewRequest:
+class RenewRequest(Frozen):
     """Asks to check a reservation, and to hold it for `hold` more seconds. With 0, it only reads the reservation."""
 
     reservation_id: str
     owner: str
     hold: float = 0.0
+    authorize: Authorize | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class ReleaseRequest:
+class Renewal(Frozen):
+    """Reservations that have the same owner and term."""
+
+    reservation_ids: Sequence[str]
+    owner: str
+    hold: float
+
+
+class RenewBatchRequest(Frozen):
+    """Asks to extend many reservations."""
+
+    renewals: Sequence[Renewal]
+    authorize: Authorize | None = None
+
+
+class WaitRequest(Frozen):
+    """Asks to wait in the queue for at most `wait` seconds, and to get the resulting reservations."""
+
+    what: GroupRef | ExistingItem
+    owner: str
+    wait: float
+    hold: float = 30.0
+    read: ReadOptions = _DEFAULT_READ
+
+
+class TransferRequest(Frozen):
+    """Asks to give the place of a reservation to another item."""
+
+    reservation_id: str
+    item: ExistingItem
+    owner: str
+    hold: float = 30.0
+    read: ReadOptions = _DEFAULT_READ
+
+
+class ReleaseRequest(Frozen):
     """Asks to release a HELD reservation. With `of_others`, it may belong to any owner."""
 
     reservation_id: str
@@ -221,8 +249,7 @@ class ReleaseRequest:
     of_others: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class BindRequest:
+class BindRequest(Frozen):
     """Asks to bind an item."""
 
     what: "str | tuple[ExistingItem, CandidateRef]"

@@ -4,19 +4,20 @@ A key is a queue entry: an item or a tree of groups. The view is the server's ca
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from datetime import datetime
 from enum import Enum
 from typing import Generic, TypeVar
 
 from msgspec import Struct
 
-from berth_server.api.errors import Reason
+from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ExistingItem
 from berth_server.api.verdict import FITS, Verdict
 from berth_server.framework.contracts import Lack
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid
+from berth_server.objects.assumptions import ReservedDevice
 from berth_server.objects.candidate import CandidateRef, PoolKey
+from berth_server.objects.frozen import Frozen
 
 T = TypeVar("T")
 
@@ -33,8 +34,7 @@ class SnapshotInfo(Struct, frozen=True):
     reservations_included: bool = True
 
 
-@dataclass(frozen=True, slots=True)
-class Rejection:
+class Rejection(Frozen):
     """Why a plugin rejects one candidate."""
 
     plugin: str
@@ -43,8 +43,7 @@ class Rejection:
     lacks: Sequence[Lack] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class ReasonCount:
+class ReasonCount(Frozen):
     """A rejection reason, and the number of candidates that were rejected for it."""
 
     plugin: str
@@ -58,8 +57,7 @@ class ReasonCount:
     missing_kind: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Diagnosis:
+class Diagnosis(Frozen):
     """The result of filtering a pool."""
 
     considered: int
@@ -71,16 +69,14 @@ class Diagnosis:
     """The item's scheduling constraints that Berth did not evaluate."""
 
 
-@dataclass(frozen=True, slots=True)
-class FilterRow:
+class FilterRow(Frozen):
     """One candidate's verdict; feasible when `rejections` is empty."""
 
     candidate: CandidateRef
     rejections: Sequence[Rejection] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class FilterResult:
+class FilterResult(Frozen):
     """One page of filter results, sorted by candidate name."""
 
     snapshot: SnapshotInfo
@@ -115,8 +111,7 @@ class ScoredCandidate(Struct, frozen=True):
     rejection: Rejection | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class ScoreResult:
+class ScoreResult(Frozen):
     """The ranking, best first."""
 
     snapshot: SnapshotInfo
@@ -156,6 +151,15 @@ class ReservationInfo(Struct, frozen=True):
     created_at: datetime
     decision_id: str = ""
     waiting_for: str = ""
+    devices: Sequence[ReservedDevice] = ()
+
+
+class WaitResult(Frozen):
+    """The reservations that a wait in the queue has led to, or else why there are none."""
+
+    reservations: Sequence[ReservationInfo] = ()
+    reason: str = ""
+    message: str = ""
 
 
 class Reserved(Struct, frozen=True):
@@ -164,8 +168,7 @@ class Reserved(Struct, frozen=True):
     reservation: ReservationInfo
 
 
-@dataclass(frozen=True, slots=True)
-class Fits:
+class Fits(Frozen):
     """A dry run found a candidate.
 
     `reservation` is set if the item is already reserved, and `group` is set if the item belongs to a group.
@@ -176,16 +179,14 @@ class Fits:
     group: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Unschedulable:
+class Unschedulable(Frozen):
     """Nothing fits; the diagnosis says why."""
 
     reservation: ReservationInfo | None = None
     group: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class AlreadyReserved:
+class AlreadyReserved(Frozen):
     """The same owner has already reserved the item."""
 
     reservation: ReservationInfo
@@ -194,8 +195,7 @@ class AlreadyReserved:
 PlanOutcome = Reserved | Fits | Unschedulable | Ineligible | AlreadyReserved | AlreadyAssigned | Invalid
 
 
-@dataclass(frozen=True, slots=True)
-class PlanResult:
+class PlanResult(Frozen):
     """The result of Plan. `best` lists the top-scoring candidates, and may be empty."""
 
     snapshot: SnapshotInfo
@@ -211,17 +211,20 @@ class PlanResult:
         return self.result.reservation.id if isinstance(self.result, (Reserved, AlreadyReserved)) else ""
 
 
-@dataclass(frozen=True, slots=True)
-class Failure:
+class Failure(Frozen):
     """The error of one entry in a batch. Outside a batch, the same request would have raised this error."""
 
     reason: Reason
     message: str
     metadata: Mapping[str, str]
 
+    @classmethod
+    def of(cls, error: PlacementError) -> "Failure":
+        """Return an error as an entry of a batch."""
+        return cls(error.reason, error.message, error.metadata)
 
-@dataclass(frozen=True, slots=True)
-class ReserveResult:
+
+class ReserveResult(Frozen):
     """The reservation that was created or renewed."""
 
     snapshot: SnapshotInfo
@@ -235,8 +238,7 @@ class BindOutcome(Enum):
     ALREADY_BOUND = "ALREADY_BOUND"
 
 
-@dataclass(frozen=True, slots=True)
-class BindResult:
+class BindResult(Frozen):
     """A completed assignment. `version` is a resourceVersion at which the item is assigned."""
 
     outcome: BindOutcome
@@ -244,8 +246,7 @@ class BindResult:
     version: int
 
 
-@dataclass(frozen=True, slots=True)
-class PoppedItem:
+class PoppedItem(Frozen):
     """An item or group tree that a driver has popped from the queue.
 
     The attempt lasts until the driver calls Done, or until `lease_until` (monotonic seconds) at the latest.
@@ -273,8 +274,7 @@ class PendingState(Enum):
     NOT_QUEUED = "NOT_QUEUED"
 
 
-@dataclass(frozen=True, slots=True)
-class PendingItem:
+class PendingItem(Frozen):
     """An item or group tree in the queue."""
 
     kind: str
@@ -301,8 +301,7 @@ class PendingItem:
     wait_until: datetime | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class QueueStats:
+class QueueStats(Frozen):
     """The number of keys in each state, and the attempts that were popped and done since the server started."""
 
     items: Mapping[str, int]
@@ -311,8 +310,7 @@ class QueueStats:
     brake: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class ItemSummary:
+class ItemSummary(Frozen):
     """One row in a list of items."""
 
     kind: str
@@ -331,8 +329,7 @@ class ItemSummary:
     priority: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class CandidateSummary:
+class CandidateSummary(Frozen):
     """One row in a list of candidates."""
 
     candidate: CandidateRef
@@ -348,8 +345,7 @@ class CandidateSummary:
     taints: Sequence[str] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Page(Generic[T]):
+class Page(Frozen, Generic[T]):
     """One page of a list."""
 
     rows: Sequence[T]

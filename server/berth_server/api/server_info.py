@@ -1,14 +1,13 @@
 """The response of GetServerInfo as plain values, without protobuf."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from datetime import datetime
 
 from berth_server.objects.followed import Absence
+from berth_server.objects.frozen import Frozen
 
 
-@dataclass(frozen=True, slots=True)
-class PluginInfo:
+class PluginInfo(Frozen):
     """One plugin of a profile. `weight` is 0 if the plugin does not score."""
 
     name: str
@@ -16,16 +15,14 @@ class PluginInfo:
     arguments: Mapping[str, str]
 
 
-@dataclass(frozen=True, slots=True)
-class ProfileInfo:
+class ProfileInfo(Frozen):
     """A scheduling profile, with its plugins in the order in which they run."""
 
     name: str
     plugins: Sequence[PluginInfo]
 
 
-@dataclass(frozen=True, slots=True)
-class ViewInfo:
+class ViewInfo(Frozen):
     """The state of the server's view of one kind."""
 
     kind: str
@@ -41,8 +38,7 @@ class ViewInfo:
     """What Berth cannot do because it has no permission to list the kind."""
 
 
-@dataclass(frozen=True, slots=True)
-class ClusterInfo:
+class ClusterInfo(Frozen):
     """The cluster that the server answers about. `api_server` is empty for files."""
 
     name: str = ""
@@ -50,8 +46,7 @@ class ClusterInfo:
     uid: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class ServerInfo:
+class ServerInfo(Frozen):
     """The version, role and state of the replica that answered."""
 
     version: str
@@ -65,3 +60,4 @@ class ServerInfo:
     brake: str = ""
     as_of: datetime | None = None
     cluster: ClusterInfo | None = None
+    revision: str = ""

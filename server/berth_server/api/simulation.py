@@ -4,9 +4,10 @@ Each `field` attribute is the object's path in the request, for use in error mes
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final, NamedTuple
+
+import msgspec
 
 from berth_server.api.group_results import PlanGroupResult
 from berth_server.api.preemption import PreviewResult
@@ -15,6 +16,7 @@ from berth_server.api.results import Diagnosis, SnapshotInfo
 from berth_server.api.verdict import FITS, Verdict, VerdictCode, worst
 from berth_server.objects.advice import Cause, Remedy
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.updates import UpdatePolicy
@@ -23,8 +25,7 @@ MAX_PLACED: Final = 50_000
 """The maximum number of items that one simulation places."""
 
 
-@dataclass(frozen=True, slots=True)
-class Step:
+class Step(Frozen):
     """One item or group to place."""
 
     field: str
@@ -58,8 +59,7 @@ class Step:
         return self.fill or self.count is not None
 
 
-@dataclass(frozen=True, slots=True)
-class CandidateKey:
+class CandidateKey(Frozen):
     """Identifies a candidate by name."""
 
     kind: str
@@ -68,8 +68,7 @@ class CandidateKey:
     name: str
 
 
-@dataclass(frozen=True, slots=True)
-class Add:
+class Add(Frozen):
     """Adds `count` copies of a candidate."""
 
     field: str
@@ -80,8 +79,7 @@ class Add:
     """Quantities that override the capacity of the copies, by resource."""
 
 
-@dataclass(frozen=True, slots=True)
-class Resize:
+class Resize(Frozen):
     """Changes a candidate's capacity for some resources."""
 
     field: str
@@ -89,24 +87,21 @@ class Resize:
     capacity: Mapping[str, str]
 
 
-@dataclass(frozen=True, slots=True)
-class Cordon:
+class Cordon(Frozen):
     """Marks a candidate as unschedulable."""
 
     field: str
     what: CandidateKey
 
 
-@dataclass(frozen=True, slots=True)
-class Without:
+class Without(Frozen):
     """Removes a candidate with its items, a group with its members, or a single item."""
 
     field: str
     what: CandidateKey | ExistingItem | GroupRef
 
 
-@dataclass(frozen=True, slots=True)
-class Drain:
+class Drain(Frozen):
     """Cordons a candidate, and evicts its items so that they are placed again."""
 
     field: str
@@ -116,13 +111,12 @@ class Drain:
 Change = Add | Resize | Cordon | Without | Drain
 
 
-@dataclass(frozen=True, slots=True)
-class SimulateRequest:
+class SimulateRequest(Frozen):
     """Asks to apply the changes and then place the steps in order."""
 
     steps: Sequence[Step]
     changes: Sequence[Change] = ()
-    read: ReadOptions = field(default_factory=ReadOptions)
+    read: ReadOptions = msgspec.field(default_factory=ReadOptions)
     objects: Sequence[HypotheticalItem] = ()
     """Related objects, such as claims and classes, to apply first."""
     copies: int = 0
@@ -173,18 +167,18 @@ class Completion(Enum):
     STUCK = 3
 
 
-@dataclass(frozen=True, slots=True)
-class StepForecast:
+class StepForecast(Frozen):
     """How a rollout or a drain ends for one workload. `verdict` and `fix` are about what blocks it, or may."""
 
     outcome: Completion
     verdict: Verdict = FITS
     fix: str = ""
     depends_on: str = ""
+    public_fix: str = ""
+    """Replaces a `fix` that names a zone, for callers who may not list Nodes."""
 
 
-@dataclass(frozen=True, slots=True)
-class RolloutResult:
+class RolloutResult(Frozen):
     """How far a controller gets with replacing its Pods."""
 
     completes: bool
@@ -195,8 +189,7 @@ class RolloutResult:
     verdict: Verdict
 
 
-@dataclass(frozen=True, slots=True)
-class StepResult:
+class StepResult(Frozen):
     """The result of one step."""
 
     step: Step
@@ -205,7 +198,7 @@ class StepResult:
     """The pools whose candidates the result describes."""
     placed: int = 0
     """The number of copies that were placed."""
-    placements: Mapping[str, int] = field(default_factory=dict)
+    placements: Mapping[str, int] = msgspec.field(default_factory=dict)
     """The number of items placed on each candidate, by name."""
     last: Verdict = FITS
     """The verdict on the last copy that was tried."""
@@ -252,8 +245,7 @@ class StepResult:
         return FITS if self.last.code is VerdictCode.NOT_JUDGED else self.last
 
 
-@dataclass(frozen=True, slots=True)
-class Added:
+class Added(Frozen):
     """The candidates that one change added."""
 
     like: str
@@ -262,8 +254,7 @@ class Added:
     """The number of DaemonSet Pods and static Pods that each of them got."""
 
 
-@dataclass(frozen=True, slots=True)
-class SimulateResult:
+class SimulateResult(Frozen):
     """One result for each step, and one for each owner of evicted items."""
 
     snapshot: SnapshotInfo

@@ -4,7 +4,7 @@
 change results, and does not log reads. Its lines contain no tokens, labels or request bodies.
 """
 
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Mapping, Sequence
 from typing import TypeVar
 
 from typing_extensions import override
@@ -106,6 +106,33 @@ class AuditedService(Service):
         """Only a failure is logged, because a holder renews every few seconds."""
         about = self._reserved(request.reservation_id)
         return await self._logging_failure("renew", request.owner, self._service.renew(request), about)
+
+    @override
+    async def renew_batch(self, request: requests.RenewBatchRequest) -> Mapping[str, results.Failure]:
+        """Logs one line if any renewal fails."""
+        failures = await self._logging_failure("renew_batch", audited_caller(), self._service.renew_batch(request), {})
+        if failures:
+            self._audit("renew_batch", audited_caller(), "PartlyRenewed", {"failed": str(len(failures))})
+        return failures
+
+    @override
+    async def wait_for_reservation(self, request: requests.WaitRequest) -> results.WaitResult:
+        """Logs one line when the wait ends."""
+        about = _named(request.what)
+        answer = await self._logging_failure("wait", request.owner, self._service.wait_for_reservation(request), about)
+        self._audit(
+            "wait", request.owner, answer.reason or "Reserved", {**about, "members": str(len(answer.reservations))}
+        )
+        return answer
+
+    @override
+    async def transfer(self, request: requests.TransferRequest) -> results.ReservationInfo:
+        about = {**_item(request.item), "from_reservation": request.reservation_id}
+        answer = await self._logging_failure("transfer", request.owner, self._service.transfer(request), about)
+        self._audit(
+            "transfer", request.owner, "Reserved", {**about, "candidate": answer.candidate.name, **_ids(answer)}
+        )
+        return answer
 
     @override
     async def release(self, request: requests.ReleaseRequest) -> bool:

@@ -5,8 +5,9 @@ the request is decoded, so they authorize the same namespace that the service us
 bypasses them.
 """
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import TypeVar
 
 from typing_extensions import override
@@ -121,9 +122,24 @@ class AuthorizingService(Service):
     @override
     async def renew(self, request: requests.RenewRequest) -> results.ReservationInfo:
         """A caller whose right was taken away cannot keep what it holds."""
-        if (held := self._service.reservation(request.reservation_id)) is not None:
-            await self._check(rights.RESERVE, held.namespace)
-        return await self._service.renew(request)
+        return await self._service.renew(replace(request, authorize=partial(self._check, rights.RESERVE)))
+
+    @override
+    async def renew_batch(self, request: requests.RenewBatchRequest) -> Mapping[str, results.Failure]:
+        """A denial in one namespace does not fail the renewals in others."""
+        return await self._service.renew_batch(replace(request, authorize=partial(self._check, rights.RESERVE)))
+
+    @override
+    async def wait_for_reservation(self, request: requests.WaitRequest) -> results.WaitResult:
+        """The message is that of the item's status, so it needs no redaction."""
+        await self._check(rights.RESERVE, request.what.namespace)
+        return await self._service.wait_for_reservation(request)
+
+    @override
+    async def transfer(self, request: requests.TransferRequest) -> results.ReservationInfo:
+        """As in `release`, the owner needs no right to give up the first reservation."""
+        await self._check(rights.RESERVE, request.item.namespace)
+        return await self._service.transfer(request)
 
     @override
     async def release(self, request: requests.ReleaseRequest) -> bool:
@@ -200,13 +216,9 @@ class AuthorizingInspection(Inspection):
         await self._authorizer.check(rights.READ.within(request.namespace))
         await self._authorizer.check(rights.ITEMS.within(request.namespace))
         answer = await self._inspection.explain_pending(replace(request, may_list=self._may_list_itself))
-        causes = [
-            replace(pending, example=await self._of_item(pending.example))
-            if await self._may_list(pending.example.plan.pool)
-            else cause(pending)
-            for pending in answer.causes
-        ]
-        return replace(answer, causes=causes)
+        causes = [await self._of_pending(pending) for pending in answer.causes]
+        unready = [await self._of_pending(pending) for pending in answer.unready_causes]
+        return replace(answer, causes=causes, unready_causes=unready)
 
     @override
     async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
@@ -236,7 +248,7 @@ class AuthorizingInspection(Inspection):
         return await self._of_preview(await self._inspection.preview_preemption(request))
 
     async def _may_list_itself(self, api: Api, namespace: str) -> bool:
-        """Events and Kueue's Workloads are quoted whole, so they need the caller's own right on the API server."""
+        """Events and workloads are quoted, so they need the caller's own right on the API server."""
         return await self._authorizer.allows(Right("list", api.plural, namespace, api.group))
 
     async def _of_step(self, step: simulation.StepResult) -> simulation.StepResult:
@@ -247,6 +259,11 @@ class AuthorizingInspection(Inspection):
         named = namespaces_of(answer)
         visible = await self._listable(named)
         return answer if visible == named else previewed(answer, visible)
+
+    async def _of_pending(self, pending: explanation.PendingCause) -> explanation.PendingCause:
+        if await self._may_list(pending.example.plan.pool):
+            return replace(pending, example=await self._of_item(pending.example))
+        return cause(pending)
 
     async def _of_item(self, answer: explanation.ExplainResult) -> explanation.ExplainResult:
         answer = replace(answer, cause=await self._of_cause(answer.cause))

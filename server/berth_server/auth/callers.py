@@ -1,10 +1,10 @@
 """The identity of the current caller."""
 
 from contextvars import ContextVar
-from dataclasses import dataclass
 from typing import Final
 
 from berth_server.objects.access import User
+from berth_server.objects.frozen import Frozen
 
 UNIX_IDENTITY: Final = "unix"
 LOCAL_IDENTITY: Final = "local"
@@ -12,8 +12,7 @@ CERTIFICATE: Final = "cert:"
 USER: Final = "user:"
 
 
-@dataclass(frozen=True, slots=True)
-class Caller:
+class Caller(Frozen):
     """An authenticated caller. `user` is None for a trusted caller, which has every right."""
 
     identity: str

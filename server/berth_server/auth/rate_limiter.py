@@ -1,11 +1,11 @@
 """Limits the call rate of each caller, so that one caller cannot monopolize the event loop."""
 
 from collections import OrderedDict
-from dataclasses import dataclass
 from typing import Final
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.objects.clock import Clock
+from berth_server.objects.frozen import Mutable
 
 CALLS_PER_SECOND: Final = 1000.0
 BURST: Final = 2000.0
@@ -16,8 +16,7 @@ _SHORTEST: Final = 0.001
 """The shortest wait, in seconds."""
 
 
-@dataclass(slots=True)
-class _Bucket:
+class _Bucket(Mutable):
     left: float
     at: float
 

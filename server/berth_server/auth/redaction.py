@@ -31,7 +31,10 @@ def explained(answer: ExplainResult) -> ExplainResult:
 
 
 def _public(why: Cause | None) -> Cause | None:
-    return why if why is None or why.public is None else Cause(why.reason, why.public, missing_kind=why.missing_kind)
+    if why is None or why.public is None:
+        return why
+    facts = () if why.private_facts is None else [fact for fact in why.facts if fact not in why.private_facts]
+    return Cause(why.reason, why.public, facts, missing_kind=why.missing_kind)
 
 
 def awaiting(remedies: Sequence[Remedy], visible: Container[str]) -> list[Remedy]:
@@ -50,8 +53,12 @@ def mentioning(why: Cause, visible: Container[str]) -> Cause:
 
 
 def cause(found: PendingCause) -> PendingCause:
-    """Return a cause whose summary has no labels, taints or amounts of candidates."""
-    summary = ", ".join(found.reasons) if found.unschedulable else found.summary
+    """Return a cause whose summary has no labels, taints, conditions or amounts of candidates."""
+    why, summary = found.example.cause, found.summary
+    if found.unschedulable:
+        summary = ", ".join(found.reasons)
+    elif why is not None and why.public not in (None, why.message):
+        summary = why.reason
     return replace(found, summary=summary, example=explained(found.example))
 
 
@@ -70,6 +77,8 @@ def simulated(result: StepResult) -> StepResult:
     group = None if result.group is None or has_failed else decided(result.group)
     rollout = None if result.rollout is None else replace(result.rollout, verdict=_verdict(result.rollout.verdict))
     forecast = result.forecast and replace(result.forecast, verdict=_verdict(result.forecast.verdict))
+    if forecast and forecast.public_fix:
+        forecast = replace(forecast, fix=forecast.public_fix)
     bare = replace(result, placements={}, would_fit_if=(), diagnosis=diagnosis, group=group, forecast=forecast)
     return replace(bare, cause=_public(result.cause), last=_verdict(result.last), rollout=rollout)
 

@@ -3,12 +3,12 @@
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable
-from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import KubeError
 from berth_server.objects.clock import Clock
+from berth_server.objects.frozen import Frozen
 from berth_server.observability.logging import Log
 
 MOST: Final = 4096
@@ -21,8 +21,7 @@ Key = TypeVar("Key", bound=Hashable)
 Value = TypeVar("Value")
 
 
-@dataclass(frozen=True, slots=True)
-class Known(Generic[Value]):
+class Known(Frozen, Generic[Value]):
     """The result of a review, and the time at which it was requested."""
 
     verdict: Value

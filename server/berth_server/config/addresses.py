@@ -2,17 +2,17 @@
 
 import ipaddress
 import re
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from berth_server.objects.frozen import Frozen
 
 _TCP: Final = re.compile(r"(?:\[(?P<six>[0-9A-Fa-f:.%]+)\]|(?P<host>[^\[\]:/]*)):(?P<port>[0-9]{1,5})")
 _UNIX: Final = "unix://"
 _MAX_PORT: Final = 65_535
 
 
-@dataclass(frozen=True, slots=True)
-class TcpAddress:
+class TcpAddress(Frozen):
     """A host (a name, or an address without brackets) and a port; port 0 lets the system choose."""
 
     host: str
@@ -37,8 +37,7 @@ class TcpAddress:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
-@dataclass(frozen=True, slots=True)
-class UnixAddress:
+class UnixAddress(Frozen):
     """A unix socket, by absolute path."""
 
     path: Path

@@ -4,9 +4,10 @@ Plugin names and arguments are validated later, when `app.wiring` builds the pro
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Annotated, Any, Final
 
+import msgspec
 from msgspec import Meta
 
 from berth.manifests.schema import SchemaError, Text, convert
@@ -15,9 +16,11 @@ from berth_server.config.groups import OFF, GroupsConfig
 from berth_server.config.kinds import KUBE_SCHEDULER_LEASE, PodsConfig, RunMode, SchedulerName
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.queue import QueueConfig
+from berth_server.config.reservations import ReservationsConfig
 from berth_server.config.settings import FILE_SETTINGS
 from berth_server.config.strict_yaml import load_yaml
 from berth_server.config.values import Count
+from berth_server.objects.frozen import Frozen
 
 DEFAULT_PROFILE: Final = "default"
 PLUGIN_GROUP: Final = "berth.plugins"
@@ -30,15 +33,14 @@ _NO_DEFAULT: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class PluginConfig:
+class PluginConfig(Frozen):
     """Overrides for one plugin of a profile."""
 
     name: str
     enabled: bool = True
     weight: int | None = None
     """The score weight, or None for the plugin's default."""
-    arguments: Mapping[str, object] = field(default_factory=dict)
+    arguments: Mapping[str, object] = msgspec.field(default_factory=dict)
     path: str = ""
     """The location of this entry in the file, for error messages."""
     filter: bool = True
@@ -52,8 +54,7 @@ class PluginConfig:
         return f"{self.arguments_path or f'{self.path}.arguments'}.{argument}"
 
 
-@dataclass(frozen=True, slots=True)
-class ProfileConfig:
+class ProfileConfig(Frozen):
     """A named set of plugin overrides. Plugins that it does not mention keep their defaults."""
 
     name: str
@@ -68,19 +69,17 @@ class ProfileConfig:
     """Whether its running Pods may preempt too, when their resize is deferred."""
 
 
-@dataclass(frozen=True, slots=True)
-class SchedulerImport:
+class SchedulerImport(Frozen):
     """What Berth takes from a configuration file of kube-scheduler."""
 
     profiles: tuple[ProfileConfig, ...]
     lease: str
     warnings: tuple[str, ...] = ()
-    settings: Mapping[str, str] = field(default_factory=dict)
+    settings: Mapping[str, str] = msgspec.field(default_factory=dict)
     """Defaults for flags, by their keys in Berth's own file, which overrides them."""
 
 
-@dataclass(frozen=True, slots=True)
-class CertificateUser:
+class CertificateUser(Frozen):
     """The Kubernetes user that a name in a client certificate maps to."""
 
     user: Annotated[
@@ -91,29 +90,28 @@ class CertificateUser:
     """That user's groups."""
 
 
-@dataclass(frozen=True, slots=True)
-class Config:
+class Config(Frozen):
     """The parsed configuration file."""
 
     profiles: tuple[ProfileConfig, ...] = (ProfileConfig(DEFAULT_PROFILE),)
     """Always includes a profile named `default`."""
-    settings: Mapping[str, Any] = field(default_factory=dict)
+    settings: Mapping[str, Any] = msgspec.field(default_factory=dict)
     """The file's defaults for flags, not yet validated."""
-    pods: PodsConfig = field(default_factory=PodsConfig)
-    certificates: Mapping[str, CertificateUser] = field(default_factory=dict)
+    pods: PodsConfig = msgspec.field(default_factory=PodsConfig)
+    certificates: Mapping[str, CertificateUser] = msgspec.field(default_factory=dict)
     """The user for each name in a client certificate."""
-    groups: GroupsConfig = field(default_factory=GroupsConfig)
+    groups: GroupsConfig = msgspec.field(default_factory=GroupsConfig)
     warnings: tuple[str, ...] = ()
     """One line for each thing that is valid but deprecated or probably not meant."""
     run_mode: RunMode = "auto"
-    queue: QueueConfig = field(default_factory=QueueConfig)
-    preemption: PreemptionConfig = field(default_factory=PreemptionConfig)
+    queue: QueueConfig = msgspec.field(default_factory=QueueConfig)
+    preemption: PreemptionConfig = msgspec.field(default_factory=PreemptionConfig)
     scheduler_lease: str = KUBE_SCHEDULER_LEASE
     """The Lease of kube-scheduler, as namespace/name."""
+    reservations: ReservationsConfig = msgspec.field(default_factory=ReservationsConfig)
 
 
-@dataclass(frozen=True, slots=True)
-class _PluginEntry:
+class _PluginEntry(Frozen):
     enabled: bool = True
     """Whether the plugin runs."""
     filter: bool = True
@@ -122,15 +120,14 @@ class _PluginEntry:
     """Whether its score counts."""
     weight: Count | None = None
     """The weight of its score. Each plugin has its own default."""
-    arguments: Mapping[str, Any] = field(default_factory=dict)
+    arguments: Mapping[str, Any] = msgspec.field(default_factory=dict)
     """The plugin's own settings."""
 
 
-@dataclass(frozen=True, slots=True)
-class _ProfileEntry:
+class _ProfileEntry(Frozen):
     name: Annotated[str, Meta(min_length=1, max_length=253, description="a string of 1 to 253 characters")]
     """The name by which a call selects the profile."""
-    plugins: Mapping[str, _PluginEntry] = field(default_factory=dict)
+    plugins: Mapping[str, _PluginEntry] = msgspec.field(default_factory=dict)
     scheduler_names: tuple[SchedulerName, ...] = ()
     """Pods with one of these schedulerNames get this profile."""
     preemption: bool = True
@@ -139,20 +136,17 @@ class _ProfileEntry:
     """Whether its running Pods may preempt too, when their resize is deferred."""
 
 
-@dataclass(frozen=True, slots=True)
-class _RunsSection:
+class _RunsSection(Frozen):
     mode: RunMode = "auto"
     """`auto` schedules Runs whenever their API is served. With `schedule`, Berth is also not ready until then."""
 
 
-@dataclass(frozen=True, slots=True)
-class _KindsSection:
-    pod: PodsConfig = field(default_factory=PodsConfig)
-    run: _RunsSection = field(default_factory=_RunsSection)
+class _KindsSection(Frozen):
+    pod: PodsConfig = msgspec.field(default_factory=PodsConfig)
+    run: _RunsSection = msgspec.field(default_factory=_RunsSection)
 
 
-@dataclass(frozen=True, slots=True)
-class Sections:
+class Sections(Frozen):
     """The schema of the file, without the defaults for flags.
 
     To add a key, add a field to its section's class. Its docstring goes to docs/generated/configuration-keys.md.
@@ -160,15 +154,17 @@ class Sections:
 
     profiles: tuple[_ProfileEntry, ...] = ()
     """The plugins, with their weights and arguments. `NAME` is that of a plugin."""
-    kinds: _KindsSection = field(default_factory=_KindsSection)
+    kinds: _KindsSection = msgspec.field(default_factory=_KindsSection)
     """Whether Berth watches Pods and Runs, and whether it schedules them."""
-    groups: GroupsConfig = field(default_factory=GroupsConfig)
+    groups: GroupsConfig = msgspec.field(default_factory=GroupsConfig)
     """Which PodGroups of Kubernetes Berth watches, and what it does with a gang that it cannot keep whole."""
-    queue: QueueConfig = field(default_factory=QueueConfig)
+    queue: QueueConfig = msgspec.field(default_factory=QueueConfig)
     """Standing reservations, which keep freed capacity for items that have waited long."""
-    preemption: PreemptionConfig = field(default_factory=PreemptionConfig)
+    preemption: PreemptionConfig = msgspec.field(default_factory=PreemptionConfig)
     """Whether Berth evicts, and its limits. Previews choose victims by these settings even if preemption is off."""
-    certificate_users: Mapping[str, CertificateUser] = field(default_factory=dict)
+    reservations: ReservationsConfig = msgspec.field(default_factory=ReservationsConfig)
+    """How much one authenticated caller may reserve, or wait for, without binding it."""
+    certificate_users: Mapping[str, CertificateUser] = msgspec.field(default_factory=dict)
     """The Kubernetes user for each `NAME` in a client certificate."""
 
 
@@ -198,6 +194,7 @@ def parse_config(text: str, imported: SchedulerImport | None = None) -> Config:
         warnings=tuple(warnings),
         run_mode=sections.kinds.run.mode,
         queue=sections.queue,
+        reservations=sections.reservations,
         preemption=sections.preemption,
     )
     if imported is None:
@@ -260,6 +257,8 @@ def _contradictions(sections: Sections) -> Iterator[str]:
     pods, groups = sections.kinds.pod, sections.groups
     if both := set(pods.scheduler_names) & set(pods.extended_schedulers):
         yield f"kinds.pod.extendedSchedulers: must not name {min(both)}, which is in schedulerNames"
+    if pods.routing.enabled and not (pods.mode == "schedule" and pods.runtime_pods):
+        yield "kinds.pod.routing: routed Pods would stay Pending: set mode to schedule, and runtimePods to true"
     if groups.pod_group == OFF and groups.composite_pod_group not in (None, OFF):
         yield "groups.compositePodGroup: must be off when podGroup is off: its members are in PodGroups"
 

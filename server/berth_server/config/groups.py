@@ -1,9 +1,9 @@
 """`groups` in the configuration file: the API versions of PodGroups and CompositePodGroups that Berth watches."""
 
-from dataclasses import dataclass
 from typing import Annotated, Final, Literal, get_args
 
 from berth_server.config.values import duration
+from berth_server.objects.frozen import Frozen
 
 OFF: Final = "off"
 NEWEST: Final = "v1beta1"
@@ -14,8 +14,7 @@ VERSIONS: Final = {"podGroup": get_args(PodGroupVersion), "compositePodGroup": g
 PARTIAL_TIMEOUT: Final = 300.0
 
 
-@dataclass(frozen=True, slots=True)
-class GroupsConfig:
+class GroupsConfig(Frozen):
     """Durations are in seconds."""
 
     pod_group: PodGroupVersion | None = None

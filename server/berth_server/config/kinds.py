@@ -1,9 +1,11 @@
 """`kinds` in the configuration file: whether Berth watches Pods and Runs, and whether it schedules them."""
 
-from dataclasses import dataclass
 from typing import Annotated, Final, Literal
 
+import msgspec
 from msgspec import Meta
+
+from berth_server.objects.frozen import Frozen
 
 Mode = Literal["off", "read", "schedule"]
 RunMode = Literal["auto", "schedule", "off"]
@@ -15,10 +17,24 @@ _SchedulerNames = Annotated[
     tuple[SchedulerName, ...],
     Meta(min_length=1, max_length=16, description="a list of 1 to 16 names of 1 to 63 characters"),
 ]
+_Namespaces = Annotated[
+    tuple[Annotated[str, Meta(pattern=r"^[a-z0-9-]{1,63}$", description="the name of a namespace")], ...],
+    Meta(description="a list of namespaces"),
+]
 
 
-@dataclass(frozen=True, slots=True)
-class PodsConfig:
+class RoutingConfig(Frozen):
+    """`kinds.pod.routing` in the configuration file."""
+
+    enabled: bool = False
+    """Whether new Pods that name no scheduler get the first of `schedulerNames`."""
+    namespaces: _Namespaces = ()
+    """The namespaces whose Pods are routed; all if empty."""
+    exempt_namespaces: _Namespaces = ()
+    """The namespaces that stay with kube-scheduler. `kube-system` and system-critical Pods always do."""
+
+
+class PodsConfig(Frozen):
     """`kinds.pod` in the configuration file."""
 
     mode: Mode | None = None
@@ -34,3 +50,5 @@ class PodsConfig:
     """
     allocate_devices: bool = False
     """Whether Berth allocates devices on a real cluster. Two schedulers that allocate from one pool can collide."""
+    routing: RoutingConfig = msgspec.field(default_factory=RoutingConfig)
+    """Which Pods an admission policy gives to Berth. This only describes the policy; the chart creates it."""

@@ -5,15 +5,16 @@ configuration file, default. `--help` imports this module, so this module must i
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import field, fields
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
+
+from berth_server.objects.frozen import Frozen
 
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
-class Setting:
+class Setting(Frozen):
     """The declaration of one setting.
 
     Attributes:

@@ -1,13 +1,12 @@
 """`preemption` in the configuration file."""
 
-from dataclasses import dataclass
 from typing import Annotated
 
 from berth_server.config.values import Count, duration
+from berth_server.objects.frozen import Frozen
 
 
-@dataclass(frozen=True, slots=True)
-class PreemptionConfig:
+class PreemptionConfig(Frozen):
     """Durations are in seconds."""
 
     enabled: bool | None = None

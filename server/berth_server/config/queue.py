@@ -1,15 +1,14 @@
 """`queue` in the configuration file: the policy of standing reservations."""
 
-from dataclasses import dataclass
 from typing import Annotated
 
 from msgspec import Meta
 
 from berth_server.config.values import duration
+from berth_server.objects.frozen import Frozen
 
 
-@dataclass(frozen=True, slots=True)
-class QueueConfig:
+class QueueConfig(Frozen):
     """Durations are in seconds."""
 
     reserve_after: Annotated[float, duration(zero="never")] = 300.0

@@ -5,8 +5,10 @@ Like kube-scheduler, it refuses unknown keys: a misspelled `pluginConfig` would 
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Annotated, Any, Final
+
+import msgspec
 
 from berth.manifests.schema import SchemaError, Text, camel_case, convert
 from berth_server.config.faults import ConfigError
@@ -15,6 +17,7 @@ from berth_server.config.kinds import KUBE_SCHEDULER_LEASE, KUBE_SCHEDULER_NAME
 from berth_server.config.scheduler_profile import KubeProfile, ProfileTranslator
 from berth_server.config.strict_yaml import load_yaml_documents
 from berth_server.config.values import duration
+from berth_server.objects.frozen import Frozen
 
 _KIND: Final = "KubeSchedulerConfiguration"
 _API_VERSION: Final = "kubescheduler.config.k8s.io/v1"
@@ -35,14 +38,12 @@ _SKIPPED: Final = (
 _LeaseTime = Annotated[float, duration(zero="the default")]
 
 
-@dataclass(frozen=True, slots=True)
-class _ManagedResource:
+class _ManagedResource(Frozen):
     name: Text
     ignored_by_scheduler: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class _Extender:
+class _Extender(Frozen):
     url_prefix: str = ""
     managed_resources: tuple[_ManagedResource, ...] = ()
     filter_verb: Any = None
@@ -57,8 +58,7 @@ class _Extender:
     ignorable: Any = None
 
 
-@dataclass(frozen=True, slots=True)
-class _LeaderElection:
+class _LeaderElection(Frozen):
     resource_namespace: str = ""
     resource_name: str = ""
     resource_lock: Any = None
@@ -77,11 +77,10 @@ class _LeaderElection:
         return {key: f"{seconds:.9f}s" for key, seconds in times.items() if seconds}
 
 
-@dataclass(frozen=True, slots=True)
-class _Configuration:
+class _Configuration(Frozen):
     profiles: tuple[KubeProfile, ...] = ()
     extenders: tuple[_Extender, ...] = ()
-    leader_election: _LeaderElection = field(default_factory=_LeaderElection)
+    leader_election: _LeaderElection = msgspec.field(default_factory=_LeaderElection)
 
 
 def is_scheduler_config(text: str) -> bool:

@@ -1,15 +1,16 @@
 """Translates one profile of kube-scheduler: which plugins run at which extension points, and with what arguments."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from importlib.metadata import entry_points
 from typing import Annotated, Any, Final
 
+import msgspec
 from msgspec import Meta
 
 from berth.manifests.schema import Text
 from berth_server.config.file import DEFAULT_PROFILE, PLUGIN_GROUP, PluginConfig, ProfileConfig
 from berth_server.config.kinds import SchedulerName
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.installed import entry_points
 
 _MULTI_POINT: Final = "multiPoint"
 _FILTER: Final = ("preFilter", "filter")
@@ -55,14 +56,12 @@ _SKIPPED_ARGUMENTS: Final = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class _Plugin:
+class _Plugin(Frozen):
     name: Text
     weight: Annotated[int, Meta(ge=0, le=1_000_000)] = 0
 
 
-@dataclass(frozen=True, slots=True)
-class _PluginSet:
+class _PluginSet(Frozen):
     enabled: tuple[_Plugin, ...] = ()
     disabled: tuple[_Plugin, ...] = ()
 
@@ -73,25 +72,23 @@ class _PluginSet:
         return any(plugin.name in (name, "*") for plugin in self.disabled)
 
 
-@dataclass(frozen=True, slots=True)
-class _PluginArguments:
+class _PluginArguments(Frozen):
     name: Text
-    args: Mapping[str, Any] = field(default_factory=dict)
+    args: Mapping[str, Any] = msgspec.field(default_factory=dict)
 
 
-@dataclass(frozen=True, slots=True)
-class KubeProfile:
+class KubeProfile(Frozen):
     """The schema of an entry of `profiles`."""
 
     scheduler_name: SchedulerName | None = None
-    plugins: Mapping[str, _PluginSet] = field(default_factory=dict)
+    plugins: Mapping[str, _PluginSet] = msgspec.field(default_factory=dict)
     plugin_config: tuple[_PluginArguments, ...] = ()
     percentage_of_nodes_to_score: Any = None
     percentage_of_placements_to_score: Any = None
 
 
 class ProfileTranslator:
-    """Collects errors and warnings. The profile is valid only while `faults` is empty."""
+    """Translates one profile, and collects errors and warnings. The result is valid only while `faults` is empty."""
 
     def __init__(self, entry: KubeProfile, path: str) -> None:
         self._entry, self._path = entry, path
@@ -139,8 +136,10 @@ class ProfileTranslator:
             return None
         if name not in _SAME_NAME:
             return entry.weight or None
+        if "score" not in _SAME_NAME[name]:
+            return None
         # A plugin that is listed without a weight gets 1 in kube-scheduler, and not its default weight.
-        return entry.weight or 1 if "score" in _SAME_NAME[name] else None
+        return entry.weight or 1
 
     def _plugin(self, name: str, arguments: dict[str, Any]) -> PluginConfig:
         filters = self._runs(name, "filter")

@@ -10,6 +10,7 @@ from berth.durations import parse_duration
 from berth.manifests.schema import camel_case
 from berth_server.config.addresses import ListenAddress, TcpAddress, parse_listen_address, parse_tcp_address
 from berth_server.config.options import choice, option, options_of, parse_path, parse_text
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.lease_timing import Timing
 from berth_server.objects.timestamps import parse_time
 
@@ -107,8 +108,7 @@ def _file(text: str) -> Path | None:
     return option(None, parse_path, "FILE", text)
 
 
-@dataclass(frozen=True, slots=True)
-class TlsFiles:
+class TlsFiles(Frozen):
     """PEM files. If `client_ca` is set, callers need a certificate signed by one of its CAs."""
 
     certificate: Path

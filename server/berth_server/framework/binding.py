@@ -5,20 +5,19 @@ PreBind then brings the cluster in line with the assumptions. Neither does I/O: 
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
 from berth_server.framework.contracts import Filter, Prepared
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.writes import ObjectWrite, StatusPatch
 from berth_server.state.refusals import DeviceName
 from berth_server.state.view import Rows, View
 
 
-@dataclass(frozen=True, slots=True)
-class Send:
+class Send(Frozen):
     """Writes to send in order. PreBind is called again once the view shows their results, or shows a conflict.
 
     A later write to the same object gets the UID and version that the earlier one returned. A StatusPatch changes the
@@ -28,8 +27,7 @@ class Send:
     writes: Sequence[ObjectWrite | StatusPatch]
 
 
-@dataclass(frozen=True, slots=True)
-class Await:
+class Await(Frozen):
     """Another component has to act. PreBind is called again when one of `uids` changes, and every second."""
 
     message: str
@@ -40,8 +38,7 @@ class Await:
     """The devices that are at fault if the wait times out."""
 
 
-@dataclass(frozen=True, slots=True)
-class Fail:
+class Fail(Frozen):
     """The assumptions cannot come true. The reservation ends, and the item is retried after its backoff."""
 
     message: str

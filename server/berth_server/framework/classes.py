@@ -12,7 +12,6 @@ Volatile plugins, such as inter-pod affinity, are no part of a class. They run f
 
 from collections import OrderedDict
 from collections.abc import Container, Hashable, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
@@ -32,6 +31,7 @@ from berth_server.framework.cycle_state import (
 )
 from berth_server.framework.fast_paths import ArgmaxScore, RowArgmaxScore
 from berth_server.framework.scored import Scored, fixed_filter_codes, merge_codes, scored
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.state.pool import Columns, Pool
 from berth_server.state.view import Rows, View
@@ -42,8 +42,7 @@ WAYS = 4
 """Only a cached class knows which plugins make up its key, so a lookup compares the item with up to this many."""
 
 
-@dataclass(slots=True)
-class _Class:
+class _Class(Mutable):
     """The cached results of one class on one layout of a pool, as of `position` in the pool's change log."""
 
     key: list[Hashable]

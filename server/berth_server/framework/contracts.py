@@ -13,7 +13,6 @@ value per row. Plugins do no I/O and do not modify their arguments.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any, ClassVar, Protocol, runtime_checkable
 
@@ -21,6 +20,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth.plugins import Reads
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
@@ -34,8 +34,7 @@ AN_OBJECT = "an object"
 """Among the accepted values of an argument, it stands for any mapping."""
 
 
-@dataclass(frozen=True, slots=True)
-class Lack:
+class Lack(Frozen):
     """One resource that a candidate has too little of, in whole units."""
 
     resource: str
@@ -43,8 +42,7 @@ class Lack:
     free: int
 
 
-@dataclass(frozen=True, slots=True)
-class Nearest:
+class Nearest(Frozen):
     """The rejected candidate that comes closest to fitting the item."""
 
     row: int

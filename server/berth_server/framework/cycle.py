@@ -5,7 +5,6 @@ is a row's filter result: 0 means feasible, and any other value identifies the r
 """
 
 from collections.abc import Container, Sequence
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Final
 
@@ -26,6 +25,7 @@ from berth_server.framework.contracts import (
 from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded, on_feasible, prepare, shifted
 from berth_server.framework.profile import Profile
 from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
@@ -33,8 +33,7 @@ from berth_server.state.view import Rows, View
 ALL: Final = slice(None)
 
 
-@dataclass(frozen=True, slots=True)
-class Ranked:
+class Ranked(Frozen):
     """The scores of the feasible rows."""
 
     rows: Rows

@@ -1,11 +1,11 @@
 """The reasons why an item cannot be scheduled now. Every Kind implementation returns these types."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from datetime import datetime
 from enum import Enum
 
 from berth_server.objects.candidate import CandidateRef
+from berth_server.objects.frozen import Frozen
 
 
 class IneligibleReason(Enum):
@@ -22,8 +22,7 @@ class IneligibleReason(Enum):
     NOT_JUDGED = "NotJudged"
 
 
-@dataclass(frozen=True, slots=True)
-class Ineligible:
+class Ineligible(Frozen):
     """The item is not eligible for scheduling."""
 
     why: IneligibleReason
@@ -36,15 +35,13 @@ class Ineligible:
     """The name of the other scheduler that is responsible for the item, if that is the reason."""
 
 
-@dataclass(frozen=True, slots=True)
-class AlreadyAssigned:
+class AlreadyAssigned(Frozen):
     """The item is already assigned to a candidate."""
 
     candidate: CandidateRef
 
 
-@dataclass(frozen=True, slots=True)
-class Violation:
+class Violation(Frozen):
     """One error in the item's spec."""
 
     reason: str
@@ -52,15 +49,13 @@ class Violation:
     message: str
 
 
-@dataclass(frozen=True, slots=True)
-class Invalid:
+class Invalid(Frozen):
     """The item's spec is invalid, as opposed to using a feature that this version does not support."""
 
     violations: Sequence[Violation]
 
 
-@dataclass(frozen=True, slots=True)
-class Member:
+class Member(Frozen):
     """The item belongs to a group and is placed with it, never alone."""
 
     group: str

@@ -11,6 +11,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
+import msgspec
+
 from berth_server.framework.advice import KindAdvice
 from berth_server.framework.contracts import Nearest
 from berth_server.framework.eligibility import Ineligibility, Settled
@@ -21,6 +23,7 @@ from berth_server.framework.simulation import KindSimulation
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.followed import Followed
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
@@ -31,8 +34,7 @@ Seen = Item | Candidate | Related | None
 """The translation of a Kubernetes object, or None if the kind ignores the object."""
 
 
-@dataclass(frozen=True, slots=True)
-class Messages:
+class Messages(Frozen):
     """The words that messages and metrics use for a kind."""
 
     items: str
@@ -51,15 +53,15 @@ class Messages:
     """The RBAC name of the resource that Berth writes to assign an item, such as `pods/binding`."""
     unavailable: Sequence[str] = ("",)
     """The reason for each value of `Candidate.unavailable`. Index 0 means available and is empty."""
-    phrases: Mapping[str, str] = field(default_factory=dict)
+    phrases: Mapping[str, str] = msgspec.field(default_factory=dict)
     """The text that replaces a reason in messages. A reason without an entry is printed as it is."""
     errors: frozenset[str] = frozenset()
     """The reasons whose `Nearest.error` is added to the status message."""
-    wakeups: Mapping[ChangeKind, str] = field(default_factory=dict)
+    wakeups: Mapping[ChangeKind, str] = msgspec.field(default_factory=dict)
     """The wake-up metric's label value for each type of change that can add free capacity."""
-    causes: Mapping[ChangeKind, str] = field(default_factory=dict)
+    causes: Mapping[ChangeKind, str] = msgspec.field(default_factory=dict)
     """The activation metric's label value for each type of change that is not in `wakeups`."""
-    remedies: Mapping[str, str] = field(default_factory=dict)
+    remedies: Mapping[str, str] = msgspec.field(default_factory=dict)
     """The hint for each reason. Hints about capacity are computed from the missing amounts."""
     scheduled: str = "assigned to {candidate}"
     """The text of the Event `Scheduled`. It may also contain the item's `{namespace}` and `{name}`."""
@@ -71,8 +73,7 @@ class Messages:
         return (self.named_member if name else self.member).format(pool=pool, name=name)
 
 
-@dataclass(frozen=True, slots=True)
-class Share:
+class Share(Frozen):
     """An item's contribution to the utilization of a topology domain, for one resource."""
 
     resource: str
@@ -127,6 +128,18 @@ class KindEligibility(Protocol):
         """Return the reason and detail why the filters cannot run on the item, or None if they can."""
         fault = item.fault
         return None if fault is None else (fault.reason, fault.message)
+
+    def next_scheduler(self, item: Item) -> str:
+        """Return the scheduler that would get a new item of the same template."""
+        return item.scheduler
+
+    def is_exempt(self, item: Item) -> bool:
+        """Whether it is a system item, which routing leaves to another scheduler on purpose."""
+        return False
+
+    def is_replacement_ours(self, item: Item) -> bool:
+        """Whether this server would schedule a new item of the same template."""
+        return self.is_ours(item) or self.next_scheduler(item) != item.scheduler
 
     def is_independent(self, item: Item) -> bool:
         """Whether the item's placement stays valid no matter where later items are placed."""
@@ -192,10 +205,11 @@ class KindWrites(Protocol):
         write = self.unassigned("Preempted", f"preempted to accommodate a higher priority {preemptor}")
         return EvictionWrites(None, write, None)
 
-    def invalidate(self, sent: int) -> StatusPatch:
+    def invalidate(self, sent: int, message: str = "") -> StatusPatch:
         """Return a write that bumps the item's resourceVersion.
 
-        After this write, an in-flight assignment that was sent at version `sent` can no longer succeed.
+        After this write, an in-flight assignment that was sent at version `sent` can no longer succeed. If the item's
+        `message` stores a reservation, the write keeps that.
         """
         ...
 

@@ -35,6 +35,11 @@ class PlainAdvice(KindAdvice):
         return Cause(reason, detail, summary="; ".join(shared), detail=detail), row
 
 
+def in_words(reason: str) -> str:
+    """Turn `StaleHeartbeat` into `stale heartbeat`."""
+    return _WORD_START.sub(" ", reason).lower()
+
+
 def _nearest(cycle: Cycle, verdicts: Codes) -> int:
     against = np.count_nonzero(verdicts, axis=0)
     rows, ranks = np.flatnonzero(against == against.min()), []
@@ -59,7 +64,7 @@ def _phrases(cycle: Cycle, row: int, code: int, unavailable: Sequence[str]) -> t
     """Word a rejection twice: for all items that have it, and for this one."""
     plugin, reason = cycle.profile.reasons[code - 1]
     miss = cycle.nearest(np.array([row]), code)
-    general = _WORD_START.sub(" ", reason).lower()
+    general = in_words(reason)
     if plugin in cycle.profile.custom:
         general = f"{reason} (plugin {plugin})"
     elif miss and miss.lacks:

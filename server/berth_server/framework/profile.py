@@ -6,10 +6,10 @@ A configuration mistake is a startup error that names its path in the config fil
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property, partial
+from functools import cache, cached_property, partial
 from typing import Final, TypeVar, cast
 
-from typing_extensions import TypeIs
+from typing_extensions import TypeIs, get_protocol_members
 
 from berth_server.config.file import PluginConfig
 from berth_server.framework.binding import Releaser, Reserve
@@ -47,6 +47,7 @@ from berth_server.state.view import View
 _MAX_REASONS: Final = 254
 """A code is one byte."""
 _P = TypeVar("_P")
+_members_of: Final = cache(get_protocol_members)
 _IMPLEMENTS: Final[dict[tuple[type, object], bool]] = {}
 Factory = Callable[..., Plugin]
 """A plugin class. It is called with the plugin's arguments as keywords."""
@@ -312,7 +313,9 @@ def _implements(plugin: object, protocol: Callable[..., _P]) -> TypeIs[_P]:
     """Like isinstance, but once per class: with a Protocol, it would take most of the time to build a profile."""
     key = type(plugin), protocol
     if key not in _IMPLEMENTS:
-        _IMPLEMENTS[key] = isinstance(plugin, cast("type", protocol))
+        cls = cast("type", protocol)
+        has_members = all(hasattr(plugin, name) for name in _members_of(cls))  # isinstance is slowest when it fails
+        _IMPLEMENTS[key] = cls in type(plugin).__mro__ or (has_members and isinstance(plugin, cls))
     return _IMPLEMENTS[key]
 
 

@@ -4,23 +4,21 @@ Binds, holds of groups, preemptions and nominations all act on an older decision
 """
 
 from collections.abc import Container
-from dataclasses import dataclass
 
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import Ineligible, IneligibleReason
 from berth_server.framework.kind import Kind
 from berth_server.framework.profile import Profile
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.state.view import View
 
 
-@dataclass(frozen=True, slots=True)
-class CandidateGone:
+class CandidateGone(Frozen):
     """The candidate is no longer in the item's pool."""
 
 
-@dataclass(frozen=True, slots=True)
-class Rejected:
+class Rejected(Frozen):
     """A filter rejects the candidate in `row` with `code`."""
 
     row: int

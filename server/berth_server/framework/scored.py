@@ -11,7 +11,7 @@ Full and incremental updates use the same expressions.
 """
 
 from collections.abc import Container, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any, Final
 
 import numpy as np
@@ -22,6 +22,7 @@ from berth_server.framework.contracts import Codes, Prepared, Score
 from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded, on_feasible, shifted
 from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.framework.profile import Profile
+from berth_server.objects.frozen import Mutable
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -36,8 +37,7 @@ SpeakingScore = tuple[IncrementalScore, int, Prepared]
 Ends = tuple[int, int]
 
 
-@dataclass(slots=True)
-class Scored:
+class Scored(Mutable):
     """The filter results and total scores of a class."""
 
     moving_filters: list[SpeakingFilter]

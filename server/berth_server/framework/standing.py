@@ -1,7 +1,6 @@
 """The filter that keeps the capacity of standing reservations from other items. Pods and Runs both use it."""
 
 from collections.abc import Hashable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import ClassVar, Final
 
 import numpy as np
@@ -10,6 +9,7 @@ from typing_extensions import override
 from berth_server.framework.contracts import Codes, Lifted, Nearest
 from berth_server.framework.fast_paths import Alike
 from berth_server.objects.changes import ChangeKind
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.hold_table import summed
@@ -22,8 +22,7 @@ REMEDY: Final = "the capacity that is reserved for an item that has waited longe
 _FREED: Final = (ChangeKind.CAPACITY_RELEASED, ChangeKind.CANDIDATE_CAPACITY)
 
 
-@dataclass(frozen=True, slots=True)
-class _Kept:
+class _Kept(Frozen):
     item: Item
     standings: tuple[Standing, ...]
     asked: Sequence[tuple[int, int, Int64s]]

@@ -4,7 +4,6 @@ It changes nothing: a SelfSubjectAccessReview uses the verb `create`, but is not
 """
 
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
 from typing import Any, Final
 
 from kubernetes_asyncio import client as k8s
@@ -14,13 +13,13 @@ from berth_server.kube.client.library import LibraryClient
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.election.lease import LEASES, LeaseClient
 from berth_server.objects.followed import Api
+from berth_server.objects.frozen import Frozen
 
 _SECONDS: Final = 5.0
 _PAGE: Final = 500
 
 
-@dataclass(frozen=True, slots=True)
-class NeededRight:
+class NeededRight(Frozen):
     """An RBAC permission that a process needs: a verb on a resource. An empty `namespace` or `name` means all."""
 
     verb: str

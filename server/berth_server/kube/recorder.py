@@ -8,7 +8,6 @@ import asyncio
 import secrets
 from collections import OrderedDict, deque
 from collections.abc import Callable
-from dataclasses import dataclass
 from datetime import datetime
 from enum import IntEnum
 from itertools import islice
@@ -23,6 +22,7 @@ from berth_server.kube.client.api_errors import write_failure
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, Connection
 from berth_server.kube.scheme import EVENTS, Scheme
 from berth_server.objects.conditions import without_counts
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.tasks import Tasks
 from berth_server.objects.timestamps import format_time
 from berth_server.observability.metrics import Metrics
@@ -75,8 +75,7 @@ _REASONS: Final = {
 }
 
 
-@dataclass(slots=True)
-class _Event:
+class _Event(Mutable):
     """One Event and its occurrences. Its request is built when it is sent. Floats are monotonic seconds."""
 
     regarding: ObjectRef
@@ -248,8 +247,8 @@ class EventRecorder(Recorder):
 
 
 def _may_pass(failure: KubeError) -> bool:
-    """Whether the same request may succeed later. Code 0 means that there was no connection."""
-    return not failure.code if isinstance(failure, RefusedError) else not isinstance(failure, NotFoundError)
+    """Whether the same request may succeed later."""
+    return failure.is_unreachable or not isinstance(failure, RefusedError | NotFoundError)
 
 
 def _micro_time(now: datetime) -> str:

@@ -4,9 +4,9 @@ It sends only GET requests. Unlike an informer, it does not wait for an unavaila
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
 from contextlib import aclosing
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any, Final
 
 from typing_extensions import override
@@ -29,6 +29,7 @@ from berth_server.kube.informer.informer import PAGE, listings_of
 from berth_server.kube.informer.pages import ListPage, page_of, pages_of
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.followed import Absence, Followed, OlderApi, Role
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.writes import ObjectWrite
 
@@ -71,8 +72,7 @@ def _retry_after(response: Response) -> float | None:
     return None
 
 
-@dataclass(frozen=True, slots=True)
-class Listed:
+class Listed(Frozen):
     """What came of the list of one resource.
 
     Attributes:
@@ -88,6 +88,17 @@ class Listed:
     failure: str = ""
 
 
+class ListScope(Frozen):
+    """The part of a resource to list: that of a `namespace`, that which matches a field selector, or some `names`."""
+
+    namespace: str = ""
+    fields: str = ""
+    names: Collection[str] = ()
+
+
+WHOLE: Final = ListScope()
+
+
 class SnapshotStore(Store):
     """Implements `api.ports.Store` on the lists of a `Lister`. A resource is empty unless it was requested."""
 
@@ -96,11 +107,12 @@ class SnapshotStore(Store):
         self._requested: dict[str, tuple[asyncio.Task[Listed], asyncio.Queue[_Parts | None]]] = {}
         self.listed = dict.fromkeys(lister.scheme.followed, Listed())
 
-    def request(self, kinds: Iterable[str]) -> None:
+    def request(self, kinds: Iterable[str], scope: ListScope = WHOLE) -> None:
         """Start to list resources, all at once, so that they show nearly the same moment. Call `list` once for each."""
+        lister = replace(self._lister, scope=scope)
         for kind in kinds:
             pages = asyncio.Queue[_Parts | None]()
-            task = asyncio.create_task(self._lister.listed(kind, pages.put_nowait), name=f"list {kind}")
+            task = asyncio.create_task(lister.listed(kind, pages.put_nowait), name=f"list {kind}")
             task.add_done_callback(lambda _, pages=pages: pages.put_nowait(None))  # type: ignore[misc]
             self._requested[kind] = task, pages
 
@@ -165,8 +177,7 @@ class SnapshotStore(Store):
         raise FencedError(_READ_ONLY)
 
 
-@dataclass(frozen=True, slots=True)
-class Lister:
+class Lister(Frozen):
     """Lists the resources of a snapshot.
 
     Attributes:
@@ -180,6 +191,7 @@ class Lister:
     namespace: str
     seconds: float
     progress: Callable[[int], None]
+    scope: ListScope = WHOLE
 
     async def listed(self, kind: str, put: Callable[[_Parts], None]) -> Listed:
         """Pass each page of a resource to `put`. An absent resource has one empty page. Raises a KubeError."""
@@ -216,19 +228,27 @@ class Lister:
 
         api = followed.api
         try:
-            if await list_in(""):
+            if await list_in(self.scope.namespace):
                 return Listed()
             # The API server authorizes before it routes, so most users get 403 even if the resource does not exist.
             if api.group and not await serves(self.connection, api):
                 return Listed(Absence.NOT_SERVED)
-            if api.namespaced and self.namespace and await list_in(self.namespace):
+            if api.namespaced and self.namespace != self.scope.namespace and await list_in(self.namespace):
                 return Listed(namespace=self.namespace)
         except NotFoundError:
             return Listed(Absence.NOT_SERVED)
         return Listed(Absence.FORBIDDEN)
 
     async def _page(self, followed: Followed, namespace: str, token: str) -> ListPage:
-        wanted = {"limit": str(PAGE), "labelSelector": followed.selector, "continue": token}
+        if not self.scope.names:
+            return await self._selected(followed, namespace, token, self.scope.fields)
+        # A field selector takes one name. A GET would need another right than `list`.
+        lists = (self._selected(followed, namespace, "", f"metadata.name={name}") for name in self.scope.names)
+        pages = await asyncio.gather(*lists)
+        return ListPage(pages[0].metadata, [item for page in pages for item in page.items or ()])
+
+    async def _selected(self, followed: Followed, namespace: str, token: str, fields: str) -> ListPage:
+        wanted = {"limit": str(PAGE), "labelSelector": followed.selector, "fieldSelector": fields, "continue": token}
         params = {name: value for name, value in wanted.items() if value}
         path, accept = followed.api.path(namespace), METADATA_LIST if followed.metadata_only else JSON_TYPE
         return page_of(await self.connection.request("GET", path, params=params, accept=accept, seconds=self.seconds))

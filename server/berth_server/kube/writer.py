@@ -10,25 +10,25 @@ its turn is dropped when an assignment or any other non-message write arrives fo
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
+import msgspec
 from typing_extensions import override
 
 from berth_server.api.ports import ConflictError, KubeError, OutcomeUnknownError, Outgoing, Store, Writer
 from berth_server.objects.conditions import with_own
 from berth_server.objects.decode import version_of
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.resources import Resource
 from berth_server.objects.timestamps import format_time
 from berth_server.objects.writes import NOW, Binding, DeleteObject, Deletion, StatusPatch, Write
 
 
-@dataclass(slots=True)
-class _Slot:
+class _Slot(Mutable):
     """Serializes the writes of one item, and remembers the last write until the watch shows it."""
 
-    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    lock: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
     version: int = 0
     """The version that the last write returned."""
     conditions: bytes = b""

@@ -1,14 +1,17 @@
 """Users and rights, as TokenReview and SubjectAccessReview describe them. `auth` makes the access decisions."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Final
+
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.read_only import read_only
 
 API_GROUP: Final = "placement.berth.dev"
 """The API group of the virtual resources in Berth's RBAC rules. No API server serves it."""
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class User:
     """The `UserInfo` of a TokenReview, or the user that the configuration maps a client certificate to."""
 
@@ -18,8 +21,7 @@ class User:
     extra: Mapping[str, Sequence[str]] = field(default_factory=dict, hash=False)
 
 
-@dataclass(frozen=True, slots=True)
-class Right:
+class Right(Frozen):
     """A verb on a resource. An empty `namespace` means the cluster scope, which includes every namespace."""
 
     verb: str

@@ -1,9 +1,11 @@
 """What the API server would do with a manifest that was never submitted, as predicted by a `Kind`."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from fractions import Fraction
 from typing import Final
+
+from berth_server.objects.frozen import Frozen
 
 APPLIED: Final = "applied:"
 """The UID prefix of an object that exists only in a simulation."""
@@ -33,8 +35,7 @@ class MissingObject(str):  # noqa: SLOT000 -- a subclass of str cannot have slot
         return caveat
 
 
-@dataclass(frozen=True, slots=True)
-class Charge:
+class Charge(Frozen):
     """What one object counts against one limit of a ResourceQuota. Amounts are in the units of `Item.requests`."""
 
     quota: str
@@ -53,8 +54,7 @@ class Charge:
     """The entry of `spec.resourceClaims` whose claim is counted. A member shares the claims that its group has."""
 
 
-@dataclass(frozen=True, slots=True)
-class Admitted:
+class Admitted(Frozen):
     """The predicted result of admission."""
 
     manifest: bytes

@@ -1,10 +1,14 @@
 """What an explanation says, as plain values: why something waits, and which changes would end the wait."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import Enum
 from typing import Final, NamedTuple
 
+import msgspec
+
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
 REFUSED: Final = "FailedCreate"
@@ -18,8 +22,7 @@ class Mention(NamedTuple):
     title: str
 
 
-@dataclass(frozen=True, slots=True)
-class Cause:
+class Cause(Frozen):
     """Why an item or a workload waits."""
 
     reason: str
@@ -32,13 +35,15 @@ class Cause:
     summary: str = ""
     """A phrase without amounts, which is equal for the items that one change is likely to help."""
     public: str | None = None
-    """`message` for a caller who may not list candidates, who then gets no facts. None if nothing needs hiding."""
+    """`message` for a caller who may not list candidates. None if nothing needs hiding."""
     missing_kind: str = ""
     """The kind of object that does not exist, if the reason does not say it."""
     detail: str = ""
     """A phrase that replaces `summary` if all items of the cause have it."""
     mentions: Sequence[Mention] = ()
     """The items whose titles begin some of the facts."""
+    private_facts: Sequence[str] | None = None
+    """The facts that are hidden from a caller who gets `public`. None means all."""
 
     def as_facts(self, lead: str) -> list[str]:
         """Return the message and the facts as sentences, for a cause that goes before this one."""
@@ -94,8 +99,7 @@ class Awaited(NamedTuple):
     uid: str
 
 
-@dataclass(frozen=True, slots=True)
-class Remedy:
+class Remedy(Frozen):
     """A change with which a whole request fits. Only the fields of its kind, and of its steps, are set."""
 
     kind: RemedyKind
@@ -109,7 +113,7 @@ class Remedy:
     """The number of items that would be placed."""
     tolerations: Sequence[NewToleration] = ()
     selector: SelectorFix | None = None
-    requests: Mapping[str, int] = field(default_factory=dict)
+    requests: Mapping[str, int] = msgspec.field(default_factory=dict)
     nodes: Sequence[str] = ()
     like: str = ""
     count: int = 0
@@ -140,7 +144,7 @@ class Remedy:
         return f"{change}. {' '.join(self.steps)}" if self.steps else change
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class MissingReplicas:
     """What the status of a controller says about the items that it has not created."""
 

@@ -1,6 +1,5 @@
 """The model of a PodDisruptionBudget. The state stores it as the value of a related object."""
 
-from dataclasses import dataclass
 from typing import Final
 
 from berth_server.objects.item import Item
@@ -10,7 +9,6 @@ from berth_server.objects.selectors import Selector
 BUDGET: Final = "PodDisruptionBudget"
 
 
-@dataclass(frozen=True, slots=True)
 class Budget(Referring):
     """Which items a budget covers, and how many of them may be disrupted now. `target` is its namespace."""
 

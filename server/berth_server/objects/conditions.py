@@ -6,12 +6,12 @@ from a partial struct would drop the keys that this version does not know.
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Final
 
 import msgspec
 
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.timestamps import format_time, micros
 
 TRUE: Final = "True"
@@ -21,8 +21,7 @@ SCHEDULER_ERROR: Final = "SchedulerError"
 _COUNTS: Final = re.compile(r"[0-9]+")
 
 
-@dataclass(frozen=True, slots=True)
-class OwnCondition:
+class OwnCondition(Frozen):
     """A condition that Berth sets. `status` is True, False or Unknown, as Kubernetes spells them.
 
     A `final` condition is never changed again once it is True. A condition that `observes` gets the object's

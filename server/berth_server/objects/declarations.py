@@ -6,7 +6,7 @@ split. `groups.model.declared` makes a Group of the declarations.
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any, ClassVar, Final
 
 import msgspec
@@ -15,6 +15,7 @@ from berth.manifests.gangs import (
     ALL_PODS,
     COSCHEDULING,
     DISRUPTION_MODE,
+    JOBS_IN_ORDER,
     LABEL,
     LEADER_BOUND_FIRST,
     LEADER_READY_FIRST,
@@ -27,12 +28,15 @@ from berth.manifests.gangs import (
     link_of,
 )
 from berth_server.objects.followed import Api, Followed, Role
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.resources import ObjectMeta, Resource
 from berth_server.objects.timestamps import micros
 
 USE_THE_LABEL: Final = f"set the label {LABEL} and the annotation {MIN_COUNT} on the Pods"
 TASK: Final = "volcano.sh/task-spec"
 _WORKER_INDEX: Final = "leaderworkerset.sigs.k8s.io/worker-index"
+_ALL_JOBS: Final = "jobset.sigs.k8s.io/global-replicas"
+_SIBLING_JOBS: Final = "jobset.sigs.k8s.io/replicatedjob-replicas"
 _UNREAD: Final = {
     "yunikorn.apache.org/task-groups": "YuniKorn",
     "yunikorn.apache.org/task-group-name": "YuniKorn",
@@ -50,8 +54,7 @@ _LABEL_KEY: Final = re.compile(r"([a-z0-9][-a-z0-9.]{0,252}/)?[A-Za-z0-9][-A-Za-
 _NAME: Final = re.compile(r"[A-Za-z0-9][-A-Za-z0-9_.]{0,252}")
 
 
-@dataclass(frozen=True, slots=True)
-class Declaration:
+class Declaration(Frozen):
     """What one Pod or one PodGroup says about a gang. An empty value means that it does not say."""
 
     source: str = ""
@@ -78,7 +81,7 @@ class Declaration:
     tasks: tuple[tuple[str, int], ...] = ()
     """See `Group.tasks`."""
     hint: str = ""
-    """For a leader whose followers may be created only after it is placed: why, and the fix."""
+    """For a Pod whose fellow members may be created only after it is placed: why, and the fix."""
     revision: int = 0
     """For the template of a ReplicaSet: its number among those of its Deployment."""
 
@@ -166,7 +169,7 @@ def declaration_of_pod(metadata: ObjectMeta) -> Declaration | None:
     if link.source == OLD_COSCHEDULING:
         refusal = f"PodGroups of {OLD_COSCHEDULING} are not supported: use those of {COSCHEDULING}"
         return _annotated(Declaration(COSCHEDULING, link.name, refusal=refusal), annotations)
-    task, hint = annotations.get(TASK) or labels.get(TASK, ""), _leader_hint(labels, annotations)
+    task, hint = annotations.get(TASK) or labels.get(TASK, ""), _order_hint(link.source, labels, annotations)
     declaration = _annotated(Declaration(link.source, link.name, task=task, hint=hint), annotations)
     for key in _TERMS:
         if key in labels and key not in annotations:
@@ -198,11 +201,22 @@ def declaration_of_group(resource: ForeignGroup) -> Declaration:
     return _annotated(declaration, metadata.annotations or {})
 
 
-def _leader_hint(labels: Mapping[str, str], annotations: Mapping[str, str]) -> str:
+def is_split_by_operator(declaration: Declaration | None, labels: Mapping[str, str], minimum: int) -> bool:
+    """Whether a Pod is a worker of a LeaderWorkerSet whose PodGroup asks only for the leader."""
+    is_worker = labels.get(_WORKER_INDEX, "0") != "0"
+    return is_worker and minimum == 1 and declaration is not None and declaration.source == VOLCANO
+
+
+def _order_hint(source: str, labels: Mapping[str, str], annotations: Mapping[str, str]) -> str:
     if binds_leader_first(annotations):
         return LEADER_BOUND_FIRST
-    # The Pod does not show the startup policy.
-    return f"check its LeaderWorkerSet: {LEADER_READY_FIRST}" if labels.get(_WORKER_INDEX) == "0" else ""
+    # A Pod does not show the startup policy, only whether one could hold back the others.
+    if labels.get(_WORKER_INDEX) == "0" and source != VOLCANO:  # the operator lowers the minimum of its own PodGroup
+        return f"check its LeaderWorkerSet: {LEADER_READY_FIRST}"
+    has_other_replicated_jobs = labels.get(_ALL_JOBS) != labels.get(_SIBLING_JOBS)
+    if has_other_replicated_jobs and annotations.get(MIN_COUNT) != ALL_PODS:
+        return f"check its JobSet: {JOBS_IN_ORDER}"
+    return ""
 
 
 def _tasks(spec: ForeignGroupSpec) -> tuple[tuple[str, int], ...]:

@@ -5,12 +5,12 @@ object. An invalid spec still decodes, and the adapter for Pods or Runs reports 
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Any, Final, Generic, Literal, TypeVar
 
 import msgspec
 
 from berth.manifests.metadata import no_texts
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.nesting import MAX_DEPTH, containers, is_too_deep, without
 from berth_server.objects.resources import Identity, Resource, is_version
 
@@ -30,8 +30,7 @@ _METADATA_LEVEL: Final = 2
 _identified: Final = msgspec.json.Decoder(_Identified)
 
 
-@dataclass(frozen=True, slots=True)
-class Undecodable:
+class Undecodable(Frozen):
     """An object that could not be decoded, with the error message in `fault`.
 
     `metadata` has the object's name, UID and version. It is None if any of them is unreadable too.

@@ -5,11 +5,12 @@ the object fails. An object with both types of error waits. A parser must theref
 reports each error to a `Faults` collector instead of raising.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
 import msgspec
 
+from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import PSEUDONYM
 
 _MESSAGE_BYTES: Final = 1024
@@ -21,7 +22,7 @@ INVALID_AFFINITY: Final = "InvalidAffinity"
 """The reason for any invalid affinity term or label selector."""
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class Fault:
     """One error at one field path.
 

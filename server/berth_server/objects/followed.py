@@ -5,15 +5,15 @@ applies the events.
 """
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import Enum
 from typing import Any, NamedTuple
 
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.resources import Resource
 
 
-@dataclass(frozen=True, slots=True)
-class Api:
+class Api(Frozen):
     """The API endpoint of one resource.
 
     `group` is empty for the core API. `plural` is empty if the resource is never requested from an API server.
@@ -90,8 +90,7 @@ def no_heartbeat(_resource: Any) -> str | None:
     return None
 
 
-@dataclass(frozen=True, slots=True)
-class Followed:
+class Followed(Frozen):
     """One resource that a kind lists and watches."""
 
     api: Api

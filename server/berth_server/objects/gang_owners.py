@@ -1,7 +1,6 @@
 """What the controllers of a gang's members say about it. Pods alone cannot tell how many more are to come."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from berth_server.objects.declarations import Declaration
@@ -9,7 +8,17 @@ from berth_server.objects.related import Referring, Related, RelatedKey
 from berth_server.objects.resources import BasePod
 
 JOB: Final = "Job"
+NAMESAKE: Final = "namesake:"
+"""Precedes the UID of a controller that only shares the name of a watched kind, as OpenKruise's StatefulSet does."""
 _JOB_SET_START: Final = ("jobset.sigs.k8s.io/jobset-uid", "jobset.sigs.k8s.io/restart-attempt")
+
+
+class WorkloadStart(NamedTuple):
+    """One start of a workload, such as one Job of a CronJob. It is the same on every replica of Berth."""
+
+    workload: str
+    token: str
+    """What tells it from the other starts."""
 
 
 class GangOwner(NamedTuple):
@@ -33,6 +42,17 @@ class GangOwner(NamedTuple):
         return self.titles[0] if self.titles else ""
 
     @property
+    def kind(self) -> str:
+        """Its kind, without the API group."""
+        return self.title.partition("/")[0]
+
+    @property
+    def start(self) -> WorkloadStart:
+        """A rollout replaces a few Pods at a time, so all ReplicaSets of a Deployment are one start."""
+        is_one_of_several = len(self.titles) > 1 and not self.workload.startswith("CronJob/")
+        return WorkloadStart(self.workload, self.job_set if is_one_of_several else f"{self.title} {self.uid}")
+
+    @property
     def is_job(self) -> bool:
         """Whether its Pods run to completion."""
         return self.title.startswith(f"{JOB}/")
@@ -44,7 +64,6 @@ class GangOwner(NamedTuple):
         return found if found is not None and self.uid in ("", found.uid) else None
 
 
-@dataclass(frozen=True, slots=True)
 class JobProgress(Referring):
     """The value of a Job. `target` is the `namespace/name` of the group that its template names, or empty."""
 
@@ -60,6 +79,8 @@ class JobProgress(Referring):
     ended: int | None = None
     declaration: Declaration | None = None
     """What its template says."""
+    evictions_left: int | None = None
+    """How many evictions of its Pods it survives, or None for any number."""
 
     @property
     def task(self) -> str:

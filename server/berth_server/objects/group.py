@@ -1,16 +1,17 @@
 """The model of a PodGroup or CompositePodGroup, independent of the API version that it was read in."""
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Final
 
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import OMITTED
 
 POD_GROUP: Final = "PodGroup"
 COMPOSITE_POD_GROUP: Final = "CompositePodGroup"
 
 
-@dataclass(frozen=True, slots=True)
-class ClaimEntry:
+class ClaimEntry(Frozen):
     """An entry of `spec.resourceClaims` of a Pod or a PodGroup. It names either a claim or a template."""
 
     name: str
@@ -27,7 +28,7 @@ class ClaimEntry:
         return ClaimEntry(name, claim, template) if name and is_valid else None
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class Group:
     """A PodGroup or a CompositePodGroup as last observed, identified by `uid`."""
 

@@ -105,6 +105,8 @@ class Item:
     """Set once the eviction of the item's whole group has been announced. See `placement.preemption.marks`."""
     resizing_from: Requests | None = None
     """While its candidate defers a resize: what the item has been granted. `requests` includes the new size."""
+    ended: int | None = None
+    """When a Pod without a controller ended, in wall microseconds, if its status says so."""
     draft_group: Group | None = field(default=None, metadata=OMITTED)
     """The PodGroup of a member in a request's manifests, if it has claims. The state may not have that group."""
     admitted: Admitted | None = field(default=None, compare=False, metadata=OMITTED)

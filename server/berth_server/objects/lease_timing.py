@@ -1,8 +1,9 @@
 """The three times of leader election, and the timeouts that follow from them. `config` checks what `kube` uses."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import ClassVar, Final
+
+from berth_server.objects.frozen import Frozen
 
 _LONGEST_LEASE: Final = 3600.0
 """Over a longer time, the clocks of two machines could drift apart by more than the margin."""
@@ -11,8 +12,7 @@ _RETRY_FACTOR: Final = 1.2
 _SHORTEST_REQUEST: Final = 1.0
 
 
-@dataclass(frozen=True, slots=True)
-class Timing:
+class Timing(Frozen):
     """The durations of the election, in seconds. The defaults are those of Kubernetes components."""
 
     lease: float = 15.0

@@ -1,4 +1,4 @@
-"""Dataclasses for the values that are built for every watch event."""
+"""Dataclasses for the immutable records that cannot be `Frozen`, because they need options of `dataclasses.field`."""
 
 from dataclasses import dataclass, field
 from typing import TypeVar, dataclass_transform
@@ -9,4 +9,4 @@ T = TypeVar("T")
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
 def read_only(cls: type[T]) -> type[T]:
     """Make a dataclass that is frozen for the type checker only. Building a frozen one takes five times as long."""
-    return dataclass(slots=True)(cls)
+    return dataclass(slots=True, unsafe_hash=True)(cls)

@@ -4,12 +4,14 @@ They are neither items nor the candidates that items are placed on. The state st
 when one changes. Only the plugins that depend on an object interpret it.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Final
 
 from berth_server.objects.advice import MissingReplicas
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.declarations import Declaration
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import OMITTED
 
 RelatedKey = tuple[str, str, str, str]
@@ -30,14 +32,21 @@ DEVICE_CLASS: Final = "DeviceClass"
 """A related object that can add capacity: it makes devices provide a resource that no candidate advertises."""
 
 
-@dataclass(frozen=True, slots=True)
-class Referring:
+class Referring(Frozen):
     """The value of a related object that plugins find by the name it refers to, with `View.referring`."""
 
     target: str
 
 
-@dataclass(frozen=True, slots=True)
+class ParentRef(Frozen):
+    """The controlling owner of a controller. It may have been deleted."""
+
+    kind: str
+    name: str
+    uid: str
+
+
+@read_only
 class Related:
     """A related object as last observed."""
 
@@ -58,6 +67,8 @@ class Related:
     """What the model of a controller is built from, as JSON. No decision reads it."""
     gang: Declaration | None = field(default=None, kw_only=True)
     """The gang that the template of a ReplicaSet or a StatefulSet describes."""
+    parent: ParentRef | None = field(default=None, kw_only=True)
+    """The owner of a ReplicaSet or a StatefulSet."""
 
     @property
     def key(self) -> RelatedKey:

@@ -1,7 +1,7 @@
-"""Events and Kueue's Workloads, in which other programs say why a Pod waits. Only explanations read them."""
+"""Events, workloads and Kueue's Workloads, in which other programs say why a Pod waits. Only explanations read them."""
 
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -12,10 +12,21 @@ CORE_EVENTS: Final = Api("Event", plural="events", has_status=False)
 """It also serves the Events of events.k8s.io, and is what `kubectl describe` reads."""
 KUEUE_WORKLOADS: Final = Api("Workload.kueue.x-k8s.io", "kueue.x-k8s.io", "v1beta2", "workloads")
 KUEUE_VERSIONS: Final = (KUEUE_WORKLOADS, replace(KUEUE_WORKLOADS, version="v1beta1"))
+DEPLOYMENTS: Final = Api("Deployment.apps", "apps", plural="deployments")
+CRON_JOBS: Final = Api("CronJob.batch", "batch", plural="cronjobs")
+WORKLOAD_APIS: Final = {
+    "Deployment": DEPLOYMENTS,
+    "StatefulSet": Api("StatefulSet", "apps", plural="statefulsets"),
+    "DaemonSet": Api("DaemonSet", "apps", plural="daemonsets"),
+    "ReplicaSet": Api("ReplicaSet", "apps", plural="replicasets"),
+    "ReplicationController": Api("ReplicationController", plural="replicationcontrollers"),
+    "Job": Api("Job", "batch", plural="jobs"),
+    "CronJob": CRON_JOBS,
+}
 LIMITATIONS: Final = {
     CORE_EVENTS.name: "`why` leaves out what kubelets, controllers and autoscalers report",
     KUEUE_WORKLOADS.name: "`why` leaves out Kueue's reasons",
-    "Job": "`why` leaves out how a Job has ended",
+    **{api.name: f"`why` leaves out the state of a {kind}" for kind, api in WORKLOAD_APIS.items()},
 }
 """What is lost if a resource cannot be listed."""
 
@@ -35,7 +46,9 @@ class Reference(_Part, frozen=True):
 
 class _Meta(_Part, frozen=True):
     name: str = ""
+    generation: int | None = None
     creation_timestamp: str | None = None
+    deletion_timestamp: str | None = None
     owner_references: tuple[Reference, ...] | None = None
 
 
@@ -155,3 +168,26 @@ class KueueWorkload(Conditioned, frozen=True):
     """What Kueue queues for a Job, a Pod or another owner."""
 
     spec: _WorkloadSpec = _WorkloadSpec()
+
+
+class _ControllerStatus(_WorkloadStatus, frozen=True):
+    observed_generation: int = 0
+    ready_replicas: int = 0
+    updated_replicas: int = 0
+    # DaemonSet
+    desired_number_scheduled: int = 0
+    number_ready: int = 0
+    updated_number_scheduled: int = 0
+    # Job and CronJob
+    active: int | list[Reference] = 0
+    succeeded: int = 0
+    failed: int = 0
+    start_time: str | None = None
+    last_schedule_time: str | None = None
+
+
+class WorkloadObject(Conditioned, frozen=True):
+    """An object of one of the `WORKLOAD_APIS`."""
+
+    spec: dict[str, Any] = msgspec.field(default_factory=dict)
+    status: _ControllerStatus = _ControllerStatus()

@@ -6,11 +6,14 @@ fail. Namespaces and topology are handled elsewhere.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
+from functools import lru_cache
 from typing import Final
 
 from berth_server.objects.faults import INVALID_AFFINITY, Faults
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import PSEUDONYM
 
 
@@ -30,7 +33,7 @@ _OPERATORS: Final = {operator.value: operator for operator in Operator}
 _IN, _NOT_IN, _EXISTS = Operator.IN, Operator.NOT_IN, Operator.EXISTS
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class Requirement:
     """One condition on one label. NotIn and DoesNotExist hold when the key is missing."""
 
@@ -56,8 +59,7 @@ class Requirement:
         return f"{self.key}{one}{values}" if len(self.values) == 1 else f"{self.key} {many} ({values})"
 
 
-@dataclass(frozen=True, slots=True)
-class Selector:
+class Selector(Frozen):
     """A conjunction of requirements. An empty tuple matches everything, and None matches nothing."""
 
     requirements: tuple[Requirement, ...] | None
@@ -72,7 +74,9 @@ class Selector:
         return True
 
     def __str__(self) -> str:
-        return "<nothing>" if self.requirements is None else ",".join(map(str, self.requirements)) or "<any>"
+        if self.requirements is None:
+            return "<nothing>"
+        return ",".join(map(str, self.requirements)) or "<any>"
 
     def __and__(self, other: "Selector") -> "Selector":
         """Return a selector for the objects that both selectors match."""
@@ -137,8 +141,14 @@ def _match_labels(raw: object, path: str, faults: Faults) -> list[Requirement] |
         elif problem := _key_problem(key) or _value_problem(value):
             faults.invalid(INVALID_AFFINITY, path, problem)
         else:
-            requirements.append(Requirement(key, Operator.IN, frozenset((value,))))
+            requirements.append(_equals(key, value))
     return requirements if len(requirements) == len(raw) else None
+
+
+@lru_cache(maxsize=4096)
+def _equals(key: str, value: str) -> Requirement:
+    """The Service, the budget, the ReplicaSets and the terms of one workload repeat the same labels."""
+    return Requirement(key, Operator.IN, frozenset((value,)))
 
 
 def _match_expressions(raw: object, path: str, faults: Faults) -> list[Requirement] | None:

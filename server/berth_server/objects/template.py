@@ -112,11 +112,10 @@ def claim_templates(pod: JSON, owner: JSON) -> dict[str, tuple[str, Any]]:
         for volume in _objects(at(pod, "spec").get("volumes"))
         if volume.get("ephemeral") is not None and isinstance(volume.get("name"), str)
     }
-    for template in (
-        _objects(at(owner, "spec").get("volumeClaimTemplates")) if owner.get("kind") == "StatefulSet" else ()
-    ):
-        if isinstance(name := at(template, "metadata").get("name"), str):
-            by_name[name] = "{volume}-{pod}", template
+    if owner.get("kind") == "StatefulSet":
+        for template in _objects(at(owner, "spec").get("volumeClaimTemplates")):
+            if isinstance(name := at(template, "metadata").get("name"), str):
+                by_name[name] = "{volume}-{pod}", template
     return by_name
 
 

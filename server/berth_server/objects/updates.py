@@ -1,12 +1,13 @@
 """Reads from the manifest of a workload when and how it replaces its Pods."""
 
 import re
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import Enum, auto
 from typing import Final
 
 import msgspec
 
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.template import JSON, Complain, at
 
 
@@ -27,8 +28,7 @@ class ReleasePhase(Enum):
     NEVER = auto()
 
 
-@dataclass(frozen=True, slots=True)
-class IntOrPercent:
+class IntOrPercent(Frozen):
     """A number of Pods, or a percentage of them."""
 
     amount: int
@@ -45,14 +45,16 @@ class IntOrPercent:
 
     def of(self, pods: int, *, round_up: bool) -> int:
         """Return the number of Pods."""
-        return (self.amount * pods + 99 * round_up) // 100 if self.is_percent else self.amount
+        if not self.is_percent:
+            return self.amount
+        whole, rest = divmod(self.amount * pods, 100)
+        return whole + 1 if rest and round_up else whole
 
 
 _NONE, _ONE, _QUARTER = IntOrPercent(0), IntOrPercent(1), IntOrPercent(25, is_percent=True)
 
 
-@dataclass(frozen=True, slots=True)
-class UpdatePolicy:
+class UpdatePolicy(Frozen):
     """How the Pods of a manifest replace those that run."""
 
     strategy: Strategy
@@ -70,6 +72,10 @@ class UpdatePolicy:
     """The rest of the spec as JSON."""
     is_hook: bool = False
     """Whether Helm or Argo CD deletes the object before it applies the manifest."""
+    runs_twice: bool = False
+    """Whether it is a hook both before and after the rollouts."""
+    is_merged: bool = False
+    """Whether the manifest comes from an API server, and so has the fields that others have set."""
 
 
 _ROLLING: Final = {
@@ -98,12 +104,19 @@ def update_of(owner: JSON, field: str, complain: Complain) -> UpdatePolicy:
         template=msgspec.json.encode(spec.get("template")),
         spec=msgspec.json.encode(spec | {"template": None}),
         is_hook=not at(owner, "metadata", "annotations").keys().isdisjoint(("helm.sh/hook", "argocd.argoproj.io/hook")),
+        runs_twice={"pre-upgrade", "post-upgrade"} <= hooks_of(owner),
+        is_merged=bool(at(owner, "metadata").get("uid")),
     )
 
 
+def hooks_of(manifest: JSON) -> set[str]:
+    """Return the events for which an object is a hook of Helm."""
+    annotation = str(at(manifest, "metadata", "annotations").get("helm.sh/hook") or "")
+    return {hook.strip().lower() for hook in annotation.split(",")} - {""}
+
+
 def _phase(kind: str, owner: JSON) -> ReleasePhase:
-    annotation = str(at(owner, "metadata", "annotations").get("helm.sh/hook") or "")
-    hooks = {hook.strip().lower() for hook in annotation.split(",")} - {""}
+    hooks = hooks_of(owner)
     # Kueue resumes the Jobs that it admits.
     is_queued = kind == "Job" and "kueue.x-k8s.io/queue-name" in at(owner, "metadata", "labels")
     is_suspended = at(owner, "spec").get("suspend") is True and not is_queued
@@ -141,5 +154,6 @@ def _limit(rolling: JSON, key: str, default: IntOrPercent, path: str, complain: 
     if limit is not None and (allows_percent or not limit.is_percent):
         return limit
     if rolling.get(key) is not None:
-        complain(f"{path}.{key}", f"must be an integer of at least 0{', or a percentage such as 25%' * allows_percent}")
+        alternative = ", or a percentage such as 25%" if allows_percent else ""
+        complain(f"{path}.{key}", f"must be an integer of at least 0{alternative}")
     return default

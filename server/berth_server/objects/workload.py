@@ -1,6 +1,13 @@
-"""What a workload is. It has two meanings: the controller that users know, and one revision of that controller."""
+"""What a workload is. It has two meanings: the controller that users know, and one revision of that controller.
 
-from collections.abc import Hashable
+Both go by name. Two other types answer narrower questions:
+
+- `GangOwner` is a revision with its UID, because a controller that is created again begins a new run of its gang.
+- `OwnerKey` is the object that decides which Pods exist. That is a Deployment and not its ReplicaSet, but a Job and not
+  its CronJob.
+"""
+
+from collections.abc import Hashable, Sequence
 from typing import NamedTuple
 
 from berth_server.objects.gang_owners import GangOwner, job_set_of
@@ -26,14 +33,24 @@ class Workload(NamedTuple):
     likeness: Hashable
 
 
+def top_owner(owners: Sequence[str]) -> str:
+    """Return the `Kind/name` that users know from a chain of owners, such as a Deployment."""
+    return owners[0]
+
+
+def direct_owner(owners: Sequence[str]) -> str:
+    """Return the `Kind/name` that creates the Pods from a chain of owners, such as a ReplicaSet."""
+    return owners[-1]
+
+
 def controller_name(item: Item) -> str:
     """Return the `Kind/name` of the top owner, such as a Deployment, or else of the item itself."""
-    return item.owners[0] if item.owners else f"{item.kind}/{item.name}"
+    return top_owner(item.owners) if item.owners else f"{item.kind}/{item.name}"
 
 
 def revision_name(item: Item) -> str:
     """Return the `Kind/name` that an item shares with its replacement: of its direct owner, or else its own."""
-    return item.owners[-1] if item.owners else controller_name(item)
+    return direct_owner(item.owners) if item.owners else controller_name(item)
 
 
 def owner_of(item: Item) -> GangOwner:

@@ -5,42 +5,38 @@ patch.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, ClassVar, Final
 
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.conditions import OwnCondition
 from berth_server.objects.followed import Api
+from berth_server.objects.frozen import Frozen
 
 NOW: Final = object()
 """A placeholder in a patch. The writer replaces it with the time of sending."""
 
 
-@dataclass(frozen=True, slots=True)
-class StatusPatch:
+class StatusPatch(Frozen):
     """A merge patch of the status subresource (RFC 7386), and the conditions that Berth sets with it."""
 
     status: Mapping[str, Any]
     conditions: Sequence[OwnCondition] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Binding:
+class Binding(Frozen):
     """A POST to the binding subresource. The API server assigns the item without checking the candidate."""
 
     candidate: CandidateRef
 
 
-@dataclass(frozen=True, slots=True)
-class Deletion:
+class Deletion(Frozen):
     """A DELETE of the item with its own grace period, on the condition that its UID still matches."""
 
 
 Write = StatusPatch | Binding | Deletion
 
 
-@dataclass(frozen=True, slots=True)
-class EvictionWrites:
+class EvictionWrites(Frozen):
     """The writes that evict an item, in order. `withdraw` undoes `announce` if the eviction is called off."""
 
     announce: StatusPatch | None
@@ -48,8 +44,7 @@ class EvictionWrites:
     withdraw: StatusPatch | None
 
 
-@dataclass(frozen=True, slots=True)
-class ObjectWrite:
+class ObjectWrite(Frozen):
     """A conditional write to a related object, such as a claim or a volume. Sending it twice has the effect of once."""
 
     kind: str
@@ -68,7 +63,6 @@ class ObjectWrite:
         return f"{self.kind} {self.namespace}/{self.name}" if self.namespace else f"{self.kind} {self.name}"
 
 
-@dataclass(frozen=True, slots=True)
 class PatchObject(ObjectWrite):
     """A merge patch (RFC 7386) of the object, or of its `status` subresource."""
 
@@ -77,7 +71,6 @@ class PatchObject(ObjectWrite):
     verb: ClassVar[str] = "patch"
 
 
-@dataclass(frozen=True, slots=True)
 class ExactPatch(PatchObject):
     """A patch that replaces one list, in an object that may hold immutable raw JSON.
 
@@ -91,7 +84,6 @@ class ExactPatch(PatchObject):
     """The list's entries in protobuf."""
 
 
-@dataclass(frozen=True, slots=True)
 class CreateObject(ObjectWrite):
     """Creates the object. `body` needs no apiVersion, kind, name or namespace."""
 
@@ -105,7 +97,6 @@ class CreateObject(ObjectWrite):
         return {**self.body, "apiVersion": version, "kind": self.kind, "metadata": metadata}
 
 
-@dataclass(frozen=True, slots=True)
 class DeleteObject(ObjectWrite):
     """Deletes the object. With version 0, only the UID must match."""
 

@@ -5,15 +5,18 @@ unknown value raises KeyError instead of creating a series. No label value is th
 requested resource.
 """
 
+from __future__ import annotations
+
 import platform
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from importlib.metadata import version as version_of
+from functools import partial
 from itertools import product
 from types import MappingProxyType
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
-from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
-from prometheus_client.metrics import MetricWrapperBase
+if TYPE_CHECKING:
+    from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
+    from prometheus_client.metrics import MetricWrapperBase
 
 CALL_BUCKETS: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
 WAIT_BUCKETS: Final = (0.01, 0.1, 0.5, 1.0, 5.0, 15.0, 60.0, 300.0, 900.0, 3600.0, 14_400.0, 86_400.0)
@@ -51,7 +54,7 @@ EXTENDER_RESULTS: Final = ("ok", "refused", "redirected", "invalid", "denied", "
 NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
 ObserveCall = Callable[[str, float], None]
 _K = TypeVar("_K")
-_M = TypeVar("_M", bound=MetricWrapperBase)
+_M = TypeVar("_M", bound="MetricWrapperBase")
 
 
 class _Series(Mapping[_K, _M]):
@@ -74,6 +77,23 @@ class _Series(Mapping[_K, _M]):
         return len(self._labels)
 
 
+class _NoMetric:
+    """Stands in for any metric of a server that nobody can scrape, and does nothing."""
+
+    def __call__(self, *_values: object, **_options: object) -> Self:
+        return self
+
+    labels = inc = dec = set = set_function = observe = __call__
+
+
+def _factory(metric_type: str, registry: CollectorRegistry | None) -> Callable[..., Any]:
+    if registry is None:
+        return _NoMetric()
+    import prometheus_client  # noqa: PLC0415 - it loads an HTTP server and client
+
+    return partial(getattr(prometheus_client, metric_type), registry=registry)
+
+
 def _one_label(values: Iterable[str]) -> dict[str, tuple[str]]:
     return {value: (value,) for value in values}
 
@@ -83,18 +103,21 @@ class Metrics:
 
     def __init__(
         self,
-        registry: CollectorRegistry,
+        registry: CollectorRegistry | None,
         *,
         rejections: Iterable[tuple[str, str]] = (),
         resources: Mapping[str, str] = NOTHING,
         plugins: Sequence[str] = (),
     ) -> None:
-        """Register all metrics.
+        """Register all metrics. Without a registry, they drop their values.
 
         `rejections` lists every (plugin, reason) pair that a filter can report. `resources` maps the kind of each
         watched resource to its plural name, such as `Pod` to `pods`. `plugins` are the names of the custom plugins.
         """
         self._registry = registry
+        self._new_counter: Callable[..., Counter] = _factory("Counter", registry)
+        self._new_gauge: Callable[..., Gauge] = _factory("Gauge", registry)
+        self._new_histogram: Callable[..., Histogram] = _factory("Histogram", registry)
         self._resources = resources
         self._labelled: list[_Series[Any, Any]] = []
         self._add_calls()
@@ -112,8 +135,10 @@ class Metrics:
 
     def set_build(self, version: str, revision: str = "") -> None:
         """Publish the versions of Berth, Python and grpcio."""
+        from importlib.metadata import version as version_of  # noqa: PLC0415 - slow to import
+
         labels = ["version", "revision", "python", "grpcio"]
-        info = Gauge("berth_build_info", "Always 1. The labels identify the build.", labels, registry=self._registry)
+        info = self._new_gauge("berth_build_info", "Always 1. The labels identify the build.", labels)
         info.labels(version, revision, platform.python_version(), version_of("grpcio")).set(1)
 
     def call_observer(self, service: str, method: str) -> ObserveCall:
@@ -136,18 +161,14 @@ class Metrics:
 
     def _add_calls(self) -> None:
         labels = ["grpc_service", "grpc_method"]
-        self._grpc_handled = Counter(
-            "grpc_server_handled_total",
-            "Completed gRPC calls, by method and status code.",
-            [*labels, "grpc_code"],
-            registry=self._registry,
+        self._grpc_handled = self._new_counter(
+            "grpc_server_handled_total", "Completed gRPC calls, by method and status code.", [*labels, "grpc_code"]
         )
-        self._grpc_handling = Histogram(
+        self._grpc_handling = self._new_histogram(
             "grpc_server_handling_seconds",
             "Time from receiving a gRPC request to sending its response, in seconds.",
             labels,
             buckets=CALL_BUCKETS,
-            registry=self._registry,
         )
 
     def _add_scheduling(self, rejections: Iterable[tuple[str, str]]) -> None:
@@ -166,11 +187,10 @@ class Metrics:
         self.no_pods = self._counter(
             f"{prefix}no_pods_total", "Scheduling attempts that found no feasible Runtime Pod or Node."
         )
-        family = Counter(
+        family = self._new_counter(
             f"{prefix}filter_rejections_total",
             "Runtime Pods and Nodes that a filter rejected in a scheduling cycle, by plugin and reason.",
             ["plugin", "reason"],
-            registry=self._registry,
         )
         self.filter_rejections = self._series(family, {pair: pair for pair in rejections})
         self.reservation_conflicts = self._counters(
@@ -193,22 +213,20 @@ class Metrics:
             "cause",
             ACTIVATION_CAUSES,
         )
-        phases = Histogram(
+        phases = self._new_histogram(
             "berth_scheduling_cycle_duration_seconds",
             "Duration of each phase of a scheduling cycle, in seconds.",
             ["phase"],
             buckets=CALL_BUCKETS,
-            registry=self._registry,
         )
         self.cycle_duration = self._series(phases, _one_label(CYCLE_PHASES))
 
     def _add_plugins(self, plugins: Sequence[str]) -> None:
-        durations = Histogram(
+        durations = self._new_histogram(
             "berth_plugin_duration_seconds",
             "Time that a custom plugin took to evaluate one item on uncached candidates, in seconds, by plugin.",
             ["plugin"],
             buckets=CALL_BUCKETS,
-            registry=self._registry,
         )
         self.plugin_duration = self._series(durations, _one_label(plugins))
         self.plugin_errors = self._counters(
@@ -309,45 +327,36 @@ class Metrics:
 
     def _add_watches(self) -> None:
         by_kind = {kind: (resource,) for kind, resource in self._resources.items()}
-        ages = Gauge(
-            "berth_watch_last_event_age_seconds",
-            "Seconds since the last watch event, by resource.",
-            ["resource"],
-            registry=self._registry,
+        ages = self._new_gauge(
+            "berth_watch_last_event_age_seconds", "Seconds since the last watch event, by resource.", ["resource"]
         )
         self.watch_last_event_age = self._series(ages, by_kind)
-        undecodable = Gauge(
-            "berth_undecodable_objects",
-            "Objects whose current version cannot be decoded, by resource.",
-            ["resource"],
-            registry=self._registry,
+        undecodable = self._new_gauge(
+            "berth_undecodable_objects", "Objects whose current version cannot be decoded, by resource.", ["resource"]
         )
         self.undecodable_objects = self._series(undecodable, by_kind)
-        restarts = Counter(
+        restarts = self._new_counter(
             "berth_watch_restarts_total",
             "Restarts of watches on the API server, by resource and cause.",
             ["resource", "cause"],
-            registry=self._registry,
         )
         pairs = product(by_kind, WATCH_RESTART_CAUSES)
         self.watch_restarts = self._series(restarts, {(kind, cause): (*by_kind[kind], cause) for kind, cause in pairs})
 
     def _add_extender(self) -> None:
-        requests = Counter(
+        requests = self._new_counter(
             "berth_extender_requests_total",
             "Requests to the HTTP extender, by verb and result. `refused` counts binds that failed their check.",
             ["verb", "result"],
-            registry=self._registry,
         )
         self.extender_requests = self._series(
             requests, {pair: pair for pair in product(EXTENDER_VERBS, EXTENDER_RESULTS)}
         )
-        durations = Histogram(
+        durations = self._new_histogram(
             "berth_extender_request_duration_seconds",
             "Duration of a request to the HTTP extender, in seconds.",
             ["verb"],
             buckets=CALL_BUCKETS,
-            registry=self._registry,
         )
         self.extender_duration = self._series(durations, _one_label(EXTENDER_VERBS))
         self.extender_rejections = self._counters(
@@ -372,18 +381,18 @@ class Metrics:
         return series
 
     def _counter(self, name: str, text: str) -> Counter:
-        return Counter(name, text, registry=self._registry)
+        return self._new_counter(name, text)
 
     def _gauge(self, name: str, text: str) -> Gauge:
-        return Gauge(name, text, registry=self._registry)
+        return self._new_gauge(name, text)
 
     def _histogram(self, name: str, text: str, buckets: Sequence[float]) -> Histogram:
-        return Histogram(name, text, buckets=buckets, registry=self._registry)
+        return self._new_histogram(name, text, buckets=buckets)
 
     def _counters(self, name: str, text: str, label: str, values: Iterable[str]) -> Mapping[str, Counter]:
-        family = Counter(name, text, [label], registry=self._registry)
+        family = self._new_counter(name, text, [label])
         return self._series(family, _one_label(values))
 
     def _gauges(self, name: str, text: str, label: str, values: Iterable[str]) -> Mapping[str, Gauge]:
-        family = Gauge(name, text, [label], registry=self._registry)
+        family = self._new_gauge(name, text, [label])
         return self._series(family, _one_label(values))

@@ -215,6 +215,7 @@ async def test_an_api_server_that_is_away_is_asked_once_a_second() -> None:
     assert await reason_of(authenticate(access, bearer("good"))) is None
 
 
+@pytest.mark.costly
 async def test_what_is_remembered_is_bounded() -> None:
     """Guessing many tokens cannot grow the cache beyond its limit, and tokens are not stored in plain text."""
     reviewer = reviewer_of()

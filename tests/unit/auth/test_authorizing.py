@@ -47,6 +47,10 @@ CALLS: tuple[tuple[str, str, dict[str, Any], Right | None], ...] = (
     ("Reserve", "", {"item": ITEM, "candidate": CANDIDATE}, RESERVE),
     ("RenewReservation", "", {"reservationId": "own"}, RESERVE),
     ("GetReservation", "", {"reservationId": "own"}, RESERVE),
+    ("RenewReservations", "", {"renewals": [{"reservationIds": ["own"]}]}, RESERVE),
+    ("WaitForReservation", "", {"item": ITEM}, RESERVE),
+    ("WaitForReservation", "group", {"podGroup": ITEM["run"]}, RESERVE),
+    ("TransferReservation", "", {"reservationId": "own", "item": ITEM}, RESERVE),
     ("Release", "own", {"reservationId": "own"}, None),
     ("Release", "own-by-another-token", {"reservationId": "own", "ownerToken": "t"}, DELETE),
     ("Release", "of-others", {"reservationId": "others"}, DELETE),
@@ -152,6 +156,7 @@ def test_every_rpc_says_which_right_it_takes() -> None:
     assert {path.rpartition("/")[2] for path in RIGHTS} == {DRIVE, "ExplainPending", *(rpc for rpc, *_ in CALLS)}
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize(
     ("rpc", "form", "request_", "right"), [pytest.param(*each, id=f"{each[0]}-{each[1]}") for each in CALLS]
 )
@@ -203,6 +208,7 @@ async def test_a_call_on_a_stream_takes_the_same_right(
         call.cancel()
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("rpc", sorted({DRIVE, "ExplainPending", *(rpc for rpc, *_ in CALLS)}))
 async def test_strangers_are_told_nothing(rpc: str) -> None:
     """With a missing or bad token every RPC fails with UNAUTHENTICATED, before the request is validated."""

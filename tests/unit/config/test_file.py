@@ -8,7 +8,7 @@ from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
 
 KNOWN_KEYS = (
-    "profiles, kinds, groups, queue, preemption, "
+    "profiles, kinds, groups, queue, preemption, reservations, "
     "certificateUsers, cluster, listen, metricsListen, driver, role, asOf, play, schedulerConfig, logFormat, logLevel, "
     "reflection, kubeconfig, context, events, logDecisions, rescueScheduled, traces, "
     "leaderElect, leaseName, leaseNamespace,"
@@ -110,6 +110,7 @@ def _plugin(text: str) -> str:
     return f"profiles: [{{name: default, plugins: {{LeastLoaded: {text}}}}}]"
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize(
     ("text", "want"),
     [

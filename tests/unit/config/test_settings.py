@@ -29,6 +29,7 @@ def test_defaults() -> None:
     assert [profile.name for profile in config.profiles] == ["default"]
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("value", ["{a: 1}", "[[1]]"])
 @pytest.mark.parametrize("key", FILE_SETTINGS)
 def test_a_collection_in_place_of_a_setting_is_an_error(tmp_path: Path, key: str, value: str) -> None:

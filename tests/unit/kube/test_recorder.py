@@ -203,6 +203,7 @@ async def test_a_changed_reason_makes_a_new_event_and_a_changed_count_does_not(b
     assert [each[2]["note"] for each in bench.connection.sent] == [notes[0], notes[2]]
 
 
+@pytest.mark.costly
 async def test_a_burst_is_kept(bench: Bench) -> None:
     for number in range(10_000):
         bench.record("Scheduled", f"r{number}")

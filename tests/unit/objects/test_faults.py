@@ -76,6 +76,7 @@ def test_depth_does_not_raise() -> None:
     assert shown(value) == "of type list"
 
 
+@pytest.mark.costly
 @given(st.text(max_size=2000), st.text(max_size=2000))
 def test_any_text_fits(path: str, problem: str) -> None:
     """The bound holds in bytes for any mix of characters."""

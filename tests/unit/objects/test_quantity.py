@@ -182,6 +182,7 @@ def test_value_is_that_of_its_parts(sign: str, whole: str, decimals: str | None,
         assert isinstance(value, int) is (want.denominator == 1)
 
 
+@pytest.mark.costly
 @given(st.text() | st.text("0123456789.+-eEinumkKMGTP _\uff11", max_size=70))
 @example("1e" + "1" * 62)
 def test_any_text_has_an_answer(text: str) -> None:

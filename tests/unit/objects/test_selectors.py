@@ -198,6 +198,7 @@ VALUED = st.builds(expression, KEYS, st.sampled_from(["In", "NotIn"]), VALUES, V
 )
 
 
+@pytest.mark.costly
 @given(st.lists(VALUED), LABELS, st.randoms(use_true_random=False))
 def test_the_order_of_writing_does_not_count(entries: list[Any], labels: dict[str, str], random: Any) -> None:
     """Selectors are equal regardless of the order or repetition of their requirements."""
@@ -211,12 +212,14 @@ def test_the_order_of_writing_does_not_count(entries: list[Any], labels: dict[st
     assert hash(one) == hash(two)
 
 
+@pytest.mark.costly
 @given(st.lists(VALUED), LABELS)
 def test_requirements_are_anded(entries: list[Any], labels: dict[str, str]) -> None:
     want = all(compiled(expressions(entry)).matches(labels) for entry in entries)
     assert compiled(expressions(*entries)).matches(labels) is want
 
 
+@pytest.mark.costly
 @given(KEYS, st.frozensets(VALUES, min_size=1), LABELS)
 def test_operators_come_in_opposites(key: str, values: frozenset[str], labels: dict[str, str]) -> None:
     """NotIn is the opposite of In, DoesNotExist that of Exists, on every set of labels."""

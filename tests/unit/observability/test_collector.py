@@ -49,6 +49,7 @@ def test_collections_stay_small_while_the_state_is_replaced(walked: list[int]) -
     assert BUDGET < max(walked) < 2 * BUDGET
 
 
+@pytest.mark.costly
 def test_a_short_collection_freezes_nothing(walked: list[int]) -> None:
     """So a cycle that outlives one collection is freed by the next."""
     collector, cycle = Collector(FakeClock().monotonic, NullLog(), lambda: 0.0), Cycle()
@@ -59,6 +60,7 @@ def test_a_short_collection_freezes_nothing(walked: list[int]) -> None:
     assert reference() is None
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("seconds", "blocks", "want_freed"),
     [

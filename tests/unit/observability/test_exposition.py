@@ -135,6 +135,7 @@ def test_a_start_without_a_token_is_one_sentence(tmp_path: Path, content: str | 
     assert str(caught.value) == want.format(file=file)
 
 
+@pytest.mark.costly
 def test_metrics_over_tls(tmp_path: Path) -> None:
     """The server reloads its certificate, and accepts only clients with a certificate from the configured CA."""
     servers, callers = trustme.CA(), trustme.CA()

@@ -15,9 +15,10 @@ from unittest.mock import Mock
 import pytest
 import structlog
 import uvloop
+from grpc._cython import cygrpc
 
 from berth.io_log import IO_LOG
-from berth_server.observability.logging import LogFormat, audit_log, configure_logging, log_loop_error
+from berth_server.observability.log_setup import LogFormat, audit_log, configure_logging, log_loop_error
 
 
 class _Terminal(io.StringIO):
@@ -251,3 +252,19 @@ def test_a_write_to_a_closed_connection_is_no_error(cancelled, change, want_logg
     loop = Mock()
     log_loop_error(loop, change(uvloop.run(_write_after_close(cancelled=cancelled))))
     assert loop.default_exception_handler.called is want_logged
+
+
+@pytest.mark.parametrize(
+    ("error", "lines"),
+    [
+        pytest.param(cygrpc.ExecuteBatchError(), 0, id="the-client-has-left"),
+        pytest.param(cygrpc.InternalError(), 1, id="a-fault-of-grpc"),
+        pytest.param(ValueError(), 1, id="a-bug"),
+        pytest.param(None, 1, id="no-exception"),
+    ],
+)
+def test_an_undelivered_response_is_no_error_of_the_server(error, lines):
+    stream = io.StringIO()
+    configure_logging("json", stream=stream)
+    logging.getLogger(cygrpc.__name__).error("raised by a method", exc_info=error)
+    assert len(_lines(stream)) == lines

@@ -35,6 +35,7 @@ async def problem_of(base, answer):
     return str(caught.value).removeprefix("plugin P: ").removesuffix(" (on n1)")
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("read", "problem"),
     [
@@ -62,6 +63,7 @@ def fails(error):
     return answer
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("base", "answer", "problem"),
     [

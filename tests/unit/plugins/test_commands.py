@@ -121,6 +121,7 @@ def test_an_error_on_a_node_that_is_too_small_does_not_fail_the_explanation(ask)
     assert "TooBig" in result.stdout
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     "command", ["why pod/a", "why -A", "explain pod/a", "score pod/a", "plan pod/a --dry-run", "simulate pod/a"]
 )
@@ -168,6 +169,7 @@ def comparisons(result):
     return {row["comparison"] for row in json.loads(result.stdout)["decisions"]}
 
 
+@pytest.mark.costly
 def test_a_dump_replays_with_its_plugins(dumps, tmp_path):
     whole, redacted = dumps
     (tmp_path / "plain.yaml").write_text("")

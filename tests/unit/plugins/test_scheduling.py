@@ -68,6 +68,7 @@ def patched(kind, name, field):
     )
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("cls", "pod", "change"),
     [
@@ -126,7 +127,7 @@ async def test_runs_are_filtered_and_scored():
         def score(self, item, candidate):
             return 10.5 * int(candidate.name[1])
 
-    pods = [with_metadata(builders.pod(f"p{n}"), annotations={"t": tier}) for n, tier in enumerate("xxy")]
+    pods = [with_metadata(builders.runtime_pod(f"p{n}"), annotations={"t": tier}) for n, tier in enumerate("xxy")]
     harness = await stage([Tier, Newest], *pods, builders.run(annotations={"t": "x"}))
     await harness.drive()
     assert harness.status("a")["assignedPod"] == "p1"

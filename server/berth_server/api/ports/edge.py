@@ -4,7 +4,6 @@ A version is a resourceVersion.
 """
 
 from collections.abc import AsyncIterator, Mapping, Sequence
-from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Protocol
 
@@ -13,12 +12,18 @@ from typing_extensions import override
 
 from berth_server.objects.decode import Undecodable
 from berth_server.objects.followed import Absence, Api, OlderApi
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.writes import ObjectWrite, StatusPatch, Write
 
 
 class KubeError(Exception):
     """A failure of the API server or of the connection to it. The subclass determines how it is handled."""
+
+    @property
+    def is_unreachable(self) -> bool:
+        """Whether no connection was made."""
+        return isinstance(self, RefusedError) and self.code == 0
 
 
 class NotFoundError(KubeError):
@@ -95,8 +100,7 @@ class WatchEvent(Struct, frozen=True):
     undecodable: Undecodable | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Listing:
+class Listing(Frozen):
     """One page of a list of all objects of a kind, at one version."""
 
     kind: str
@@ -113,8 +117,7 @@ class Listing:
     """Set on the last page if the cluster is too old to serve the resource as it is declared."""
 
 
-@dataclass(frozen=True, slots=True)
-class ObjectRef:
+class ObjectRef(Frozen):
     """Names one object for a write. An empty namespace means cluster-scoped."""
 
     kind: str
@@ -190,8 +193,7 @@ class Store(Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True)
-class Found:
+class Found(Frozen):
     """The JSON of the first objects of a list, and whether these are all."""
 
     objects: Sequence[Raw | bytes]
@@ -210,8 +212,7 @@ class Lookup(Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True)
-class Outgoing:
+class Outgoing(Frozen):
     """The input of a status write: the object, its newest known version, and its conditions as raw JSON."""
 
     ref: ObjectRef

@@ -4,7 +4,7 @@ A key is a queue entry: an item or a tree of groups. An attempt is a driver's wo
 is the reservation of an item, or all reservations of a tree, before it is bound.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Protocol
 
 if TYPE_CHECKING:
@@ -68,6 +68,18 @@ class Service(Protocol):
 
     async def renew(self, request: "requests.RenewRequest") -> "results.ReservationInfo":
         """Check a reservation again and extend it. Raises UNKNOWN_RESERVATION, with the cause, if it has ended."""
+        ...
+
+    async def renew_batch(self, request: "requests.RenewBatchRequest") -> "Mapping[str, results.Failure]":
+        """Extend many reservations. Return the error of `renew` for each ID that has one."""
+        ...
+
+    async def wait_for_reservation(self, request: "requests.WaitRequest") -> "results.WaitResult":
+        """Keep an item or a tree in the queue until it is reserved for the caller. Cancelling the call ends that."""
+        ...
+
+    async def transfer(self, request: "requests.TransferRequest") -> "results.ReservationInfo":
+        """Replace a reservation by one for another item in the same place. On an error, the first one stays."""
         ...
 
     async def release(self, request: "requests.ReleaseRequest") -> bool:

@@ -13,7 +13,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final
 
 import numpy as np
@@ -24,6 +24,7 @@ from berth_server.framework.contracts import Codes, CustomPluginError, PluginErr
 from berth_server.framework.custom.calls import PluginCaller
 from berth_server.framework.custom.views import Values, Views, candidate_values
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
@@ -33,8 +34,7 @@ MAX_MEMO: Final = 65_536
 _UNKNOWN: Final = 255
 
 
-@dataclass(slots=True)
-class _Table:
+class _Table(Mutable):
     answers: Codes
     """The answer for each slot, or _UNKNOWN."""
     amounts: Int64s
@@ -117,8 +117,8 @@ class Answers(ABC):
         while batches:
             start, end = batches.pop()
             with suppress(PluginError):
-                part = item, slots, distinct[start:end], amounts[:, start:end]
-                answers[start:end] = self._caller.run(self._compute, *part, counts_errors=False)
+                compute = partial(self._compute, item, slots, distinct[start:end], amounts[:, start:end])
+                answers[start:end] = self._caller.run(compute, counts_errors=False)
                 continue
             if end - start > 1:
                 batches += [(start, (start + end) // 2), ((start + end) // 2, end)]
@@ -141,9 +141,9 @@ class Answers(ABC):
         while end - start > 1:
             middle = (start + end) // 2
             for low, high in ((start, middle), (middle, end)):
-                part = item, slots, at[low:high], amounts[:, low:high]
+                compute = partial(self._compute, item, slots, at[low:high], amounts[:, low:high])
                 try:
-                    self._caller.run(self._compute, *part, counts_errors=False)
+                    self._caller.run(compute, counts_errors=False)
                 except CustomPluginError:
                     start, end = low, high
                     break

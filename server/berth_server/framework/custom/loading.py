@@ -8,8 +8,7 @@ import dataclasses
 import inspect
 import re
 from collections.abc import Collection, Iterable, Mapping
-from importlib.metadata import EntryPoint, entry_points
-from typing import Any, Final, get_type_hints
+from typing import TYPE_CHECKING, Any, Final, get_type_hints
 
 import msgspec
 
@@ -18,6 +17,10 @@ from berth_server.config.file import PLUGIN_GROUP, PluginConfig
 from berth_server.framework.custom.adapters import Adapter, adapted
 from berth_server.framework.custom.calls import problem_of
 from berth_server.framework.profile import ProfileError
+from berth_server.objects.installed import entry_points
+
+if TYPE_CHECKING:
+    from importlib.metadata import EntryPoint
 
 MAX_REASONS: Final = 16
 _KINDS: Final = ("Pod", "Run")
@@ -45,7 +48,7 @@ def load(choices: Iterable[PluginConfig], built_in: Collection[str]) -> list[Ada
     return loaded
 
 
-def _imported(choice: PluginConfig, point: EntryPoint) -> Any:
+def _imported(choice: PluginConfig, point: "EntryPoint") -> Any:
     try:
         cls = point.load()
     except (Exception, SystemExit) as error:

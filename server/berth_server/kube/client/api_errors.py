@@ -38,8 +38,18 @@ class DisconnectedError(UnavailableError):
     """The connection was closed or reset before the response was complete."""
 
 
+def is_outage(error: KubeError) -> bool:
+    """Whether the API server gave no answer, or only said that it cannot answer now."""
+    return error.is_unreachable or isinstance(error, UnavailableError | OutcomeUnknownError | ThrottledError)
+
+
+class _Cause(msgspec.Struct):
+    field: str | None = None
+
+
 class _Details(msgspec.Struct, rename="camel"):
     retry_after_seconds: int | None = None
+    causes: list[_Cause] | None = None
 
 
 class Status(msgspec.Struct):
@@ -49,6 +59,13 @@ class Status(msgspec.Struct):
     reason: str | None = None
     message: str | None = None
     details: _Details | None = None
+
+    @property
+    def fields(self) -> list[str]:
+        """The paths of the invalid fields. Unlike the message, they quote no value."""
+        if self.details is None or self.details.causes is None:
+            return []
+        return [cause.field for cause in self.details.causes if cause.field]
 
     @property
     def retry_after(self) -> float:

@@ -9,7 +9,7 @@ import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import UTC, datetime
 from functools import lru_cache, partial
 from typing import Any, Final, Self, TypeVar
@@ -26,6 +26,7 @@ from berth_server.kube.client.credentials import Credentials, CredentialsError, 
 from berth_server.kube.client.exchange import Response, Route, abort
 from berth_server.kube.client.outages import outage
 from berth_server.kube.client.tls import TlsError
+from berth_server.objects.frozen import Mutable
 
 T = TypeVar("T")
 CONNECTIONS: Final = 2048
@@ -109,8 +110,7 @@ class Sockets:
         return [opened for opened in self._created if opened.fileno() >= 0]
 
 
-@dataclass(slots=True, eq=False)
-class _Session:
+class _Session(Mutable, eq=False):
     """The connection pools for one TLS configuration. `running` counts the requests that use them."""
 
     credentials: Credentials
@@ -130,8 +130,7 @@ class _Session:
         await self.sockets.close()
 
 
-@dataclass(slots=True, eq=False)
-class _Stream:
+class _Stream(Mutable, eq=False):
     """An open watch. `age` returns the seconds since it last received data, and `abort` makes it fail."""
 
     age: Callable[[], float]

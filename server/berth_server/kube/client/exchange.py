@@ -7,7 +7,6 @@ that the first outcome is unknown.
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Self
 
@@ -19,10 +18,10 @@ from multidict import CIMultiDict
 from yarl import URL
 
 from berth_server.kube.client.credentials import Credentials
+from berth_server.objects.frozen import Frozen
 
 
-@dataclass(frozen=True, slots=True)
-class Response:
+class Response(Frozen):
     """An HTTP response, with its Retry-After and Date headers."""
 
     code: int

@@ -19,6 +19,7 @@ from msgspec import Struct, field
 
 from berth.manifests.limits import problem_of, read_utf8
 from berth.manifests.settings_yaml import load_yaml
+from berth_server.objects.frozen import Frozen
 
 _SHORTEST_SECRET: Final = 256
 """Keys in base64 and ServiceAccount tokens are longer than this, and paths seldom are."""
@@ -144,8 +145,7 @@ class _File(Struct, rename="kebab"):
     contexts: tuple[_NamedContext, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class UserEntry:
+class UserEntry(Frozen):
     """Where a user is defined."""
 
     file: Path

@@ -30,7 +30,7 @@ class Tls:
         # Avoid `create_default_context`: from Python 3.13 it rejects CAs without a key identifier, and some Kubernetes
         # clusters have such CAs.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # Go also trusts an intermediate CA without its root
         if not self.verify:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE

@@ -9,15 +9,15 @@ duration that outlasts this write, because the others count from the last renewa
 than the configured duration while writes or renewals are slow.
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import Enum
 from math import ceil, inf
 
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.lease_timing import Timing
 
 
-@dataclass(frozen=True, slots=True)
-class LeaseRecord:
+class LeaseRecord(Frozen):
     """The fields of a Lease that the election uses."""
 
     holder: str = ""

@@ -12,11 +12,12 @@ from datetime import UTC, datetime, timedelta
 from typing import Final, Protocol, TypeVar
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
-from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.kube.client.api_errors import UnavailableError, is_outage
 from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
 from berth_server.objects.clock import Clock
 from berth_server.objects.timestamps import instant
 from berth_server.observability.logging import Log
+from berth_server.observability.outage_log import OutageLog
 
 RELEASED_SECONDS: Final = 1.0
 """The duration of a released Lease. The API server requires at least one second."""
@@ -58,7 +59,7 @@ class Elector:
         self._pause: asyncio.Future[None] | None = None
         self._lease = lease
         self._clock = clock
-        self._log = log
+        self._log = OutageLog.of(log)
         self._sleep = sleep
         self._looked = False
         self._beaten = False
@@ -154,6 +155,7 @@ class Elector:
         except KubeError as error:
             return self._failed(error)
         self._logged_error, self._beaten = "", False
+        self._log.answered("Lease")
         return election.wait(self._clock.monotonic())
 
     def _look_again(self) -> float:
@@ -163,7 +165,7 @@ class Elector:
     def _failed(self, error: KubeError) -> float:
         """Log the error unless it repeats, and return the retry delay, which never passes the renew deadline."""
         self._look_again()
-        self._log_error(str(error))
+        self._log_error(error)
         election = self.election
         return min(election.timing.again, election.left(self._clock.monotonic()))
 
@@ -185,8 +187,13 @@ class Elector:
         self._stamped = now
         return now.strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
-    def _log_error(self, why: str) -> None:
-        if why != self._logged_error:
+    def _log_error(self, error: KubeError) -> None:
+        why = str(error)
+        if is_outage(error):
+            self._log.unanswered("Lease", why)
+            return
+        self._log.answered("Lease")
+        if why != self._logged_error and not self._log.in_outage:
             self._logged_error = why
             self._log.warning("cannot read or write the lease", lease=str(self._lease), reason=why)
 

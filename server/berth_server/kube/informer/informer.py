@@ -19,17 +19,18 @@ from urllib.parse import quote
 import aiohttp
 
 from berth_server.api.ports import EventType, GoneError, KubeError, Listing, NotFoundError, RefusedError, WatchEvent
-from berth_server.kube.client.api_errors import DisconnectedError, UnavailableError, read_failure
+from berth_server.kube.client.api_errors import DisconnectedError, UnavailableError, is_outage, read_failure
 from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, METADATA_ONLY, Connection
 from berth_server.kube.client.discovery import absence, older_api
 from berth_server.kube.informer.pages import ListPage, newest_in, page_of, pages_of
 from berth_server.kube.informer.watchlines import LineSplitter, event_of
 from berth_server.objects.clock import Clock
 from berth_server.objects.decode import Decoder
-from berth_server.objects.followed import Absence, Api, Followed, OlderApi
+from berth_server.objects.followed import Absence, Api, Followed, OlderApi, Role
 from berth_server.objects.steps import ShortSteps
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
+from berth_server.observability.outage_log import SAY_AGAIN_SECONDS, OutageLog
 
 PAGE: Final = 500
 PART: Final = 100
@@ -44,12 +45,13 @@ PROBE_SECONDS: Final = 3
 """The shortest watch that gets a bookmark. The server sends it about two seconds before the timeout."""
 SILENCE_SECONDS: Final = 45.0
 """A watch that is silent for this long has outlived its timeout, so its connection is considered dead."""
-SAY_AGAIN_SECONDS: Final = 60.0
 _FULL_SECONDS: Final = WATCH_SECONDS * 5 / 6 - 1
 """A watch that lasted at least this long ended because of its timeout."""
 _OK: Final = 200
 BASE_SECONDS: Final = 0.2
 CAP_SECONDS: Final = 10.0
+_QUIET_SECONDS: Final = 2 * CAP_SECONDS
+"""Errors this close to an outage belong to it: an API server that starts also answers 403 and 404 for a moment."""
 HEALTHY_SECONDS: Final = 10.0
 """A watch that lasted this long resets the backoff, even if it ended with an error."""
 SHORT_SECONDS: Final = 1.0
@@ -123,7 +125,7 @@ class Informer:
         self._decoder = decoder
         self._connection = connection
         self._metrics = metrics
-        self._log = log
+        self._log = OutageLog.of(log)
         self._clock = clock
         self._monotonic = clock.monotonic
         self._silence = silence
@@ -131,6 +133,7 @@ class Informer:
         self._complete_at = clock.monotonic()
         self._logged = ""
         self._logged_at = 0.0
+        self._quiet_until: float | None = None
         self._absent: Absence | None = None
         self._older: OlderApi | None = None
         metrics.watch_last_event_age[followed.kind].set_function(self.age)
@@ -168,7 +171,8 @@ class Informer:
                                 yield replace(part, older=self._older)
             except KubeError as error:
                 absent = await absence(self._connection, self._followed, self._api, error)
-                if absent is None:
+                is_newly_forbidden = absent is Absence.FORBIDDEN and self._absent is not absent
+                if absent is None or (is_newly_forbidden and self._is_quiet):
                     self._fail(error)
                     continue
                 self._log_absence(absent)  # before the page takes effect, because the caller may pause after it
@@ -365,6 +369,8 @@ class Informer:
         has_worked = self._complete_at >= opened and lived >= SHORT_SECONDS
         if error is None or (has_worked and isinstance(error, DisconnectedError)):
             self._reconnect.closed(now, chance=_chance(), lived=lived)
+        elif isinstance(error, GoneError):
+            self._reconnect.failed(now, chance=_chance(), lived=lived)  # versions expire in normal operation
         else:
             self._fail(error, lived=lived)
 
@@ -377,6 +383,30 @@ class Informer:
         now = self._monotonic()
         retry_after = error.retry_after if isinstance(error, UnavailableError) else 0.0
         self._reconnect.failed(now, chance=_chance(), lived=lived, retry_after=retry_after)
+        if is_outage(error):
+            self._witness(error, now)
+        elif self._log.in_outage and self._quiet_until is None:
+            self._quiet_until = now + _QUIET_SECONDS
+        if not self._is_quiet:
+            self._log.answered(self._kind)
+            self._log_failure(error, now)
+
+    def _witness(self, error: KubeError, now: float) -> None:
+        """Report an outage, unless an optional resource may fail alone, as when its conversion webhook is down."""
+        followed = self._followed
+        is_required = followed.role is Role.ITEM or not (followed.optional or followed.addon)
+        if is_required or error.is_unreachable:
+            self._log.unanswered(self._kind, str(error))
+        else:
+            self._log.answered(self._kind)
+        if self._log.in_outage or self._quiet_until is None:
+            self._quiet_until = now + _QUIET_SECONDS
+
+    @property
+    def _is_quiet(self) -> bool:
+        return self._quiet_until is not None and self._monotonic() < self._quiet_until
+
+    def _log_failure(self, error: KubeError, now: float) -> None:
         if isinstance(error, NotFoundError):
             api = self._followed.api
             said = (
@@ -408,9 +438,11 @@ class Informer:
 
     def _succeed(self) -> None:
         self._complete_at = self._monotonic()
+        self._quiet_until = None
+        self._log.answered(self._kind)
         if self._logged:
             self._logged = ""
-            self._log.info("the API server answers again", kind=self._kind)
+            self._log.info(f"{self._followed.api.resource} can be read again", kind=self._kind)
 
 
 def _chance() -> float:

@@ -7,7 +7,7 @@ skipped. A damaged document is skipped only if it cannot have had an object that
 import codecs
 import re
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cached_property
 from itertools import product
 from pathlib import PurePath, PurePosixPath
@@ -22,6 +22,7 @@ from berth_server.kube.memory.errors import IsDumpError, ManifestError
 from berth_server.kube.memory.split import split
 from berth_server.kube.memory.unpack import JSON, ManifestObject, Unpacker
 from berth_server.kube.scheme import Scheme
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.reports import CORE_EVENTS
 
 _DUMP: Final = re.compile(rb'\s*\{\s*"berthDump"')
@@ -92,8 +93,7 @@ def _own_types(text: str) -> set[tuple[str, str]]:
     return set(product(set(versions), set(kinds)))
 
 
-@dataclass(frozen=True, slots=True)
-class LoadReporter:
+class LoadReporter(Frozen):
     """Receives a line that describes the current step, and notes for the user."""
 
     progress: Callable[[str], None] = lambda _line: None

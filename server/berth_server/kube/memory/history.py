@@ -7,17 +7,16 @@ GoneError and must list again; it never misses an event silently.
 import asyncio
 from bisect import bisect_right
 from collections import deque
-from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final
 
 from berth_server.api.ports import EventType, GoneError
+from berth_server.objects.frozen import Frozen
 
 _version_of: Final = attrgetter("version")
 
 
-@dataclass(frozen=True, slots=True)
-class StoredChange:
+class StoredChange(Frozen):
     """One change. `json` is the object after the change, or its last state if it was deleted."""
 
     type: EventType

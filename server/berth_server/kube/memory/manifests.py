@@ -5,34 +5,50 @@ creation times are filled in. By default the cluster's clock is stopped at a tim
 heartbeats of Runtime Pods do not expire. Specs are not validated here, and the store assigns the resource versions.
 """
 
+import re
 import sys
 import uuid
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import BinaryIO, Final
 
 import msgspec
 from msgspec import structs
 
+from berth.manifests.faults import FileWarning, shown
+from berth.manifests.quantities import RESOURCE_LISTS, doubtful_quantities
 from berth_server.kube.memory.bundles import BundleReader, LoadReporter
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.unpack import JSON, ManifestObject
 from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.scheme import Scheme
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.priority_classes import PriorityClasses
 from berth_server.objects.resources import Resource, is_version
+from berth_server.objects.template import TEMPLATES
 from berth_server.objects.timestamps import format_time, parse_time
 
 _UIDS: Final = uuid.uuid5(uuid.NAMESPACE_DNS, "berth.dev")
 """The UUIDv5 namespace of generated UIDs. Never change it: a file must always yield the same UIDs."""
 _USUAL_TIME: Final = 20
 _KINDS: Final = ("Pod", POD_GROUP, COMPOSITE_POD_GROUP)
+_WITH_QUANTITIES: Final = frozenset(
+    (
+        "Pod",
+        "Node",
+        "LimitRange",
+        "ResourceQuota",
+        "RuntimeClass",
+        "PersistentVolume",
+        "PersistentVolumeClaim",
+        *TEMPLATES,
+    )
+)
+_RESOURCE_LIST: Final = re.compile(rb'"(?:%b)":\s*\{[^{}]*\}' % "|".join(RESOURCE_LISTS).encode())
 
 
-@dataclass(frozen=True, slots=True)
-class _AsOf:
+class _AsOf(Frozen):
     """The cluster's current time, against which timestamps are compared. `origin` says how it was chosen.
 
     If `live` is true, the cluster's clock starts at this time and runs. Otherwise the clock is stopped.
@@ -43,8 +59,7 @@ class _AsOf:
     live: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class LoadedCluster:
+class LoadedCluster(Frozen):
     """A cluster's objects in input order, and the cluster's current time."""
 
     objects: list[JSON | Verbatim]
@@ -83,10 +98,27 @@ def load_cluster(
     created = format_time(moment.instant)
     objects = [_completed(one, created) for one in with_priorities(merged, reader.reporter.note)]
     _check_uids(one for one in merged if one.kind in scheme.followed)
+    if warning := next(_doubtful_quantities(merged), None):
+        reader.reporter.note(FileWarning(warning))
     lacking = frozenset(scheme.followed.keys() - reader.unpacker.listed - {one.kind for one in merged})
     if "Pod" in lacking and any(_is_real_node(one, scheme) for one in merged):
         reader.reporter.note("the dump contains no Pods, so all Nodes seem empty: add `pods -A` to kubectl get")
     return LoadedCluster(objects, moment.instant, moment.origin, moment.live, lacking)
+
+
+def _doubtful_quantities(objects: Iterable[ManifestObject]) -> Iterator[str]:
+    """Check the objects that no API server has stored. Most repeat the quantities of another, and are not decoded."""
+    checked: set[bytes] = set()
+    for one in objects:
+        if one.version or one.kind not in _WITH_QUANTITIES:
+            continue
+        lists = _RESOURCE_LIST.findall(
+            one.raw.source if isinstance(one.raw, Verbatim) else msgspec.json.encode(one.raw)
+        )
+        if not checked.issuperset(lists):
+            checked.update(lists)
+            for path, problem in doubtful_quantities(_whole(one)):
+                yield shown(f"{one.place}: {one.title}: {'.'.join(map(str, path))}: {problem}")
 
 
 def _is_real_node(one: ManifestObject, scheme: Scheme) -> bool:

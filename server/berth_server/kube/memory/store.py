@@ -8,7 +8,7 @@ cannot mutate the objects.
 import asyncio
 import uuid
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any, Final, Self
 
@@ -31,6 +31,7 @@ from berth_server.kube.memory.mergepatch import merge_by_type, merge_patch
 from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.decode import DecodeError, Decoder
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.timestamps import format_time
 from berth_server.objects.writes import CreateObject, DeleteObject, ObjectWrite, PatchObject
@@ -108,8 +109,7 @@ class Watch(AsyncIterator[WatchEvent]):
             return WatchEvent(change.type, kind, change.version, undecodable=error.undecodable)
 
 
-@dataclass(frozen=True, slots=True)
-class _Encoded:
+class _Encoded(Frozen):
     json: bytes
     uid: str
     version: int

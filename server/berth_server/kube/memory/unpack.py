@@ -28,6 +28,7 @@ _DEFAULT_NAMESPACE: Final = "default"
 _TYPE_FIRST: Final = re.compile(rb'\{\s*"apiVersion": ?"([\w./-]+)",\s*"kind": ?"(\w+)"')
 """kubectl prints these fields first, which saves a pass over the object."""
 _LARGE_FLOAT: Final = re.compile(rb":\s*-?(?:\d[\d.]*[eE]|\d{16,}\.)")
+"""A number that a float may not hold exactly. Its object takes the slow path, which checks that."""
 
 
 class _Type(msgspec.Struct, rename="camel", gc=False):
@@ -179,7 +180,8 @@ class Unpacker:
         # An API server has checked an object that has a version.
         if not version and ((created and not parse_time(created)) or _LARGE_FLOAT.search(source)):
             return None
-        namespace, name, uid = metadata.namespace or _DEFAULT_NAMESPACE * is_namespaced, metadata.name, metadata.uid
+        namespace = metadata.namespace or (_DEFAULT_NAMESPACE if is_namespaced else "")
+        name, uid = metadata.name, metadata.uid
         heartbeat = is_read and self.scheme.followed[kind].heartbeat(resource)
         verbatim = Verbatim(kind, type_meta, source, namespace, name, uid, created, resource if is_read else None)
         return ManifestObject(where, kind, namespace, name, uid, created, version, verbatim, heartbeat or "")

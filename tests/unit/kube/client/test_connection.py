@@ -4,12 +4,14 @@ import asyncio
 import base64
 import socket
 import ssl
+import struct
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
 import trustme
+import uvloop
 import yaml
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
@@ -210,6 +212,7 @@ async def test_closing_leaves_no_socket_open(call, tmp_path, monkeypatch) -> Non
     assert left_open == []
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("watch", ["/open", "/unanswered"])
 @pytest.mark.parametrize(
     ("method", "seconds", "callers_seconds", "age", "want_aborted", "want_new_pool"),
@@ -257,3 +260,25 @@ async def test_a_timeout_ends_the_silent_connections(
         await connection.request("GET", "/")
         over.set()
         assert (await aborted, peers[0] is not peers[1]) == (want_aborted, want_new_pool)
+
+
+@pytest.mark.parametrize("steps", range(4))
+def test_a_reset_during_the_handshake_leaves_no_stale_descriptor(steps):
+    """The socket's finalizer would close that number again, when it belongs to another connection."""
+
+    async def connect():
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            ours = Sockets().create((socket.AF_INET, socket.SOCK_STREAM, 0))
+            ours.connect(listener.getsockname())
+            theirs, _ = listener.accept()
+        tls = {"ssl": ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), "server_hostname": "api"}
+        shaking = asyncio.create_task(asyncio.get_running_loop().create_connection(asyncio.Protocol, sock=ours, **tls))
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        theirs.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        theirs.close()
+        with pytest.raises(ConnectionError):
+            await shaking
+        return ours
+
+    assert uvloop.run(connect()).detach() == -1

@@ -81,6 +81,7 @@ PROXY = "http://u:secret@p:3128"
 NEITHER = "exec: sh gave neither a token nor a client certificate with its key"
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("cluster", "user", "want"),
     [

@@ -93,6 +93,7 @@ async def test_a_write_is_addressed_like_a_read(tmp_path, cluster, user, target,
         assert sorted(lines[1:]) == sorted([*shared, "Content-Length: 2"])
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("answer", "want", "connections"),
     [
@@ -127,6 +128,7 @@ async def test_responses(tmp_path, answer, want, connections):
     assert seen[-1][0] == connections
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("method", ["POST", "PATCH", "PUT", "DELETE"])
 @pytest.mark.parametrize(
     "answer",

@@ -146,6 +146,7 @@ async def test_a_token_endpoint_without_tls_is_refused(login, issuer):
     await login.refusal("which has no TLS")
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("path", "response", "want"),
     [

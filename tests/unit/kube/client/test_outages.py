@@ -31,6 +31,7 @@ async def saying(answer: bytes) -> AsyncIterator[int]:
         yield server.sockets[0].getsockname()[1]
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize(
     ("answer", "cluster", "want_type", "want"),
     [

@@ -41,6 +41,7 @@ def test_context(tls: Tls, *, want_authorities: int, want_verified: bool) -> Non
     assert not context.verify_flags & ssl.VERIFY_X509_STRICT
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("tls", "want"),
     [

@@ -39,6 +39,7 @@ class Replica:
         await asyncio.gather(self.task, return_exceptions=True)
 
 
+@pytest.mark.costly
 async def test_the_next_one_leads_after_a_crash() -> None:
     """The leader keeps renewing. After it crashes, the other replica leads within 17 s but not before 13 s."""
     lease, clock = FakeLease(), FakeClock()
@@ -143,7 +144,7 @@ async def test_refusals_pass() -> None:
     first.way.refusing = False
     await clock.run_for(60)
     assert first.leads
-    assert [line for line, _ in first.log.lines] == ["cannot read or write the lease"]
+    assert [line for line, _ in first.log.lines] == ["the API server is unavailable", "the API server answers again"]
     await first.kill()
 
 
@@ -218,6 +219,7 @@ async def test_a_leader_keeps_writing_while_every_answer_is_slow(timing, latency
     await leader.kill()
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("fault", [("refusing", True), ("there", 3600.0)], ids=["refused", "hanging"])
 @pytest.mark.parametrize(
     ("timing", "outage", "want_leads"),

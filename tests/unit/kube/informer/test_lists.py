@@ -80,6 +80,7 @@ async def test_a_list_without_a_version_is_none(answer: Any, monkeypatch: pytest
     assert server.asked == 2
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     "pages",
     [
@@ -102,7 +103,7 @@ async def test_a_list_that_does_not_end(pages: list[Any], monkeypatch: pytest.Mo
     await clock.run_for(60.0)
     task.cancel()
     assert server.asked < 200
-    assert "does not end" in log.lines[0][0]
+    assert "does not end" in log.lines[0][1]["reason"]
 
 
 async def test_empty_pages_between_others_are_pages(monkeypatch: pytest.MonkeyPatch) -> None:

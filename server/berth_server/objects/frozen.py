@@ -1,0 +1,60 @@
+"""The bases of the server's records: `Frozen`, and `Mutable` for those that change.
+
+Python compiles six methods for each frozen dataclass, and hundreds of them would take a third of a short command's
+time. A msgspec struct compiles nothing, and its instances are faster to build and to compare.
+"""
+
+from dataclasses import Field, field, fields, make_dataclass
+from functools import cache
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, Final, dataclass_transform
+
+import msgspec
+from msgspec import NODEFAULT, structs
+
+_DATACLASS_PARAMS: Final = SimpleNamespace(repr=False)
+"""`pprint` reads this of every object that has dataclass fields."""
+
+
+@cache
+def _dataclass_fields(cls: type) -> dict[str, Field[Any]]:
+    declared = []
+    for each in structs.fields(cls):
+        defaults: dict[str, Any] = {"default": each.default, "default_factory": each.default_factory}
+        given = {name: value for name, value in defaults.items() if value is not NODEFAULT}
+        declared.append((each.name, each.type, field(**given)))
+    # Without a docstring, `dataclass` would spend most of its time on making one.
+    twin = make_dataclass(cls.__name__, declared, namespace={"__doc__": "-"}, init=False, repr=False, eq=False)
+    return {each.name: each for each in fields(twin)}
+
+
+class _DataclassFields:
+    """Describes a struct's fields to the functions of `dataclasses`, when one first asks."""
+
+    def __get__(self, _record: object, cls: type) -> dict[str, Field[Any]]:
+        return _dataclass_fields(cls)
+
+
+@dataclass_transform(frozen_default=True, field_specifiers=(msgspec.field,))
+class Frozen(msgspec.Struct, frozen=True):
+    """A record that compares, hashes and prints as a frozen dataclass does, and works with `replace` and `fields`.
+
+    Declare a default factory with `msgspec.field`. Use a dataclass for a record that needs another option of
+    `dataclasses.field`, or whose annotations name a class that only the type checker imports.
+    """
+
+    if not TYPE_CHECKING:
+        __dataclass_fields__ = _DataclassFields()
+        __dataclass_params__ = _DATACLASS_PARAMS
+
+    def __hash__(self) -> int:
+        # msgspec also hashes the address of the class. The order of a set would then differ between seeded runs.
+        return hash(structs.astuple(self))
+
+
+class Mutable(msgspec.Struct):
+    """Like `Frozen`, but its fields can be assigned. With `eq=False`, it compares and hashes by identity."""
+
+    if not TYPE_CHECKING:
+        __dataclass_fields__ = _DataclassFields()
+        __dataclass_params__ = _DATACLASS_PARAMS

@@ -1,0 +1,173 @@
+"""Configures logging as JSON or as text, with the same keys in both formats.
+
+The logs of libraries (grpc, asyncio) use the same format. A log line must not contain a token or a full set of labels.
+"""
+
+import asyncio
+import json
+import logging
+import os
+import sys
+from collections.abc import Callable
+from datetime import UTC, datetime
+from importlib.metadata import version as version_of
+from typing import Any, Final, Literal, TextIO
+
+import msgspec
+import structlog
+from structlog.typing import EventDict, Processor, WrappedLogger
+
+from berth.io_log import IO_LOG
+from berth.revision import revision
+from berth_server.observability.logging import Log
+
+LogFormat = Literal["json", "text"]
+_AUDIT: Final = "berth_server.audit"
+
+
+def start_log(log_format: LogFormat | None, level: str) -> Log:
+    """Set up the log of a whole process, and write its first line, which identifies the build."""
+    configure_logging(log_format, level=level)
+    logging.captureWarnings(capture=True)
+    if log_format == "json":
+        sys.stderr = _JsonLines(sys.stderr)
+    log: Log = structlog.get_logger()
+    log.info("starting", version=version_of("berth-scheduler"), revision=revision())
+    return log
+
+
+def configure_logging(
+    log_format: LogFormat | None = None,
+    *,
+    stream: TextIO | None = None,
+    level: str = "info",
+    trace_id: Callable[[], str] | None = None,
+) -> None:
+    """Send all logs to `stream` (default: stdout). The default format is text on a terminal, otherwise JSON.
+
+    Each line starts with ts (RFC 3339, UTC), level and msg. `trace_id` returns the ID of the current trace, or an empty
+    string. Calling this function again replaces the previous configuration.
+    """
+    stream = stream or sys.stdout
+    threshold = logging.getLevelNamesMapping()[level.upper()]
+    text = stream.isatty() if log_format is None else log_format == "text"
+    shared: list[Processor] = [] if trace_id is None else [_with_trace(trace_id)]
+    tail = _text_tail(stream) if text else [_as_json]
+    structlog.configure(
+        processors=[*shared, *tail],
+        wrapper_class=structlog.make_filtering_bound_logger(threshold),
+        logger_factory=lambda *names: _BatchWriter(stream) if _AUDIT in names else structlog.WriteLogger(stream),
+        cache_logger_on_first_use=False,  # loggers of modules are made before this call
+    )
+    handler = logging.StreamHandler(stream)
+    handler.setFormatter(
+        structlog.stdlib.ProcessorFormatter(
+            foreign_pre_chain=shared,
+            processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, *tail],
+        )
+    )
+    handler.addFilter(_is_about_the_server)
+    root = logging.getLogger()
+    root.handlers[:] = [handler]
+    # The info logs of libraries are of no use to operators.
+    root.setLevel(max(threshold, logging.WARNING))
+    IO_LOG.setLevel(threshold)
+
+
+def _is_about_the_server(record: logging.LogRecord) -> bool:
+    """Drop the error that gRPC logs if a client leaves just as its response is sent. gRPC does not export the class."""
+    error = record.exc_info[1] if record.exc_info else None
+    return type(error).__name__ != "ExecuteBatchError"
+
+
+def audit_log() -> Log:
+    """Return the log for audit lines, as configured now. Use only its `info`, and only in the event loop."""
+    log: Log = structlog.get_logger(_AUDIT).bind()  # bound: a lazy logger is built anew for each line
+    return log
+
+
+class _BatchWriter:
+    """Writes the lines of one event loop step together, right after it. A write costs more than rendering a line."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self._writer = structlog.WriteLogger(stream)
+        self._lines: list[str] = []
+
+    def info(self, line: str) -> None:
+        if not self._lines:
+            asyncio.get_running_loop().call_soon(self._write)
+        self._lines.append(line)
+
+    def _write(self) -> None:
+        lines, self._lines = self._lines, []
+        self._writer.msg("\n".join(lines))
+
+
+class _JsonLines:
+    """Wraps standard error, to which Python, gRPC and plugins write past the log, such as a traceback."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self._stream = stream
+        self._unfinished = ""
+
+    def write(self, text: str) -> int:
+        *lines, self._unfinished = (self._unfinished + text).split("\n")
+        for line in filter(None, lines):
+            self._stream.write(_as_json(None, "error", {"event": line}) + "\n")
+        return len(text)
+
+    def flush(self) -> None:
+        self.write("\n")
+        self._stream.flush()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._stream, name)
+
+
+def log_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Log what the event loop reports, unless a connection has closed during a write.
+
+    uvloop reports that as a fatal error of TLS. The request on that connection fails, and its caller handles that.
+    """
+    # Match the text, because `is_closing` is false for the closed transport of a cancelled connection attempt.
+    if not ("transport" in context and str(context.get("exception")).endswith("the handler is closed")):
+        loop.default_exception_handler(context)
+
+
+def _as_json(logger: WrappedLogger, method: str, event: EventDict) -> str:
+    """Render a JSON line. One processor replaces five of structlog's for speed: every external Plan call is logged."""
+    if "exc_info" in event:
+        event = structlog.processors.format_exc_info(logger, method, event)
+    now = msgspec.to_builtins(datetime.now(UTC))
+    line = {"ts": now, "level": "error" if method == "exception" else method, "msg": event.pop("event"), **event}
+    # Use the faster msgspec only if all values are ASCII strings. It escapes fewer characters than `json`, and it would
+    # print the fields that an object's repr hides.
+    try:
+        if "".join(line.values()).isascii():
+            return msgspec.json.encode(line).decode()
+    except TypeError:
+        pass  # some value is not a plain string
+    return json.dumps(line, default=repr, separators=(",", ":"))
+
+
+def _text_tail(stream: TextIO) -> list[Processor]:
+    colors = stream.isatty() and not os.environ.get("NO_COLOR")
+    renderer = structlog.dev.ConsoleRenderer(
+        colors=colors,
+        event_key="msg",
+        timestamp_key="ts",
+        pad_event_to=0,
+        exception_formatter=structlog.dev.plain_traceback,
+    )
+    stamper = structlog.processors.TimeStamper(fmt="iso", utc=True, key="ts")
+    return [structlog.processors.add_log_level, stamper, structlog.processors.EventRenamer("msg"), renderer]
+
+
+def _with_trace(trace_id: Callable[[], str]) -> Processor:
+    def add(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
+        current = trace_id()
+        if current:
+            event["trace_id"] = current
+        return event
+
+    return add

@@ -1,0 +1,69 @@
+"""Logs an outage of the API server as one warning and one recovery, although every watch and write fails in it."""
+
+import time
+from collections.abc import Callable
+from typing import Any, Final
+
+from typing_extensions import override
+
+from berth_server.observability.logging import Log
+
+SAY_AGAIN_SECONDS: Final = 60.0
+
+
+class OutageLog(Log):
+    """Passes lines on. Warnings during an outage are mostly its consequences, so they get the level info.
+
+    An outage lasts while any witness gets no answer. The witnesses are the Lease and the watches.
+    """
+
+    def __init__(self, log: Log, monotonic: Callable[[], float] = time.monotonic) -> None:
+        self._log = log
+        self._monotonic = monotonic
+        self._unanswered: set[str] = set()
+        self._began = self._logged_at = 0.0
+
+    @classmethod
+    def of(cls, log: Log) -> "OutageLog":
+        """Wrap a log unless it is wrapped, so that the parts of one server share their outages."""
+        return log if isinstance(log, OutageLog) else cls(log)
+
+    @property
+    def in_outage(self) -> bool:
+        """Whether an outage has begun and not ended."""
+        return bool(self._unanswered)
+
+    def unanswered(self, kind: str, reason: str) -> None:
+        """Begin or continue an outage."""
+        now = self._monotonic()
+        if not self.in_outage:
+            self._began = self._logged_at = now
+            self._log.warning("the API server is unavailable", kind=kind, reason=reason)
+        elif now - self._logged_at >= SAY_AGAIN_SECONDS:
+            self._logged_at = now
+            self._log.info("the API server is still unavailable", kind=kind, reason=reason)
+        self._unanswered.add(kind)
+
+    def answered(self, kind: str) -> None:
+        """End the outage, if this was its last witness."""
+        if self._unanswered == {kind}:
+            self._log.info("the API server answers again", after_seconds=round(self._monotonic() - self._began, 1))
+        self._unanswered.discard(kind)
+
+    @override
+    def info(self, event: str, **values: Any) -> None:
+        self._log.info(event, **values)
+
+    @override
+    def warning(self, event: str, **values: Any) -> None:
+        # A single witness may have a lasting problem of its own, which must not hide others.
+        write = self._log.info if len(self._unanswered) > 1 else self._log.warning
+        write(event, **values)
+
+    @override
+    def error(self, event: str, **values: Any) -> None:
+        self._log.error(event, **values)
+
+    @override
+    def exception(self, event: str, **values: Any) -> None:
+        self._log.exception(event, **values)
