@@ -5,9 +5,9 @@ sets of members of which a Node or a domain takes only one, because of a host po
 """
 
 from collections.abc import Hashable, Sequence
-from dataclasses import dataclass, field
 from typing import Final
 
+import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
@@ -17,6 +17,7 @@ from berth_server.framework.fast_paths import Excluding
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.outcome import Region
 from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
@@ -83,20 +84,20 @@ async def possible(context: PlacementContext, group: Tree, places: Sequence[Regi
     return [place for place, is_possible in zip(places, mask, strict=True) if is_possible]
 
 
-@dataclass(slots=True)
-class _Exclusion:
+class _Exclusion(Mutable):
     """Members of which each domain of a label takes at most one."""
 
     item: Item
     """One of the members."""
     rows: Mask
     """The rows on which any of them fits."""
-    fitting: list[Int64s] = field(default_factory=list)
+    fitting: list[Int64s] = msgspec.field(default_factory=list)
     """For each class of them, its bound in each place."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Counter:
+class _Counter(Frozen):
+    """Counts how many members a domain can take at most. It may count too many, but never too few."""
+
     _context: PlacementContext
     _places: Sequence[Region]
     _is_monotone: bool

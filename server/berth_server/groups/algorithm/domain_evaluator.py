@@ -8,7 +8,7 @@ domain.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any, Final, Protocol
 
 import numpy as np
@@ -22,6 +22,7 @@ from berth_server.groups.algorithm.shapes import Shapes
 from berth_server.groups.algorithm.shortfall import leaf_outcome
 from berth_server.groups.model.outcome import Outcome, Placed, Refused, Region
 from berth_server.groups.model.tree import Leaf
+from berth_server.objects.frozen import Frozen
 from berth_server.state.view import Rows
 
 _MAX_CELLS: Final = 2**18
@@ -43,8 +44,7 @@ class DomainEvaluator(Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True)
-class Subject:
+class Subject(Frozen):
     """The input of a DomainEvaluator."""
 
     context: PlacementContext

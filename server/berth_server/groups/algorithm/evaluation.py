@@ -73,6 +73,8 @@ async def evaluate(
 
 
 class _Evaluation:
+    """The greedy pass over one tree, from its root down."""
+
     def __init__(self, context: PlacementContext, explain: Explain, *, skip: bool) -> None:
         self._context = context
         self._explain = explain
@@ -116,10 +118,11 @@ class _Evaluation:
             if not group.key:
                 return await self._within(group, region)
             taken = await self._taken(group, await self._one_by_one(group, places), len(places))
-        for some in chunks(taken.placed if keep else ()):
-            await self._context.pause()
-            for member in some:
-                self._context.trial.place(member.item, member.candidate, member.assumed)
+        if keep:
+            for some in chunks(taken.placed):
+                await self._context.pause()
+                for member in some:
+                    self._context.trial.place(member.item, member.candidate, member.assumed)
         return taken
 
     async def _in_all_places(self, leaf: Leaf, places: list[Region]) -> Outcome | None:

@@ -8,8 +8,10 @@ placement if the members differ. It continues past the minimum and places as man
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Any
+
+import msgspec
 
 from berth_server.framework.choice import chosen
 from berth_server.framework.contracts import Codes
@@ -18,6 +20,7 @@ from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.feasibility import Prospect, prospect
 from berth_server.groups.model.outcome import Placed, Refused, Region
 from berth_server.groups.model.tree import Leaf
+from berth_server.objects.frozen import Mutable
 from berth_server.state.view import Rows
 
 Explain = Callable[[Cycle, Rows, Codes, bool], Any]
@@ -31,14 +34,13 @@ def unexplained(_cycle: Cycle, _rows: Rows, _codes: Codes, _first: bool) -> None
     """Explain nothing. For callers that need only the decision."""
 
 
-@dataclass(slots=True)
-class Filled:
+class Filled(Mutable):
     """The result of `fill`."""
 
     prospect: Prospect
-    placed: list[Placed] = field(default_factory=list)
+    placed: list[Placed] = msgspec.field(default_factory=list)
     """The members that fit. They are placed in the trial."""
-    refused: list[Refused] = field(default_factory=list)
+    refused: list[Refused] = msgspec.field(default_factory=list)
     left: int = 0
     """The number of members that were not tried."""
 

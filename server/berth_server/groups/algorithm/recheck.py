@@ -141,10 +141,11 @@ async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -
     This modifies `context.trial`, so discard the trial afterwards. Raises PluginError.
     """
     dependent = [member for member in placed if not context.is_independent(member.item)]
-    for some in chunks(placed if dependent else ()):
-        await context.pause()
-        for member in some:
-            context.trial.place(member.item, member.candidate, member.assumed)
+    if dependent:
+        for some in chunks(placed):
+            await context.pause()
+            for member in some:
+                context.trial.place(member.item, member.candidate, member.assumed)
     by_pool = {}
     for member in dependent:
         await context.pause()

@@ -5,14 +5,15 @@ MostAllocated: it prefers the fuller domain, so that whole domains stay free for
 """
 
 from collections.abc import Hashable, Mapping, Sequence
-from dataclasses import dataclass, field
 from typing import Final
 
+import msgspec
 import numpy as np
 
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
@@ -21,13 +22,12 @@ MAX_SCORE: Final = 100
 _SAFE: Final = 2**62
 
 
-@dataclass(slots=True)
-class Load:
+class Load(Mutable):
     """The resource usage that the placed members add to a topology domain."""
 
-    amounts: dict[tuple[PoolKey, str, str], int] = field(default_factory=dict)
+    amounts: dict[tuple[PoolKey, str, str], int] = msgspec.field(default_factory=dict)
     """The amounts by (pool, `Share.resource`, `Share.use`)."""
-    one: dict[PoolKey, Item] = field(default_factory=dict)
+    one: dict[PoolKey, Item] = msgspec.field(default_factory=dict)
     """One member for each pool of candidates. The trial needs a member to return a view of that pool."""
 
     def add(self, context: PlacementContext, item: Item, times: int = 1) -> None:
@@ -111,7 +111,7 @@ def _totals(view: View, domains: Sequence[Rows], resource: str, use: str) -> tup
     edges, nothing = np.cumsum([0, *map(len, domains)]), np.zeros(len(rows), np.int64)
     capacity = view.columns.capacity[resources[resource]][rows] if resource in resources else nothing
     used = view.used[resources[use]][rows] if use in resources else nothing
-    return _sums(capacity * (capacity > 0), edges), _sums(used * (capacity > 0), edges)
+    return _sums(np.maximum(capacity, 0), edges), _sums(np.where(capacity > 0, used, 0), edges)
 
 
 def _sums(values: Int64s, edges: Int64s) -> list[int]:

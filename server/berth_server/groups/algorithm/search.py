@@ -4,13 +4,14 @@ A layout selects the children that make up each minimum, and a domain for each s
 depth-first search places one member at a time: the most constrained first, then the largest. A member whose affinity
 target is not placed yet has no feasible candidate, so it follows its target. Surplus members are added afterwards.
 
-The budget counts steps, not time, so that a replay reaches the same result.
+The limit counts steps, not time, so that a replay reaches the same result.
 """
 
 from collections.abc import Hashable, Iterator, Sequence
-from dataclasses import dataclass, field
 from itertools import combinations
 from typing import Final
+
+import msgspec
 
 from berth_server.groups.algorithm.bounds import classify, copies, passing, possible
 from berth_server.groups.algorithm.context import PinnedError, PlacementContext
@@ -18,18 +19,18 @@ from berth_server.groups.algorithm.feasibility import is_finished, is_unresolvab
 from berth_server.groups.algorithm.shortfall import failed
 from berth_server.groups.model.outcome import Outcome, OutcomeCode, Placed, Region, SearchEnd
 from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.item import Item
 
 STEPS: Final = 1000
-"""The budget, apart from two steps for each member. A step is one layout, or one member's pass through the filters."""
+"""The limit, apart from two steps for each member. A step is one layout, or one member's pass through the filters."""
 
 
 class _OutOfStepsError(Exception):
-    """The budget is used up."""
+    """The steps are used up."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Layout:
+class _Layout(Frozen):
     group: Tree
     region: Region
     children: "tuple[_Layout, ...]" = ()
@@ -45,14 +46,13 @@ _Quota = tuple[str, bool]
 """The name of a leaf, and whether its required members are meant or the others. Each has its own count to reach."""
 
 
-@dataclass(eq=False, slots=True)
-class _Class:
+class _Class(Mutable, eq=False):
     """Interchangeable members of one leaf. `on` has the candidates of those that are placed."""
 
     leaf: Leaf
     region: Region
     members: Sequence[Item]
-    on: list[str] = field(default_factory=list)
+    on: list[str] = msgspec.field(default_factory=list)
 
     @property
     def quota(self) -> _Quota:
@@ -85,6 +85,8 @@ async def search(context: PlacementContext, root: Tree, places: Sequence[Region]
 
 
 class _Searcher:
+    """One search for one tree. It ends at the first placement of the minimum, or when its steps are used up."""
+
     def __init__(self, context: PlacementContext, root: Tree) -> None:
         self._context = context
         members = [item for leaf in leaves(root) for item in leaf.pending]
@@ -129,7 +131,7 @@ class _Searcher:
     def _product(self, groups: Sequence[Tree], region: Region) -> Iterator[tuple[_Layout, ...]]:
         """Yield each combination of one layout for each group.
 
-        `itertools.product` would first list all layouts, and use up the budget before one is tried. Halving keeps the
+        `itertools.product` would first list all layouts, and use up the steps before one is tried. Halving keeps the
         recursion shallow for a composite with hundreds of children.
         """
         if len(groups) == 1:

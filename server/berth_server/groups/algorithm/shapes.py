@@ -96,7 +96,8 @@ class Shape:
             used[rows] = np.minimum(used[rows], MAX_UNITS - added) + added
         for codes, _, beside in self._repelled:
             before = codes[rows]
-            codes[rows] = np.where(before, before, beside[rows] if counts is None else beside[rows] * (counts > 0))
+            added = beside[rows] if counts is None else np.where(counts > 0, beside[rows], 0)
+            codes[rows] = np.where(before, before, added)
 
     def reset(self) -> None:
         """Undo the rejections that members have caused by repelling each other."""

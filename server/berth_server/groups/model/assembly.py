@@ -6,15 +6,17 @@ cannot cause an endless loop.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import Enum
 from operator import attrgetter
 from typing import Final
 
+import msgspec
+
 from berth_server.groups.model.tree import Composite, Leaf, Tree
-from berth_server.groups.model.wave import Wave, short_tasks, task_of, wave_of
+from berth_server.groups.model.wave import Wave, short_tasks, task_of, waves_of
 from berth_server.objects.declarations import TASK
+from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
@@ -32,23 +34,20 @@ class IncompleteReason(Enum):
     NOT_JUDGED = "NotJudged"
 
 
-@dataclass(frozen=True, slots=True)
-class IncompleteTree:
+class IncompleteTree(Frozen):
     """A tree that is not ready to be evaluated, and what it is waiting for."""
 
     why: IncompleteReason
     message: str
 
 
-@dataclass(frozen=True, slots=True)
-class InvalidTree:
+class InvalidTree(Frozen):
     """A tree that cannot be placed until it is changed. The error applies to all its groups."""
 
     message: str
 
 
-@dataclass(frozen=True, slots=True)
-class ReadyTree:
+class ReadyTree(Frozen):
     """A tree that is valid and ready to be evaluated."""
 
     tree: Tree
@@ -56,22 +55,23 @@ class ReadyTree:
     """The tree's groups, by UID."""
     aside: tuple[Item, ...]
     """The unfinished members that can neither be placed now nor count as scheduled."""
+    runs: Sequence[Sequence[str]] = ()
+    """If runs overlap in a PodGroup: the UIDs of the pending members of each, in turn. `tree` has only one run."""
 
 
 Predicate = Callable[[Item], bool]
 """A predicate on one member."""
 
 
-@dataclass(slots=True)
-class _Members:
+class _Members(Mutable):
     """The members of one PodGroup. `pending` and `seats` are as in Leaf, but unsorted."""
 
-    pending: list[Item] = field(default_factory=list)
-    seats: list[str] = field(default_factory=list)
-    live: list[Item] = field(default_factory=list)
+    pending: list[Item] = msgspec.field(default_factory=list)
+    seats: list[str] = msgspec.field(default_factory=list)
+    live: list[Item] = msgspec.field(default_factory=list)
     """The members that count as scheduled or may be placed, now or after a delay."""
-    ended: list[Item] = field(default_factory=list)
-    wave: Wave | None = None
+    ended: list[Item] = msgspec.field(default_factory=list)
+    waves: list[Wave] = msgspec.field(default_factory=list)
 
 
 class Roster:
@@ -81,9 +81,13 @@ class Roster:
     scheduling gates.
     """
 
-    def __init__(self, state: ClusterState, *, takes_part: Predicate, is_gated: Predicate) -> None:
-        """`takes_part` checks that an unscheduled member can be placed now. `is_gated` checks for scheduling gates."""
+    def __init__(self, state: ClusterState, *, takes_part: Predicate, is_gated: Predicate, member: str = "") -> None:
+        """`takes_part` checks that an unscheduled member can be placed now. `is_gated` checks for scheduling gates.
+
+        Of overlapping runs, that of the `member` with this UID counts, or else the first in turn.
+        """
         self._state = state
+        self._member = member
         self._takes_part = takes_part
         self._is_gated = is_gated
         self.groups: defaultdict[str | None, _Members] = defaultdict(_Members)
@@ -111,9 +115,19 @@ class Roster:
     def wave(self, leaf: Group) -> Wave:
         """Return the members of a PodGroup that count now. Call it after the last `add`."""
         members = self.groups[leaf.name]
-        if members.wave is None:
-            members.wave = wave_of(self._state, leaf, members.live, members.ended)
-        return members.wave
+        if not members.waves:
+            members.waves = waves_of(self._state, leaf, members.live, members.ended)
+        first, *others = members.waves
+        return next((wave for wave in others if any(item.uid == self._member for item in wave.live)), first)
+
+    def runs(self) -> list[list[str]]:
+        """Return `ReadyTree.runs`."""
+        runs = []
+        for members in self.groups.values():
+            if len(members.waves) > 1:
+                pending = {item.uid for item in members.pending}
+                runs += [[item.uid for item in wave.live if item.uid in pending] for wave in members.waves]
+        return list(filter(None, runs))
 
 
 def refusal_of(group: Group) -> str:
@@ -158,7 +172,9 @@ def assemble_from(state: ClusterState, root: Group, roster: Roster) -> ReadyTree
     if lacking:
         return IncompleteTree(IncompleteReason.WAITING_FOR_MEMBERS, lacking)
     objects = {group.uid: group for group in below(state, root)}
-    return ReadyTree(_tree(state, root, roster), objects, tuple(sorted(roster.aside, key=attrgetter("uid"))))
+    return ReadyTree(
+        _tree(state, root, roster), objects, tuple(sorted(roster.aside, key=attrgetter("uid"))), roster.runs()
+    )
 
 
 def _tree(state: ClusterState, group: Group, roster: Roster) -> Tree:
@@ -166,14 +182,14 @@ def _tree(state: ClusterState, group: Group, roster: Roster) -> Tree:
         children = tuple(_tree(state, child, roster) for child in state.groups.children(group))
         return Composite(group.name, group.minimum, children, group.key, group.uid)
     members, wave = roster.groups[group.name], roster.wave(group)
-    left_out = {item.uid for item in wave.left_out}
-    pending = [item for item in members.pending if item.uid not in left_out]
-    roster.aside += [item for item in members.pending if item.uid in left_out]
+    own = {item.uid for item in wave.live}
+    pending = [item for item in members.pending if item.uid in own]
+    roster.aside += [item for item in members.pending if item.uid not in own]
     # Sort by priority, then age, then name. Stable sorts are faster than one sort by tuples.
     for key in ("kind", "name", "arrival"):
         pending.sort(key=attrgetter(key))
     pending.sort(key=attrgetter("own_priority"), reverse=True)
-    if required := _required(state, group, wave, pending):
+    if required := _required(state, group, wave, pending, has_other_runs=len(own) < len(members.live)):
         pending.sort(key=lambda item: item.uid not in required)
     # Succeeded members only make up for missing ones. A later wave that is complete is still placed all or nothing.
     succeeded = min(wave.excused, max(group.minimum - len(members.seats) - len(pending), 0))
@@ -181,19 +197,22 @@ def _tree(state: ClusterState, group: Group, roster: Roster) -> Tree:
     return Leaf(group.name, group.minimum, tuple(pending), seats, group.key, group.uid, succeeded, required)
 
 
-def _required(state: ClusterState, group: Group, wave: Wave, pending: list[Item]) -> frozenset[str]:
+def _required(
+    state: ClusterState, group: Group, wave: Wave, pending: list[Item], *, has_other_runs: bool
+) -> frozenset[str]:
     """Return `Leaf.required`. The members of a task or a Job come from one template, so the first ones will do."""
-    if not (group.tasks or wave.left_out):
+    if not (group.tasks or has_other_runs):
         return frozenset()
     seated = [item for item in wave.live if seat_of(state, item) is not None]
-    if wave.left_out:
-        # The members of other runs fix the domain, but this run needs a minimum of its own.
-        return frozenset(item.uid for item in pending[: max(group.minimum - len(seated), 0)])
     short, required = short_tasks(group, seated), set()
     for item in pending:
         if short[task_of(item)] > 0:
             short[task_of(item)] -= 1
             required.add(item.uid)
+    if has_other_runs:
+        # Their members fix the domain, but this run needs a minimum of its own.
+        others = [item.uid for item in pending if item.uid not in required]
+        required.update(others[: max(group.minimum - len(seated) - len(required), 0)])
     return frozenset(required)
 
 
@@ -230,7 +249,9 @@ def _is_leaving(state: ClusterState, item: Item, seat: str | None) -> bool:
 def below(state: ClusterState, group: Group, depth: int = MAX_DEPTH) -> Iterator[Group]:
     """Yield a group and its descendants, parents first, down to `depth` levels."""
     yield group
-    for child in state.groups.children(group) if depth > 1 else ():
+    if depth <= 1:
+        return
+    for child in state.groups.children(group):
         yield from below(state, child, depth - 1)
 
 

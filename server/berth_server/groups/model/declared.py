@@ -8,18 +8,20 @@ import uuid
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 from dataclasses import replace
+from functools import lru_cache
 from operator import itemgetter
 from typing import Final
 
 from berth.manifests.gangs import DISRUPTION_MODE, LABEL, MIN_COUNT, TOPOLOGY_KEY
 from berth_server.groups.model.runs import GangRun, Membership
 from berth_server.objects.declarations import FOREIGN_GROUPS, USE_THE_LABEL, Declaration
-from berth_server.objects.gang_owners import JOB
+from berth_server.objects.gang_owners import JOB, WorkloadStart
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import FORBIDDEN, NOT_SERVED, Related, RelatedKey
 from berth_server.objects.resources import BasePod
 
+RUN_INFIX: Final = "-run-"
 _ANNOTATIONS: Final = {"minimum": MIN_COUNT, "key": TOPOLOGY_KEY, "disruption_mode": DISRUPTION_MODE}
 """The fields of a Declaration that members can set, with their annotations."""
 _JOB_NOT_SEEN: Final = f"{MIN_COUNT} is all, but Berth has not seen the Job of its Pods"
@@ -31,8 +33,9 @@ def membership_of(item: Item | None) -> Membership | None:
     return None if item is None or item.declaration is None or not item.group else Membership.of(item)
 
 
+@lru_cache(maxsize=4096)
 def uid_of(namespace: str, name: str) -> str:
-    """Return the UID of a declared group. All replicas agree on it, also before the gang's PodGroup exists."""
+    """Return a UID that stands for whichever run has this name. Callers may have it from an earlier release."""
     return str(uuid.uuid5(uuid.NAMESPACE_URL, f"{LABEL}/{namespace}/{name}"))
 
 
@@ -60,9 +63,16 @@ def stored_minimum(related: _RelatedObjects, namespace: str, gang: str, members:
     return max((_pod_group(related, source, namespace, gang).minimum for source in _sources(members)), default=0)
 
 
-def earlier_run_name(gang: str, run: GangRun) -> str:
+def run_uid(namespace: str, gang: str, founder: WorkloadStart) -> str:
+    """Return the UID of a run's group. It stays when the name passes to the next run."""
+    if not founder.workload:
+        return uid_of(namespace, gang)  # Pods without a controller have only the name
+    return uid_of(namespace, "/".join((gang, *founder)))
+
+
+def earlier_run_name(gang: str, founder: WorkloadStart) -> str:
     """Return the name of the group of a run that is not the latest."""
-    return f"{gang[:240]}-run-{uid_of(*next(iter(run.starts.items())))[:8]}"
+    return f"{gang[:240]}{RUN_INFIX}{uid_of(*founder)[:8]}"
 
 
 def declared_group(
@@ -154,7 +164,7 @@ def _hint(run: GangRun, members: Collection[Membership], minimum: int) -> str:
     hints = {member.declaration.hint for member in members}
     if hints and "" not in hints:
         return min(hints)
-    if len(run.jobs) == len(run.starts) == 1 and run.size < minimum:
+    if len(run.jobs) == len(run.starts) == 1 and not run.is_presumed_whole and run.size < minimum:
         job = run.jobs[0]
         return f"{job.owner.title} runs only {job.size} at once: lower the minimum, unless another workload is to join"
     return ""

@@ -3,17 +3,15 @@
 A member that has succeeded counts as scheduled, as far as `wave` allows. One that has failed or is leaving does not.
 """
 
-from dataclasses import dataclass
-
 from berth_server.groups.model.assembly import is_leaving
-from berth_server.groups.model.wave import short_tasks, wave_of
+from berth_server.groups.model.wave import short_tasks, waves_of
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Stage
 from berth_server.state.cluster import ClusterState
 
 
-@dataclass(frozen=True, slots=True)
-class Headcount:
+class Headcount(Frozen):
     """A group's progress toward its minimum.
 
     A PodGroup counts its members. A CompositePodGroup counts the children that have reached their own minimum.
@@ -57,7 +55,7 @@ def headcount(state: ClusterState, group: Group) -> Headcount:
         return _of_children(group, [headcount(state, child) for child in children])
     members = [state.items[uid] for uid in state.groups.linked(group)]
     live = [item for item in members if item.stage is not Stage.TERMINAL and not is_leaving(state, item)]
-    wave = wave_of(state, group, live, [item for item in members if item.stage is Stage.TERMINAL])
+    wave, *_ = waves_of(state, group, live, [item for item in members if item.stage is Stage.TERMINAL])
     seated = [item for item in wave.live if item.holds_capacity or item.uid in state.reserved]
     active = sum(item.holds_capacity for item in seated)
     # A Job takes a moment to replace a Pod that has succeeded. Until a member waits, the group has not lost any.
@@ -65,15 +63,21 @@ def headcount(state: ClusterState, group: Group) -> Headcount:
     # Spare members of one task do not make up for those that another lacks.
     lacking = (short_tasks(group, seated) - wave.excused_by_task).total()
     minimum = max(group.minimum, len(seated) + succeeded + lacking) if lacking else group.minimum
-    return Headcount(minimum, active + succeeded, len(seated) - active, active, len(wave.live) - len(seated))
+    return Headcount(
+        minimum=minimum,
+        there=active + succeeded,
+        coming=len(seated) - active,
+        active=active,
+        waiting=len(wave.live) - len(seated),
+    )
 
 
 def _of_children(group: Group, children: list[Headcount]) -> Headcount:
     there = sum(child.enough for child in children)
     return Headcount(
-        group.minimum,
-        there,
-        sum(child.enough_soon for child in children) - there,
-        sum(child.active for child in children),
-        sum(child.waiting for child in children),
+        minimum=group.minimum,
+        there=there,
+        coming=sum(child.enough_soon for child in children) - there,
+        active=sum(child.active for child in children),
+        waiting=sum(child.waiting for child in children),
     )

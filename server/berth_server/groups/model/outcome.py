@@ -3,13 +3,15 @@
 A leaf is a PodGroup and a composite is a CompositePodGroup. Members (Pods or Runs) are placed on candidates.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import Enum
 from typing import Any, Final
 
 from berth_server.groups.model.tree import Tree
 from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
+from berth_server.objects.read_only import read_only
 
 NOBODY: Final = "no pods were schedulable"
 """kube-scheduler's message for a tree in which no member was placed."""
@@ -36,8 +38,7 @@ class SearchEnd(Enum):
     OUT_OF_STEPS = "the search for another placement ran out of steps, so one may exist"
 
 
-@dataclass(frozen=True, slots=True)
-class Placed:
+class Placed(Frozen):
     """A member and the UID of the candidate chosen for it, with the volumes and devices that it gets there."""
 
     item: Item
@@ -45,8 +46,7 @@ class Placed:
     assumed: Assumptions = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Refused:
+class Refused(Frozen):
     """A member that fits no candidate."""
 
     item: Item
@@ -54,7 +54,7 @@ class Refused:
     """The result of the caller's `explain` function."""
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class Tried:
     """The result of trying a group in one domain."""
 
@@ -73,7 +73,7 @@ class Tried:
     """For a composite, the outcomes of the children that were tried in this domain."""
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class Outcome:
     """The result of evaluating one group."""
 

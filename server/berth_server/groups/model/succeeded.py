@@ -7,12 +7,12 @@ is not counted twice.
 
 import re
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass
 from functools import lru_cache
 from itertools import accumulate
 from typing import Final
 
 from berth_server.objects.conditions import TRUE, OwnCondition, read_conditions
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 
@@ -22,8 +22,7 @@ MAX_NAMES_LENGTH: Final = 32_000
 _MESSAGE: Final = re.compile(r"([0-9]{1,9}) succeeded: (.*)")
 
 
-@dataclass(frozen=True, slots=True)
-class SucceededMembers:
+class SucceededMembers(Frozen):
     """The content of the MembersSucceeded condition. `count` exceeds the number of names if these were too long."""
 
     count: int = 0
@@ -71,4 +70,7 @@ def condition_for(group: Group, succeeded: AbstractSet[str]) -> OwnCondition | N
 def _parsed(conditions: bytes) -> SucceededMembers:
     stored = read_conditions(conditions).get(MEMBERS_SUCCEEDED)
     match = None if stored is None else _MESSAGE.fullmatch(stored.message)
-    return _EMPTY if match is None else SucceededMembers(int(match[1]), frozenset(filter(None, match[2].split(","))))
+    if match is None:
+        return _EMPTY
+    count, names = match.groups()
+    return SucceededMembers(int(count), frozenset(filter(None, names.split(","))))

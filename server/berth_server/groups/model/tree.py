@@ -4,13 +4,12 @@ The `assembly` module builds these values, after it has validated the tree and s
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 
 
-@dataclass(frozen=True, slots=True)
-class Leaf:
+class Leaf(Frozen):
     """A PodGroup."""
 
     name: str
@@ -35,8 +34,7 @@ class Leaf:
         return max(short, len(self.required)) if self.required else short
 
 
-@dataclass(frozen=True, slots=True)
-class Composite:
+class Composite(Frozen):
     """A CompositePodGroup."""
 
     name: str

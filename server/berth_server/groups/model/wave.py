@@ -2,17 +2,21 @@
 
 Work that is done stands in for members, or no retry and no last wave could start. But it never stands in for a Pod that
 a Job still owes: a controller creates Pods in batches, and the first batch must wait for the others.
+
+The cases are in tests/unit/placement/context/test_gang_runs.py and test_run_identity.py.
 """
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
 from itertools import islice
-from math import inf
+from operator import attrgetter
+from typing import NamedTuple
 
+from berth_server.groups.model.leftovers import gone_owners, of_finished_runs
 from berth_server.groups.model.runs import GangRun, Membership, jobs_naming, runs_of
 from berth_server.groups.model.succeeded import MEMBERS_SUCCEEDED, count_succeeded, has_succeeded, record_of
 from berth_server.objects.conditions import TRUE, transition_time
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.gang_owners import JOB, JobProgress, progress_of
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
@@ -22,8 +26,7 @@ from berth_server.objects.workload import owner_of, revision_name
 from berth_server.state.cluster import ClusterState
 
 
-@dataclass(frozen=True, slots=True)
-class Wave:
+class Wave(Frozen):
     """The members of a PodGroup that count now."""
 
     live: Sequence[Item]
@@ -34,8 +37,6 @@ class Wave:
     """How many have finished their work, including deleted ones."""
     excused: int = 0
     """How many of these stand in for members of the minimum."""
-    left_out: Sequence[Item] = ()
-    """The live members of other runs that share a PodGroup of the Workload API."""
 
     @property
     def size(self) -> int:
@@ -43,27 +44,26 @@ class Wave:
         return len(self.live) + self.excused
 
 
-def wave_of(state: ClusterState, group: Group, live: Sequence[Item], ended: Sequence[Item]) -> Wave:
-    """Return the Wave of a PodGroup with these members. `live` has none that is leaving."""
-    succeeded = [item for item in ended if has_succeeded(item) and revision_name(item) not in group.past_runs]
-    if group.source:
-        return _wave(group, _jobs_of(state, group), live, succeeded)  # a declared group is one run already
-    examples = {(item.owners, item.owner_uid, item.stage, item.assigned): item for item in (*ended, *live)}
-    members = [Membership.of(item) for item in examples.values()]
-    if not any(member.owner.is_job for member in members) and not any(jobs_naming(state, group.namespace, group.name)):
-        return _wave(group, [], live, succeeded)
-    runs = runs_of(state, group.namespace, group.name, members, group.minimum)
-    going = [run for run in runs if any(member.is_live for member in run.members)] or runs[-1:]
-    workloads = Counter(workload for run in going for workload in run.starts)
-    if group.gang and (max(workloads.values(), default=0) > 1 or any(run.is_unseen for run in going)):
-        # Runs of one workload overlap. They take turns, because one PodGroup is one entry of the queue.
-        waves = [_of_run(state, group, run, live, succeeded) for run in going]
-        return min(waves, key=lambda wave: _turn(wave, group.minimum))
-    # Different workloads that name one PodGroup are one gang, as in Kubernetes.
-    whole = GangRun()
-    for run in going:
-        whole.absorb(run)
-    return _of_run(state, group, whole, live, succeeded)
+class _Turn(NamedTuple):
+    """Sorts the waves of one PodGroup. The first is tried first, and the group's status is about it."""
+
+    is_placed: bool
+    is_unreserved: bool
+    is_incomplete: bool
+    is_not_nominated: bool
+    missing: int
+    has_minimum: bool
+
+
+def waves_of(state: ClusterState, group: Group, live: Sequence[Item], ended: Sequence[Item]) -> list[Wave]:
+    """Return the wave of each run in a PodGroup, in turn. There is at least one. `live` has no member that leaves."""
+    if any(item.owners for item in (*live, *ended)) or any(jobs_naming(state, group.namespace, group.name)):
+        waves = _of_controllers(state, group, live, ended)
+    else:
+        waves = [_without_controller(group, live, ended)]
+    if len(waves) > 1:
+        waves.sort(key=lambda wave: _turn(state, wave, group.minimum))
+    return waves
 
 
 def most_done(state: ClusterState, group: Group) -> int:
@@ -83,7 +83,9 @@ def task_of(item: Item) -> str:
 
 def short_tasks(group: Group, members: Iterable[Item]) -> Counter[str]:
     """Return how many members each task needs besides these."""
-    return Counter(dict(group.tasks)) - Counter(map(task_of, members if group.tasks else ()))
+    if not group.tasks:
+        return Counter()
+    return Counter(dict(group.tasks)) - Counter(map(task_of, members))
 
 
 def _jobs_of(state: ClusterState, group: Group) -> list[JobProgress]:
@@ -91,23 +93,74 @@ def _jobs_of(state: ClusterState, group: Group) -> list[JobProgress]:
     return list(filter(None, map(progress_of, jobs)))
 
 
-def _turn(wave: Wave, minimum: int) -> tuple[int, ...]:
-    """Sort the complete wave that needs the least room first. If it does not fit, no other of its template does."""
-    assigned = sum(item.assigned for item in wave.live)
-    needed = min(minimum, len(wave.live)) - assigned
-    return assigned == len(wave.live), wave.size < minimum, max(needed, 1), needed <= 0
+def _turn(state: ClusterState, wave: Wave, minimum: int) -> _Turn:
+    unassigned = [item.uid for item in wave.live if not item.assigned]
+    spare = max(len(wave.live) - minimum, 0)
+    return _Turn(
+        is_placed=not unassigned,
+        is_unreserved=not any(uid in state.reserved for uid in unassigned),
+        is_incomplete=wave.size < minimum,
+        is_not_nominated=not any(map(state.holds.is_nominee, unassigned)),
+        missing=max(len(unassigned) - spare, 1),
+        has_minimum=len(unassigned) <= spare,
+    )
 
 
-def _of_run(state: ClusterState, group: Group, run: GangRun, live: Sequence[Item], succeeded: Sequence[Item]) -> Wave:
-    """Return the wave of one run in a PodGroup of the Workload API, which can outlive many."""
-    owners = {(owner.titles, owner.uid) for owner in run.owners}
+def _without_controller(group: Group, live: Sequence[Item], ended: Sequence[Item]) -> Wave:
+    past: set[str] = set()
+    if live and ended and live[0].kind == BasePod.kind:
+        past = of_finished_runs([*live, *ended], group.minimum)
+    if not group.source:
+        # A PodGroup of the Workload API is one run for as long as it exists, so that a short last wave can start.
+        past &= {item.uid for item in ended if (item.ended or item.arrival) < group.arrival}
+    succeeded = [item for item in _succeeded(group, ended) if item.uid not in past]
+    return _wave(group, [], live, succeeded, has_record=not past)
 
-    def is_own(item: Item) -> bool:
-        return (item.owners, item.owner_uid) in owners
 
-    own = list(filter(is_own, live)), list(filter(is_own, succeeded))
-    wave = _wave(group, run.jobs, *own, has_record=_has_record(state, group, run))
-    return replace(wave, left_out=[item for item in live if not is_own(item)])
+def _of_controllers(state: ClusterState, group: Group, live: Sequence[Item], ended: Sequence[Item]) -> list[Wave]:
+    newest_first = sorted((*ended, *live), key=attrgetter("arrival"), reverse=True)
+    oldest = {(item.owners, item.owner_uid, item.stage, item.assigned): item for item in newest_first}
+    members = [Membership.of(item) for item in oldest.values()]
+    succeeded = _succeeded(group, ended)
+
+    gone = gone_owners(state, group.namespace, members)
+    is_new_run = bool(gone) and any(member.is_live and member.owner not in gone for member in members)
+    if is_new_run:
+        members = [member for member in members if member.owner not in gone]
+        live, succeeded = _owned(live, members), _owned(succeeded, members)
+
+    if group.source:
+        return [_wave(group, _jobs_of(state, group), live, succeeded)]  # a declared group is one run already
+    if not any(member.owner.is_job for member in members) and not any(jobs_naming(state, group.namespace, group.name)):
+        return [_wave(group, [], live, succeeded, has_record=not is_new_run)]
+    waves = []
+    for run in _current_runs(state, group, members):
+        own_live, own_succeeded = _owned(live, run.members), _owned(succeeded, run.members)
+        waves.append(_wave(group, run.jobs, own_live, own_succeeded, has_record=_has_record(state, group, run)))
+    return waves
+
+
+def _current_runs(state: ClusterState, group: Group, members: Sequence[Membership]) -> list[GangRun]:
+    """Return the runs that each need the minimum of a PodGroup of the Workload API, which can outlive many."""
+    runs = runs_of(state, group.namespace, group.name, members, group.minimum)
+    going = [run for run in runs if any(member.is_live for member in run.members)] or runs[-1:]
+    whole = GangRun()
+    for run in going:
+        whole.absorb(run)
+    repeats_workload = sum(len(run.workloads) for run in going) > len(whole.workloads)
+    if group.gang and (repeats_workload or any(run.is_unseen for run in going)):
+        return going
+    return [whole]  # different workloads that name one PodGroup are one gang, as in Kubernetes
+
+
+def _succeeded(group: Group, ended: Sequence[Item]) -> list[Item]:
+    return [item for item in ended if has_succeeded(item) and revision_name(item) not in group.past_runs]
+
+
+def _owned(items: Sequence[Item], members: Sequence[Membership]) -> list[Item]:
+    """Return the items that have the controller of one of the members."""
+    owners = {(member.owner.titles, member.owner.uid) for member in members}
+    return [item for item in items if (item.owners, item.owner_uid) in owners]
 
 
 def _has_record(state: ClusterState, group: Group, run: GangRun) -> bool:
@@ -115,7 +168,8 @@ def _has_record(state: ClusterState, group: Group, run: GangRun) -> bool:
     if not record_of(group).count:
         return False
     if run.jobs:
-        return run.created < (transition_time(group.conditions, MEMBERS_SUCCEEDED, TRUE) or inf)
+        first_success = transition_time(group.conditions, MEMBERS_SUCCEEDED, TRUE)
+        return not first_success or run.created < first_success
     is_job_awaited = any(member.waits and member.owner.is_job and member.owner.uid for member in run.members)
     return not is_job_awaited or (BasePod.kind, FORBIDDEN, "", JOB) in state.related
 

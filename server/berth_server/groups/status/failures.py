@@ -5,21 +5,20 @@ takes precedence over Unschedulable.
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from itertools import zip_longest
 from typing import Final
 
 from berth_server.groups.model.outcome import NOBODY, Outcome, OutcomeCode
 from berth_server.groups.model.tree import Composite, Tree
 from berth_server.objects.conditions import SCHEDULER_ERROR
+from berth_server.objects.frozen import Frozen
 
 UNSCHEDULABLE: Final = "Unschedulable"
 _MAX_MESSAGE: Final = 1024
 """Messages are truncated to this length, because a plugin's error can be arbitrarily long."""
 
 
-@dataclass(frozen=True, slots=True)
-class GroupFailure:
+class GroupFailure(Frozen):
     """Why a group is not scheduled."""
 
     reason: str
@@ -28,8 +27,7 @@ class GroupFailure:
     """False if the failure is inherited from an ancestor."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Failed:
+class _Failed(Frozen):
     name: str
     error: bool
 

@@ -7,12 +7,14 @@ the result. A call that arrives after the lease has expired fails with ATTEMPT_O
 
 import secrets
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
 from typing import Any, TypeVar
+
+import msgspec
 
 from berth_server.api.errors import POSTPONED, PlacementError, Reason
 from berth_server.groups.algorithm.context import Pause
 from berth_server.objects.clock import Clock
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.cycle_result import CycleResult, Done
 from berth_server.placement.context.timers import Deadlines, Timers
@@ -26,8 +28,7 @@ _POSTPONED = CycleResult(Wait(WaitReason.POSTPONED), None)
 _UNDECIDED = (Done.NOTHING, WaitReason.POSTPONED)
 
 
-@dataclass(slots=True)
-class Attempt:
+class Attempt(Mutable):
     """One queue key between Pop and Done. Times are monotonic seconds."""
 
     id: str
@@ -37,13 +38,13 @@ class Attempt:
     """The UID of the item, or of the root of the group tree."""
     started: float
     lease_until: float
-    result: CycleResult[Any] = field(default_factory=lambda: _NO_RESULT)
+    result: CycleResult[Any] = msgspec.field(default_factory=lambda: _NO_RESULT)
     """The latest result. Only `Attempts.record` sets it."""
     trace: object = None
     """The trace span of the scheduling cycle."""
     is_group: bool = False
     lease: float = 0.0
-    parts: "dict[str, Attempt]" = field(default_factory=dict)
+    parts: "dict[str, Attempt]" = msgspec.field(default_factory=dict)
     """For a group tree: a child attempt for each reserved member, by UID, with the result of that member's bind."""
     is_retained: bool = False
     """Whether a bind continues in the background. Until it ends, the attempt has no lease and Done is deferred."""
@@ -66,7 +67,7 @@ class Attempts:
         """Tell the queue that a cycle is starting, so that only later cluster events can reactivate the key.
 
         Returns the attempt and raises errors in the same way as `of`. Also raises PlacementError RESERVATION_CONFLICT
-        if the attempt has reserved nothing and a key of higher priority was woken since it started.
+        if the attempt has reserved nothing and was popped ahead of a woken key of higher priority.
         """
         attempt = self.of(attempt_id, uid)
         if attempt is not None:

@@ -46,6 +46,8 @@ class CycleResult(Struct, Generic[T_co], frozen=True):
     stale_version: int = 0
     """The item's version that a write conflict proved to be outdated."""
     decision_id: str = ""
+    by_member: dict[str, Wait] | None = None
+    """If several runs of a gang were tried: why that of each member waits, by UID."""
 
     @property
     def code(self) -> Done | WaitReason:

@@ -1,7 +1,7 @@
 """Keeps the groups in the state that Pods declare outside the Workload API. `Ingest` reports what they depend on.
 
-Each run of a gang is a group, which exists while it has a member. The latest has the gang's name. A PodGroup of the
-Workload API with that name takes the place of all.
+Each run of a gang is a group, which exists while it has a member. Its UID stays, but the gang's name passes to the
+latest run. A PodGroup of the Workload API with that name takes the place of all.
 """
 
 from bisect import bisect_left, insort
@@ -15,15 +15,23 @@ from typing import Final, Protocol
 import msgspec
 
 from berth_server.framework.kinds import Kinds
-from berth_server.groups.model.declared import declared_group, earlier_run_name, membership_of, stored_minimum
-from berth_server.groups.model.runs import GangRun, Membership, runs_of
+from berth_server.groups.model.declared import (
+    RUN_INFIX,
+    declared_group,
+    earlier_run_name,
+    membership_of,
+    run_uid,
+    stored_minimum,
+    uid_of,
+)
+from berth_server.groups.model.runs import GangRun, Membership, by_founder, runs_of
 from berth_server.objects.conditions import OwnCondition, with_own
 from berth_server.objects.declarations import FOREIGN_KINDS, Declaration
-from berth_server.objects.gang_owners import JOB, GangOwner, JobProgress, progress_of
-from berth_server.objects.group import POD_GROUP
+from berth_server.objects.gang_owners import JOB, GangOwner, JobProgress, WorkloadStart, progress_of
+from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.resources import BasePod
-from berth_server.objects.workload import owner_of
+from berth_server.objects.workload import owner_of, revision_name
 from berth_server.placement.context.listings import Named
 from berth_server.state.cluster import ClusterState
 
@@ -45,8 +53,10 @@ class _Members:
         """Whether `sample` may differ from its last result."""
         self.uids: dict[GangOwner, set[str]] = {}
         self.group_names: dict[GangOwner, str] = {}
-        self.runs: dict[str, GangRun] = {}
-        """The runs from which the groups were last derived, by the names of these."""
+        self.runs: dict[WorkloadStart, GangRun] = {}
+        """The runs from which the groups were last derived, by founder."""
+        self.aliases: dict[str, str] = {}
+        """The UIDs of runs, by those under which the previous leader has stored their holds."""
 
     def add(self, member: Membership, uid: str) -> None:
         self.uids.setdefault(member.owner, set()).add(uid)
@@ -78,7 +88,7 @@ class _Members:
 
 
 class DeclaredGroups:
-    """Derives a gang's groups again whenever a member, a controller or its PodGroup changes. Not thread-safe."""
+    """Derives a gang's groups again whenever a member, a controller or its PodGroup changes."""
 
     def __init__(self, state: ClusterState, kinds: Kinds, publish: _Publish) -> None:
         self._kinds = kinds
@@ -89,6 +99,8 @@ class DeclaredGroups:
         """By namespace and `Kind/name` of a controller: the groups that its Pods name, in any way."""
         self._jobs: dict[Named, JobProgress] = {}
         """The last progress of each Job. Most updates of a Job do not change it."""
+        self._controllers: dict[tuple[str, ...], object] = {}
+        """The UID and the parent of each other controller of members."""
         self.is_deferring = False
         """Set while an object of a first list is applied. Each would cost a pass over all controllers of its gang."""
         self._deferred: dict[Named, None] = {}
@@ -139,11 +151,32 @@ class DeclaredGroups:
             else:
                 for gang in sorted(gangs):
                     self._derive((namespace, gang))
+                self._controller_changed(resource, name, gangs)
 
     def absence_changed(self, resource: str) -> None:
         """Handle a resource that can be listed now, or no longer."""
-        for name in list(self._members) if resource in FOREIGN_KINDS or resource == JOB else ():
+        if resource not in FOREIGN_KINDS and resource != JOB:
+            return
+        for name in list(self._members):
             self._derive(name)
+
+    def add_alias(self, member: Item, alias: str, uid: str) -> None:
+        """Let callers go on naming a member's run by the UID that the previous leader gave it."""
+        if member.declaration and (members := self._members.get((member.namespace, member.declaration.name))):
+            members.aliases[alias] = uid
+
+    def current_uid(self, namespace: str, name: str, uid: str) -> str:
+        """Return the UID of the run that has had this name and UID on any replica, or ""."""
+        gang = name if (namespace, name) in self._members else name.rpartition(RUN_INFIX)[0]
+        members = self._members.get((namespace, gang), _Members())
+        if self._state.groups.get(members.aliases.get(uid, "")):
+            return members.aliases[uid]
+        for founder, run in members.runs.items():
+            # Another replica may have seen the workloads of a run in another order.
+            if any(uid == run_uid(namespace, gang, start) for start in (founder, *run.starts)):
+                return run_uid(namespace, gang, founder)
+        named = self._state.groups.named(POD_GROUP, namespace, name)
+        return named.uid if named and named.source and uid == uid_of(namespace, name) else ""
 
     def give_way(self, name: Named) -> None:
         """Remove the declared group with this name, if there is one."""
@@ -179,7 +212,7 @@ class DeclaredGroups:
     def _count(self, item: Item | None, change: int) -> None:
         if item is None or not item.group or not item.owners:
             return
-        controller = item.namespace, item.owners[-1]
+        controller = item.namespace, revision_name(item)
         gangs = self._named_by.setdefault(controller, Counter())
         gangs += Counter({item.declaration.name if item.declaration else item.group: change})
         if not gangs:
@@ -197,11 +230,25 @@ class DeclaredGroups:
             self._reveal_gang(namespace, gangs)
         for gang in sorted(gangs | {job.target.partition("/")[2] for job in (before, after) if job and job.target}):
             self._derive((namespace, gang), only_changed=True)
-            members = self._members.get((namespace, gang))
-            for group_name in (members and members.runs) or [gang]:
-                group = self._state.groups.named(POD_GROUP, namespace, group_name)
-                if group is not None and (not group.source or job_name in group.jobs):
+            for group in self._groups_of(namespace, gang):
+                if not group.source or job_name in group.jobs:
                     self._publish(None, None, group.uid, by_job=True)
+
+    def _controller_changed(self, resource: str, name: Named, gangs: set[str]) -> None:
+        """Wake the groups of a controller that has come, gone or been adopted. That decides whether its Pods count."""
+        key, (namespace, _) = (BasePod.kind, resource, *name), name
+        before, stored = self._controllers.pop(key, None), self._state.related.get(key)
+        if stored is not None and gangs:
+            self._controllers[key] = stored.uid, stored.parent
+        if stored is None or self._controllers.get(key) != before:
+            for gang in sorted(gangs):
+                for group in self._groups_of(namespace, gang):
+                    self._publish(None, None, group.uid, by_job=True)
+
+    def _groups_of(self, namespace: str, gang: str) -> list[Group]:
+        members = self._members.get((namespace, gang), _Members())
+        names = sorted({gang, *members.group_names.values()})
+        return list(filter(None, (self._state.groups.named(POD_GROUP, namespace, name) for name in names)))
 
     def _derive(self, name: Named, *, only_changed: bool = False) -> None:
         """Bring a gang's groups up to date. With `only_changed`, only members and Jobs have changed."""
@@ -211,38 +258,54 @@ class DeclaredGroups:
         if self.is_deferring:
             self._deferred[name] = None
             return
-        before, members.runs = members.runs, self._runs(namespace, gang, members.sample())
-        for group_name, run in before.items():
-            # A name that passes to another run must not take holds and conditions along.
-            if group_name not in members.runs or run.starts.items().isdisjoint(members.runs[group_name].starts.items()):
-                self.give_way((namespace, group_name))
-        self._move_members(members, gang)
-        for group_name, run in members.runs.items():
-            known = self._state.groups.named(POD_GROUP, namespace, group_name)
-            if known is not None and (not known.source or (only_changed and run == before.get(group_name))):
+        before = members.runs
+        members.runs = by_founder(self._runs(namespace, gang, members.sample()), before)
+        names = {founder: earlier_run_name(gang, founder) for founder in members.runs}
+        if names:
+            names[next(reversed(names))] = gang
+        # In this order, the gang's name is free by the time that the latest run takes it.
+        for founder in (*sorted(before.keys() - names.keys()), *names):
+            self._rename(run_uid(namespace, gang, founder), names.get(founder))
+        self._move_members(members, gang, names)
+        for founder, run in members.runs.items():
+            known = self._state.groups.named(POD_GROUP, namespace, names[founder])
+            if known is not None and (not known.source or (only_changed and run == before.get(founder))):
                 continue
-            group = declared_group(self._state.related, namespace, group_name, run)
+            group = declared_group(self._state.related, namespace, names[founder], run)
+            group = replace(group, uid=run_uid(namespace, gang, founder))
             if group != known:
                 self._state.put_group(replace(group, conditions=b"" if known is None else known.conditions))
                 self._publish(None, None, group.uid)
         if not members.arrivals:
             del self._members[name]
 
-    def _runs(self, namespace: str, gang: str, members: list[Membership]) -> dict[str, GangRun]:
+    def _runs(self, namespace: str, gang: str, members: list[Membership]) -> list[GangRun]:
         known = self._state.groups.named(POD_GROUP, namespace, gang)
         if not members or (known is not None and not known.source):
-            return {}
+            return []
         minimum = stored_minimum(self._state.related, namespace, gang, members)
-        *earlier, latest = runs_of(self._state, namespace, gang, members, minimum)
-        return {earlier_run_name(gang, run): run for run in earlier} | {gang: latest}
+        return runs_of(self._state, namespace, gang, members, minimum)
 
-    def _move_members(self, members: _Members, gang: str) -> None:
+    def _rename(self, uid: str, name: str | None) -> None:
+        """Rename a run's group, which keeps its holds and conditions. Remove it if it gets no name, or a taken one."""
+        group = self._state.groups.get(uid)
+        if group is None or group.name == name:
+            return
+        if name is None or self._state.groups.named(POD_GROUP, group.namespace, name):
+            self._state.remove_group(uid)
+        else:
+            self._state.put_group(replace(group, name=name))
+        self._publish(None, None, uid)
+
+    def _move_members(self, members: _Members, gang: str, names: dict[WorkloadStart, str]) -> None:
         """Put each member into the group of its run."""
         before = members.group_names
-        members.group_names = {owner: name for name, run in members.runs.items() for owner in run.owners}
+        members.group_names = {owner: names[founder] for founder, run in members.runs.items() for owner in run.owners}
         for owner, uids in members.uids.items():
             group_name = members.group_names.get(owner, gang)
-            for uid in sorted(uids) if group_name != before.get(owner, gang) else ():
+            if group_name == before.get(owner, gang):
+                continue
+            for uid in sorted(uids):
                 item = self._state.items[uid]
                 self._state.put_item(replace(item, group=group_name))
                 self._publish(item, self._state.items[uid])

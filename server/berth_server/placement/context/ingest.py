@@ -27,7 +27,7 @@ from berth_server.objects.decode import Undecodable
 from berth_server.objects.followed import Role
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
-from berth_server.objects.related import Related
+from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.steps import ShortSteps
 from berth_server.observability.logging import Log
@@ -60,7 +60,9 @@ class Update(Struct, frozen=True):
     group: str = ""
     """The UID of a group that was added, updated or deleted."""
     by_job: bool = False
-    """Whether what has changed is not `group` itself, but the progress of one of its Jobs."""
+    """Whether what has changed is not `group` itself, but one of its Jobs or other controllers."""
+    related: RelatedKey | None = None
+    """The related object that was added, updated or deleted."""
 
 
 Subscriber = Callable[[Update], None]
@@ -69,7 +71,7 @@ Rewound = Callable[[], None]
 
 
 class Ingest(Timed):
-    """Keeps a `ClusterState` in sync with a `Store`. Not thread-safe."""
+    """Keeps a `ClusterState` in sync with a `Store`. A subscriber sees each change after the state has it."""
 
     def __init__(
         self,
@@ -471,12 +473,12 @@ class Ingest(Timed):
                 self._publish(None, None)
             case Related() as related:
                 self._related.put(related)
-                self._publish(None, None)
+                self._publish(None, None, related=related.key)
         return True
 
     def _hide(self, kind: Kind, role: Role, resource: str, name: Named, uid: str) -> None:
         """Remove an object that was deleted, or that no longer matters to this kind, from the state."""
-        before = None
+        before = related = None
         match role:
             case Role.ITEM:
                 before = self.state.items.get(uid)
@@ -484,8 +486,9 @@ class Ingest(Timed):
             case Role.CANDIDATE:
                 self.state.remove_candidate(uid)
             case Role.RELATED:
-                self._related.remove((kind.name, resource, *name))
-        self._publish(before, None)
+                related = (kind.name, resource, *name)
+                self._related.remove(related)
+        self._publish(before, None, related=related)
         self.declared.member_changed(before, None)
 
     def _delete(self, kind: str, metadata: Identity) -> None:
@@ -505,12 +508,20 @@ class Ingest(Timed):
             self._hide(kind, role, resource, key, uid)
         self.declared.object_changed(resource, key)
 
-    def _publish(self, before: Item | None, after: Item | None, group: str = "", *, by_job: bool = False) -> None:
+    def _publish(
+        self,
+        before: Item | None,
+        after: Item | None,
+        group: str = "",
+        *,
+        by_job: bool = False,
+        related: RelatedKey | None = None,
+    ) -> None:
         """Pass an update to the subscribers, followed by any events that they cause."""
         events = self.state.take_events()
         if not (before or after or events or group):
             return  # as after nearly every heartbeat
-        update = Update(before, after, tuple(events), group, by_job)
+        update = Update(before, after, tuple(events), group, by_job, related)
         self._publishing = True
         try:
             while update.before or update.after or update.events or update.group:

@@ -1,7 +1,9 @@
 """The progress of the list and watch of one resource, and the order in which `Ingest` applies a list."""
 
 from collections.abc import AsyncIterator
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
+
+import msgspec
 
 from berth_server.api.ports import Listing
 from berth_server.framework.kind import Kind
@@ -9,6 +11,7 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.decode import Undecodable
 from berth_server.objects.followed import Absence, OlderApi
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.objects.related import FORBIDDEN, NOT_SERVED, OLDER_API, Related
 from berth_server.objects.resources import Identity, Resource
@@ -18,17 +21,16 @@ Named = tuple[str, str]
 """(namespace, name) of an object."""
 
 
-@dataclass(slots=True)
-class KindView:
+class KindView(Mutable):
     """The progress of the list and watch of one kind."""
 
     version: int = 0
     listed: bool = False
-    unlisted: dict[Named, tuple[str, int]] = field(default_factory=dict)
+    unlisted: dict[Named, tuple[str, int]] = msgspec.field(default_factory=dict)
     """During a list: the entries of `held` that no page has contained yet."""
-    held: dict[Named, tuple[str, int]] = field(default_factory=dict)
+    held: dict[Named, tuple[str, int]] = msgspec.field(default_factory=dict)
     """The UID and newest observed version of each existing object."""
-    undecodable_keys: set[Named] = field(default_factory=set)
+    undecodable_keys: set[Named] = msgspec.field(default_factory=set)
     """Objects whose newest version cannot be decoded. The state has their last good version, if any."""
     nameless: int = 0
     """The number of objects with unreadable metadata, counted from the start of the last list."""

@@ -8,7 +8,7 @@ from berth_server.placement.context.timers import ring
 
 
 class Notifier:
-    """Wakes all waiting tasks at once. Not thread-safe."""
+    """Wakes all waiting tasks at once."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock

@@ -1,13 +1,16 @@
 """Builds what all packages of `placement` share."""
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+
+import msgspec
 
 from berth_server.api.ports import NoEvents, Recorder, Store, Writer
 from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.reservations import ReservationsConfig
 from berth_server.framework.engine import Engines
 from berth_server.framework.kinds import Kinds
 from berth_server.objects.clock import Clock
+from berth_server.objects.frozen import Frozen
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import NoTracer, Tracer
@@ -26,8 +29,7 @@ from berth_server.state.cluster import ClusterState
 from berth_server.state.reservations import End, Reservation, Reservations
 
 
-@dataclass(frozen=True, slots=True)
-class Dependencies:
+class Dependencies(Frozen):
     """What the scheduler needs from the application."""
 
     store: Store
@@ -39,13 +41,14 @@ class Dependencies:
     log: Log
     jitter: Jitter
     replica: Replica
-    standing_at: int | None = None
+    frozen_at: int | None = None
     """For a cluster from files: the wall time, in microseconds, at which heartbeats are evaluated."""
     partial_timeout: float = 300.0
     """How many seconds a group may stay bound below its minimum. 0 means no limit."""
-    recorder: Recorder = field(default_factory=NoEvents)
-    tracer: Tracer = field(default_factory=NoTracer)
-    preemption: PreemptionConfig = field(default_factory=PreemptionConfig)
+    recorder: Recorder = msgspec.field(default_factory=NoEvents)
+    tracer: Tracer = msgspec.field(default_factory=NoTracer)
+    preemption: PreemptionConfig = msgspec.field(default_factory=PreemptionConfig)
+    reservations: ReservationsConfig = msgspec.field(default_factory=ReservationsConfig)
 
 
 class ContextParts:
@@ -66,7 +69,7 @@ class ContextParts:
         self.timers = Timers(clock)
         wakeup = self.timers.schedule_wakeup
 
-        self.state = ClusterState(given.standing_at, wakeup)
+        self.state = ClusterState(given.frozen_at, wakeup)
         self.ingest = Ingest(given.store, self.state, given.kinds, clock, given.log, wakeup)
         self.reader = Reader(self.ingest, given.kinds, given.engines, clock, given.replica)
         self.reservations = Reservations(self.state, reservation_ended, wakeup, self.ingest.flush_events)

@@ -25,17 +25,19 @@ from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.simulation.changes import pinned_manifest
+from berth_server.kinds.pod.simulation.changes import pinned_manifest, routed_manifest
 from berth_server.objects.admission import Admitted, TooCostlyError
 from berth_server.objects.clock import Clock
 from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.decode import DecodeError
 from berth_server.objects.followed import Role
+from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.resources import Resource
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.ingest import CONFIRM_SECONDS, Ingest
+from berth_server.placement.context.waiters import Waiters
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 
@@ -76,6 +78,7 @@ class Reader:
         """By kind, for calls that name no profile."""
         self.clock = clock
         self.replica = replica
+        self.waiters = Waiters()
         self.amend: Callable[[Item, str], Item] = lambda item, _: item
         """Changes the item of the manifest with a given field. A simulation sets it to try a remedy."""
         self.manifest_caveats: tuple[str, ...] = ()
@@ -164,6 +167,10 @@ class Reader:
         # Access was checked only for the manifest's namespace, so drop a UID that belongs to an item elsewhere.
         if is_copy or (stored is not None and stored.namespace != item.namespace):
             item, stored = replace(item, uid=""), None
+        scheduler = kind.eligibility.next_scheduler(item)
+        if scheduler != item.scheduler and stored is None and not item.assigned:
+            admitted = replace(admitted, manifest=routed_manifest(admitted.manifest, scheduler))
+            item = replace(self.translate(replace(ref, manifest=admitted.manifest), field), uid=item.uid)
         if isinstance(kind.eligibility.settled(item), AlreadyAssigned) and not (stored and stored.assigned):
             # Nothing runs there yet: the manifest only asks for that candidate.
             is_valid = item.fault is None
@@ -267,6 +274,10 @@ class Reader:
         return self.kinds.of(item).eligibility.ineligibility(
             item, wall=self.clock.wall(), monotonic=self.clock.monotonic()
         )
+
+    def gang_run(self, namespace: str, name: str, uid: str) -> Group | None:
+        """Return the run of a declared gang that a caller knows by this name and UID."""
+        return self.state.groups.get(self._ingest.declared.current_uid(namespace, name, uid))
 
     def member_ineligibility(self, item: Item) -> Ineligibility | None:
         """Return why a member cannot be scheduled with its group now, or None if it can."""

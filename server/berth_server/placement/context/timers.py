@@ -35,7 +35,7 @@ class Timed(Protocol):
 
 
 class Timers:
-    """Runs the timers of its sources, in the order in which the sources were added. Not thread-safe."""
+    """Runs the timers of its sources, in the order in which the sources were added."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock

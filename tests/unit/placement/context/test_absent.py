@@ -10,7 +10,7 @@ from berth_server.api.errors import PlacementError
 from berth_server.api.ports import Listing
 from berth_server.api.requests import BindGroupRequest, BindRequest, GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.objects.followed import Absence
-from testkit.builders import metadata, pod, run
+from testkit.builders import metadata, run, runtime_pod
 from testkit.group_objects import pod_group
 from testkit.group_objects import stage as stage_groups
 from testkit.harness import Harness
@@ -116,7 +116,7 @@ async def test_server_info_names_what_is_absent():
 
 async def test_an_api_that_appears_is_not_scheduled_from_half_a_list(monkeypatch):
     """The pending Run is on the first page, and the Run that holds the only slot is on the second."""
-    only = pod("p1", capacity={"runs": 1})
+    only = runtime_pod("p1", capacity={"runs": 1})
     harness = await Harness(only, run("a"), run("b", on=only, phase="Running")).start()
     whole = await listed(harness.store, "Run")
     make_absent(harness, "Run", Absence.NOT_SERVED)

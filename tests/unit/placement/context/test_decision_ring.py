@@ -11,7 +11,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.app.decision_log import log_decisions
 from berth_server.inspection.watch import watch
 from berth_server.placement.context import decision_ring
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.group_objects import member_run, pod_group, stage
 from testkit.harness import Harness
 
@@ -67,14 +67,14 @@ async def test_large_gangs_evict_older_decisions(monkeypatch: pytest.MonkeyPatch
     """The total number of placements is also bounded, but the newest decision is always kept."""
     monkeypatch.setattr(decision_ring, "MAX_PLACEMENTS", 2)
     members = [member_run(f"{group}{number}", group) for group in "gh" for number in range(3)]
-    harness = await stage(pod(capacity={"runs": 6}), pod_group("g"), pod_group("h"), *members)
+    harness = await stage(runtime_pod(capacity={"runs": 6}), pod_group("g"), pod_group("h"), *members)
     await harness.drive()
     assert [(each.id, len(each.result.placements)) for each in harness.service.decisions] == [("test-2", 3)]
 
 
 async def test_reads_and_repeats_are_not_decisions() -> None:
     """Only the call that reserves capacity is recorded, and its reservation carries the decision id."""
-    harness = await Harness(run("a"), pod()).start()
+    harness = await Harness(run("a"), runtime_pod()).start()
     await harness.plan("a", dry_run=True)
     await harness.plan("a")
     await harness.plan("a")
@@ -84,7 +84,7 @@ async def test_reads_and_repeats_are_not_decisions() -> None:
 async def test_events_and_the_log_have_the_id(monkeypatch: pytest.MonkeyPatch) -> None:
     """This holds for placed and unschedulable items, and for the members of placed and unschedulable groups."""
     groups = [pod_group("g", 1), member_run("g1"), pod_group("h", 1), member_run("h1", "h", requests={"gpu": 1})]
-    harness = await stage(pod(), run("a"), run("b", requests={"gpu": 2}), *groups)
+    harness = await stage(runtime_pod(), run("a"), run("b", requests={"gpu": 2}), *groups)
     events: dict[str, str] = {}
     monkeypatch.setattr(
         harness.service.telemetry.recorder,

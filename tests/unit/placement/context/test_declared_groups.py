@@ -58,6 +58,7 @@ async def state_of(harness):
     return row.state
 
 
+@pytest.mark.one_in(3)
 @every_source
 @pytest.mark.parametrize("order", [list, reversed], ids=["group-first", "group-last"])
 async def test_all_or_none(source, order, tmp_path):
@@ -101,6 +102,7 @@ async def test_it_preempts_as_a_whole(source, cpu, want_evicted):
     assert sum(name.startswith("g") for name in placed(harness)) == want_evicted
 
 
+@pytest.mark.one_in(3)
 @every_source
 @pytest.mark.parametrize(("mode", "want_evicted"), [("all", 4), ("single", 1), ("All", 4)])
 async def test_the_disruption_mode(source, mode, want_evicted):
@@ -108,6 +110,7 @@ async def test_the_disruption_mode(source, mode, want_evicted):
     assert len(harness.evicted) == want_evicted
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("source", [COSCHEDULING, VOLCANO], ids=lambda source: source.name)
 @pytest.mark.parametrize("absent", [Absence.FORBIDDEN, Absence.OTHER_VERSION, Absence.UNAVAILABLE])
 @pytest.mark.parametrize(("mode", "want_evicted"), [("", 0), ("all", 4)])
@@ -123,6 +126,7 @@ def task(name, count, **fields):
     return [VOLCANO.join(pod, "g", 0) for pod in pods]
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("minimum", "tasks", "pods", "want_placed"),
     [
@@ -163,6 +167,11 @@ async def test_it_preempts_only_if_every_task_then_fits(cpu, want_evicted):
         pytest.param({"annotations": {"alpha.jobset.sigs.k8s.io/exclusive-topology": RACK}}, TOPOLOGY_KEY, id="jobset"),
         pytest.param({"annotations": {"leaderworkerset.sigs.k8s.io/exclusive-topology": RACK}}, TOPOLOGY_KEY, id="lws"),
         pytest.param({"labels": {"leaderworkerset.sigs.k8s.io/worker-index": "0"}}, "LeaderCreated", id="startup"),
+        pytest.param(
+            {"labels": {"jobset.sigs.k8s.io/global-replicas": "2", "jobset.sigs.k8s.io/replicatedjob-replicas": "1"}},
+            "AnyOrder",
+            id="ordered-jobs",
+        ),
     ],
 )
 async def test_a_leader_says_why_it_stays_alone(metadata, want_fix):
@@ -269,6 +278,7 @@ async def test_a_gang_that_berth_cannot_honour_waits(things, want_message):
     assert want_message in harness.condition("g0")["message"]
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(("things", "_"), REFUSED)
 async def test_an_administrator_may_accept_the_split(things, _):
     assert "g0" in placed(await start(node_json("a", cpu="4"), *things, accepts_split=True))

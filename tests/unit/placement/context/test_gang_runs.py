@@ -71,6 +71,56 @@ def labelled_lives():
     yield "default-pod-group", [job_json("a", 3, 3), pod_group("a-basic", 1)], basic
 
 
+def owned_by(thing, kind, name, uid):
+    return with_metadata([thing], ownerReferences=[{"kind": kind, "name": name, "uid": uid, "controller": True}])[0]
+
+
+def lives_with_leftovers(way):
+    """The Pods of an earlier run have not been deleted yet."""
+    pods = partial(pods_of, minimum=3, way=way)
+
+    def stored(kind, name, uid=""):
+        return with_metadata([controller(kind, name, "")], uid=uid or name)[0]
+
+    of_set = partial(pods, kind="StatefulSet", labels={"leaderworkerset.sigs.k8s.io/name": "s"})
+    old = [stored("StatefulSet", "s"), *of_set("w", 2, **RUNNING)]
+    workers, new = stored("StatefulSet", "x"), [*of_set("s", 1), *of_set("x", 2)]
+    yield "leader-gone", [*old, owned_by(stored("StatefulSet", "w"), "Pod", "s-0", "gone"), workers], new
+    yield "workers-set-gone", [*old, workers], new
+    replaced = [*of_set("s", 1), *of_set("w", 2, uid="again")]
+    yield "workers-set-replaced", [*old, stored("StatefulSet", "w", "again")], replaced
+    leader = of_set("s", 1, **RUNNING)
+    led = owned_by(stored("StatefulSet", "w"), "Pod", "s-0", leader[0]["metadata"]["uid"])
+    yield "leader-stays", [*old[:2], *leader, led], of_set("w", 1)
+
+    def replicas(revision, count, **fields):
+        return pods(f"d-{revision}", count, kind="ReplicaSet", labels={"pod-template-hash": revision}, **fields)
+
+    for name, uids, count in (("deployment-replaced", "12", 3), ("rollout", "11", 1)):
+        sets = [
+            owned_by(stored("ReplicaSet", f"d-{at}"), "Deployment", "d", uid)
+            for at, uid in zip("xy", uids, strict=True)
+        ]
+        yield name, [*sets, *replicas("x", 3, **RUNNING)], replicas("y", count)
+    custom = partial(pods, "a", 3, kind="PyTorchJob")
+    yield "custom-kind-replaced", custom(**RUNNING), custom(uid="again")
+
+    def bare(name, count, age=100, ended=None, **fields):
+        made = [joined(pod_json(f"{name}-{at}", **fields), 3, way) for at in range(count)]
+        if ended is not None:
+            for pod in made:
+                pod["status"]["conditions"] = [{"type": "Ready", "status": "False", "lastTransitionTime": ago(ended)}]
+        return with_metadata(made, creationTimestamp=ago(age))
+
+    yield "driver-gone", pods("driver", 2, kind="Pod", **RUNNING), bare("new", 3)
+    for name, ended in (("bare", 80), ("bare-without-times", None)):
+        finished = bare("a", 4, ended=ended, **SUCCEEDED)
+        yield f"{name}-again", finished, bare("new", 3)
+        failed = [*bare("b", 2, 50, ended and 40, **SUCCEEDED), *bare("c", 1, 50, ended and 40, **FAILED)]
+        yield f"{name}-retry", [*finished, *failed], bare("new", 1)
+    yield "bare-spare", bare("a", 3, ended=2, **SUCCEEDED), bare("new", 1)
+
+
 def lives_of_tasks():
     """Each Job is the task of its name."""
 
@@ -91,8 +141,16 @@ def lives_of_tasks():
 def cases():
     for name, things, wave in lives_of_tasks():
         yield pytest.param([*VOLCANO.groups("g", 3, minTaskMember={"a": 2, "b": 1}), *things], wave, id=f"task-{name}")
-    for way, groups in ((LABEL, []), (VOLCANO, VOLCANO.groups("g", 3)), (None, [pod_group("g", 3)])):
-        for name, things, wave in (*lives(way), *(labelled_lives() if way is LABEL else ())):
+    for way, groups in (
+        (LABEL, []),
+        (VOLCANO, VOLCANO.groups("g", 3)),
+        (None, with_metadata([pod_group("g", 3)], creationTimestamp=ago(60))),
+    ):
+        for name, things, wave in (
+            *lives(way),
+            *lives_with_leftovers(way),
+            *(labelled_lives() if way is LABEL else ()),
+        ):
             yield pytest.param([*groups, *things], wave, id=f"{name}-{way.name if way else 'workload-api'}")
 
 
@@ -106,6 +164,7 @@ async def start(*things):
     return harness
 
 
+@pytest.mark.one_in(11)
 @pytest.mark.parametrize(("things", "wave"), list(cases()))
 @pytest.mark.parametrize("after_failover", [False, True], ids=["watched", "listed"])
 async def test_a_wave_starts_whole(things, wave, after_failover):

@@ -15,13 +15,13 @@ from berth_server.objects.item import Item
 from berth_server.placement.context import ingest as ingesting
 from berth_server.placement.context.ingest import RESTORED_LISTS, Ingest, Update
 from berth_server.state.cluster import ClusterState
-from testkit.builders import KINDS, MONOTONIC, NOW, Json, decoded, node, pod, run, workspace
+from testkit.builders import KINDS, MONOTONIC, NOW, Json, decoded, node, run, runtime_pod, workspace
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.fakes.store import DeafStore
 
 ADDED, MODIFIED, DELETED = EventType.ADDED, EventType.MODIFIED, EventType.DELETED
-P1, P2 = pod("p1"), pod("p2")
+P1, P2 = runtime_pod("p1"), runtime_pod("p2")
 RESOURCES = tuple(KINDS.followed)
 
 
@@ -231,7 +231,7 @@ def test_a_recreated_object_in_a_list() -> None:
     """A relist after a disrupted watch shows the new object under the old name."""
     feed = Feed()
     feed.lists(P1, kind="Pod")
-    feed.lists(pod("p1", uid="new", version=4), kind="Pod", version=5)
+    feed.lists(runtime_pod("p1", uid="new", version=4), kind="Pod", version=5)
     assert list(feed.state.candidates) == ["new"]
     kinds = [fact.change for change in feed.changes for fact in change.events]
     assert kinds == [ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_REMOVED, ChangeKind.CANDIDATE_ADDED]
@@ -252,15 +252,15 @@ def test_deletions() -> None:
 def test_a_pod_that_is_no_runtime_pod_for_a_while() -> None:
     """The runtime label is removed and restored. A Pod that never had the label is ignored."""
     feed = Feed()
-    feed.sees(pod("other", runtime=None))
+    feed.sees(runtime_pod("other", runtime=None))
     assert feed.told() == []
     feed.sees(run(on=P1))
     for version, runtime, want in ((2, "py", ["ns/p1"]), (3, None, []), (4, "py", ["ns/p1"])):
-        feed.sees(pod("p1", runtime=runtime, version=version))
+        feed.sees(runtime_pod("p1", runtime=runtime, version=version))
         assert list(feed.state.candidates) == want
     assert feed.state.view(feed.state.items["ns/a"]).columns.used.tolist() == [[1]]
-    feed.sees(pod("p1", runtime=None, version=5))
-    feed.sees(pod("p1", runtime=None, version=6), DELETED)
+    feed.sees(runtime_pod("p1", runtime=None, version=5))
+    feed.sees(runtime_pod("p1", runtime=None, version=6), DELETED)
     assert feed.state.candidates == {}
 
 
@@ -293,7 +293,7 @@ def test_a_heartbeat_that_changes_nothing_is_told_to_nobody() -> None:
     feed.sees(P1)
     assert [fact.change for fact in feed.changes[0].events] == [ChangeKind.CANDIDATE_ADDED]
     feed.changes.clear()
-    feed.sees(pod("p1", version=2, stamp="2026-01-01T00:00:00Z"))
+    feed.sees(runtime_pod("p1", version=2, stamp="2026-01-01T00:00:00Z"))
     feed.ingest.flush_events()
     assert feed.changes == []
 

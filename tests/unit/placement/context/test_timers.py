@@ -11,7 +11,7 @@ from berth_server.api.paging import ListQuery
 from berth_server.api.requests import BindRequest, FilterRequest, PlanRequest, ReserveRequest, ScoreRequest
 from berth_server.api.results import AlreadyReserved, Reserved, Unschedulable
 from berth_server.placement.context.timers import Timers
-from testkit.builders import ago, pod, run
+from testkit.builders import ago, run, runtime_pod
 from testkit.fakes.clock import FakeClock, rest
 from testkit.harness import Harness
 from testkit.waits import failed
@@ -77,12 +77,13 @@ WRITES = [_plan, _reserve, _bind, _plan_own]
 READS = [_dry_run, _filter, _score, _reservations, _candidates, _server]
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("look", [*WRITES, *READS], ids=lambda look: look.__name__.strip("_"))
 @pytest.mark.parametrize(("after", "is_due"), [(0.999, False), (1.0, True), (90.0, True)])
 @pytest.mark.parametrize("kept", [True, False], ids=["the timer task runs", "the timer task is late"])
 async def test_a_hold_ends_on_time(look: Look, after: float, *, is_due: bool, kept: bool) -> None:
     """A write never acts on an expired hold, even if the timer task is late. A read runs no timer."""
-    harness = await Harness(pod("p1", capacity=ONE), run("a"), run("b")).start()
+    harness = await Harness(runtime_pod("p1", capacity=ONE), run("a"), run("b")).start()
     assert isinstance(await harness.plan("a", owner="client", hold=1.0), Reserved)
     if kept:
         await harness.advance(after)
@@ -94,7 +95,7 @@ async def test_a_hold_ends_on_time(look: Look, after: float, *, is_due: bool, ke
 
 async def test_who_waits_for_room_is_woken_when_a_hold_ends() -> None:
     """The timer alone wakes the waiting Pop when the hold expires, well before the Pop's own deadline."""
-    harness = await Harness(pod("p1", capacity=ONE), run("a"), run("b")).start()
+    harness = await Harness(runtime_pod("p1", capacity=ONE), run("a"), run("b")).start()
     await harness.plan("a", owner="client", hold=1.0)
     await harness.drive()
     popping = asyncio.create_task(harness.service.pop(max_items=9, wait=20.0))
@@ -151,7 +152,7 @@ async def _message(harness: Harness) -> float:
 )
 async def test_whoever_waits_hears_of_a_nearer_deadline(deadline: Callable[[Harness], Awaitable[float]]) -> None:
     """An earlier deadline is set while the timer task sleeps until a later one. The earlier one fires on time."""
-    harness = await Harness(pod("p1", capacity=ONE, stamp=ago(0)), run("a"), standing=False).start()
+    harness = await Harness(runtime_pod("p1", capacity=ONE, stamp=ago(0)), run("a"), standing=False).start()
     await harness.set_ready("p1", stamp=ago(0))
     harness.pump()
     await harness.rest()

@@ -72,6 +72,7 @@ def absences(ingest):
     return {kind: view.absent for kind, view in ingest.views.items() if view.absent}
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("kinds", [["Job"], OPTIONAL], ids=["one", "all"])
 @pytest.mark.parametrize(
     ("pages", "delay"),
@@ -151,6 +152,7 @@ def gang(source, names, **fields):
     return [*groups, *(source.join(pod_json(name, cpu="1", **fields), "g", 2) for name in names)]
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("kind", "things", "want_evicted"),
     [

@@ -10,14 +10,14 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.objects.decode import DecodeError, Undecodable
 from berth_server.placement.context.ingest import Ingest, Update
 from berth_server.state.cluster import ClusterState
-from testkit.builders import KINDS, NOW, Json, broken, decoded, node, pod, run, undecodable, workspace
+from testkit.builders import KINDS, NOW, Json, broken, decoded, node, run, runtime_pod, undecodable, workspace
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.fakes.store import DeafStore
 from testkit.harness import Harness
 
 MODIFIED, DELETED = EventType.MODIFIED, EventType.DELETED
-P1 = pod("p1")
+P1 = runtime_pod("p1")
 STAYS = "object can't be decoded; keeping its last good version"
 UNSEEN = "object can't be decoded; ignoring it"
 NAMELESS = "object can't be decoded; its name is unreadable, so a list that contains it removes no objects"
@@ -162,7 +162,7 @@ def test_a_list(observations: Sequence[Observation], want: tuple[str, int] | Non
 
 def test_deletions_of_the_others_are_concluded_from_a_list() -> None:
     """For every kind, one undecodable object in a list does not keep deleted objects in the view."""
-    for thing in (run, pod, workspace, node):
+    for thing in (run, runtime_pod, workspace, node):
         kind = thing()["kind"]
         told = Told(Listing(kind, 2, [decoded(thing(name)) for name in ("gone", "odd", "same")]))
         told.take(Listing(kind, 9, [decoded(thing("same"))], [undecodable(broken(thing("odd", version=7)))]))
@@ -198,7 +198,7 @@ def test_the_log_says_which_object() -> None:
     assert values["reason"].endswith("$.metadata.creationTimestamp`")
 
 
-@pytest.mark.parametrize("make", [pod, workspace])
+@pytest.mark.parametrize("make", [runtime_pod, workspace])
 def test_other_kinds_that_are_recreated(make: Callable[..., Json]) -> None:
     """A Pod or a workspace is removed from the state when an undecodable object replaces it."""
     thing = make(uid="u1", version=5)
@@ -211,7 +211,7 @@ def test_other_kinds_that_are_recreated(make: Callable[..., Json]) -> None:
 
 async def test_operators_see_how_many_there_are_now() -> None:
     """The metric and GetServerInfo both show the count, which drops when the object is deleted."""
-    harness = await Harness(pod()).start()
+    harness = await Harness(runtime_pod()).start()
     harness.put(broken(run("a")))
     with pytest.raises(DecodeError):
         harness.waiting("Run")

@@ -1,0 +1,74 @@
+"""Finds the members that an earlier run has left in a group. They count for no new run. Pure.
+
+`runs.py` tells runs apart by their controllers. That misses a workload that keeps one controller and replaces another,
+and Pods that have none. The cases are in tests/unit/placement/context/test_gang_runs.py.
+"""
+
+from collections.abc import Sequence
+from itertools import pairwise
+
+from berth_server.groups.model.runs import Membership
+from berth_server.groups.model.succeeded import has_succeeded
+from berth_server.objects.gang_owners import NAMESAKE, GangOwner
+from berth_server.objects.item import Item, Stage
+from berth_server.objects.resources import BasePod
+from berth_server.state.cluster import ClusterState
+
+
+def gone_owners(state: ClusterState, namespace: str, members: Sequence[Membership]) -> set[GangOwner]:
+    """Return the controllers, other than Jobs, whose Pods only wait for the garbage collector.
+
+    `members` must include the oldest of each controller.
+    """
+    by_age = sorted(members, key=lambda member: (member.arrival, member.waits, member.owner))
+    owners = dict.fromkeys(member.owner for member in by_age if member.owner.uid and not member.owner.is_job)
+    stored = {owner: found for owner in owners if (found := owner.stored(state.related, namespace))}
+    # That Berth lacks a controller means something only if it has others of the kind.
+    seen_kinds = {owner.kind for owner in stored}
+    newest: dict[str, str] = {}
+
+    def is_gone(owner: GangOwner) -> bool:
+        if owner.kind == BasePod.kind:
+            return owner.uid not in state.items
+        if owner not in stored:
+            is_watched = owner.kind in seen_kinds and not owner.uid.startswith(NAMESAKE)
+            return is_watched or newest.setdefault(owner.title, owner.uid) != owner.uid
+        parent = stored[owner].parent
+        if parent is None:
+            return False
+        if parent.kind == BasePod.kind:  # the leader of a LeaderWorkerSet owns the StatefulSet of its workers
+            return parent.uid not in state.items
+        # Berth does not watch Deployments, but two of one name cannot both exist.
+        return newest.setdefault(f"{parent.kind}/{parent.name}", parent.uid) != parent.uid
+
+    # The newest goes first, because the first owner that is seen with a name keeps it.
+    return set(filter(is_gone, reversed(owners)))
+
+
+def of_finished_runs(pods: Sequence[Item], minimum: int) -> set[str]:
+    """Return the UIDs of the Pods without a controller whose run had finished when another Pod took its name.
+
+    A run has finished when all its Pods have ended, and its minimum has succeeded. Until then a new Pod is a retry.
+    """
+    by_age = sorted(pods, key=lambda pod: (pod.arrival, pod.stage is not Stage.TERMINAL, pod.version))
+    placed = sum(pod.assigned for pod in pods)
+    run_begins, succeeded, last_to_end = 0, 0, by_age[0]
+    for index, (pod, following) in enumerate(pairwise(by_age), 1):
+        if pod.stage is not Stage.TERMINAL:
+            break
+        succeeded += has_succeeded(pod)
+        last_to_end = max(last_to_end, pod, key=lambda ended: (ended.ended or 0, ended.version))
+        if last_to_end.ended is not None:
+            came_later = following.arrival >= last_to_end.ended
+        elif following.assigned:
+            # Fewer than the minimum cannot have started as a run of their own.
+            came_later = following.arrival > pod.arrival and placed - index >= _minimum_of(following, minimum)
+        else:
+            came_later = following.version > last_to_end.version
+        if came_later and succeeded >= _minimum_of(pod, minimum):
+            run_begins, succeeded = index, 0
+    return {pod.uid for pod in by_age[:run_begins]}
+
+
+def _minimum_of(pod: Item, of_group: int) -> int:
+    return (pod.declaration and pod.declaration.minimum) or of_group
