@@ -28,14 +28,21 @@ SERVICE_CONFIG: Final = {
     ]
 }
 
+KEEPALIVE: Final = (
+    ("grpc.keepalive_time_ms", 11_000),
+    ("grpc.keepalive_timeout_ms", 5000),
+    ("grpc.http2.ping_timeout_ms", 5000),
+    ("grpc.http2.max_pings_without_data", 0),
+)
+"""Ends the calls to a frozen leader about when its Lease expires. A server allows one ping in 10 s."""
+
 OPTIONS: Final = (
     ("grpc.service_config", json.dumps(SERVICE_CONFIG)),
     ("grpc.enable_retries", 1),
     ("grpc.max_receive_message_length", MAX_RESPONSE_BYTES),
-    # Keepalive detects half-open connections. The server allows one ping every 10 s.
-    ("grpc.keepalive_time_ms", 30_000),
-    ("grpc.keepalive_timeout_ms", 10_000),
-    ("grpc.http2.ping_timeout_ms", 10_000),
+    *KEEPALIVE,
+    # Despite its name, this limits an attempt to connect. A frozen server accepts connections, and never answers.
+    ("grpc.min_reconnect_backoff_ms", 5000),
     # By default the pause grows to two minutes, and a call would miss a server that is back.
     ("grpc.max_reconnect_backoff_ms", 2000),
 )

@@ -2,7 +2,9 @@
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, cast
+
+from google.protobuf.struct_pb2 import Struct
 
 from berth.manifests.exact import half_of_a_pair, is_deeper
 from berth.manifests.models import Model, as_json, is_snake_case
@@ -94,8 +96,13 @@ def manifest(content: Mapping[str, Any] | Model) -> pb.Item:
 
     It may be a model of the `kubernetes` client or the result of its `to_dict()`, and may contain dates and times.
     Numbers are sent as doubles, so write integers of 2^53 or more as strings. Raises ValueError for a value that JSON
-    cannot represent, and for more than 30 levels of nesting.
+    cannot represent, and for more than 30 levels of nesting. A Pod given as a dict is sent without `managedFields`.
     """
+    match content:
+        # A Struct is a Mapping too, but lacks the `get` that a mapping pattern calls.
+        case dict({"kind": "Pod", "metadata": dict({"managedFields": _, **metadata})}):
+            # They are half of the values of a stored Pod, and nothing reads them.
+            content = {**cast("Mapping[str, Any]", content), "metadata": metadata}
     most_levels = 30  # protobuf decodes messages 100 deep, and each mapping of a Struct takes three
     if is_deeper(content, most_levels):
         raise ValueError(f"nests deeper than the limit of {most_levels} levels; remove the deepest fields")
@@ -108,12 +115,28 @@ def manifest(content: Mapping[str, Any] | Model) -> pb.Item:
 def _manifest(content: Mapping[str, Any]) -> pb.Item:
     item = pb.Item()
     try:
-        item.manifest.update(content)
+        _fill(item.manifest, content)
     except UnicodeEncodeError:
         raise ValueError(f"{half_of_a_pair(content)}: a lone surrogate is not a valid character") from None
     except OverflowError as error:
         raise ValueError("a number in the manifest is too large; write it as a string") from error
     return item
+
+
+def _fill(struct: Struct, content: Mapping[str, Any]) -> None:
+    """Like `Struct.update`, with a shorter way for strings, objects and lists of objects."""
+    fields = struct.fields
+    for key, value in content.items():
+        if type(value) is str:
+            fields[key].string_value = value
+        elif type(value) is dict and value:
+            _fill(fields[key].struct_value, value)
+        elif type(value) is list and value and all(type(entry) is dict and entry for entry in value):
+            entries = fields[key].list_value.values
+            for entry in value:
+                _fill(entries.add().struct_value, entry)
+        else:
+            struct[key] = value
 
 
 def to_item(item: ItemLike) -> pb.Item:

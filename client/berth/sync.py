@@ -140,15 +140,22 @@ class SyncClient:
         hold: DurationLike | None = None,
         owner_token: str = "",
         profile: str = "",
+        wait: DurationLike | None = None,
     ) -> "SyncHeld[placement_pb.BindResponse]":
         """Like `Client.hold`, for a `with` block. A loss cannot cancel that, so `check` and `bind` raise it."""
-        return SyncHeld(self, HeldItem(self._client, hold, owner_token, profile, item, candidate))
+        return SyncHeld(self, HeldItem(self._client, hold, owner_token, profile, item, candidate, _wait=wait))
 
     def hold_group(
-        self, group: GroupLike, *, hold: DurationLike | None = None, owner_token: str = "", profile: str = ""
+        self,
+        group: GroupLike,
+        *,
+        hold: DurationLike | None = None,
+        owner_token: str = "",
+        profile: str = "",
+        wait: DurationLike | None = None,
     ) -> "SyncHeld[group_pb.BindGroupResponse]":
         """Like `hold`, for the whole tree of a group or member."""
-        return SyncHeld(self, HeldGroup(self._client, hold, owner_token, profile, group))
+        return SyncHeld(self, HeldGroup(self._client, hold, owner_token, profile, group, _wait=wait))
 
     filter = _waiting(Client.filter)
     score = _waiting(Client.score)
@@ -161,6 +168,9 @@ class SyncClient:
     reserve = _waiting(Client.reserve)
     renew_reservation = _waiting(Client.renew_reservation)
     get_reservation = _waiting(Client.get_reservation)
+    renew_reservations = _waiting(Client.renew_reservations)
+    wait_for_reservation = _waiting(Client.wait_for_reservation)
+    transfer_reservation = _waiting(Client.transfer_reservation)
     release = _waiting(Client.release)
     bind = _waiting(Client.bind)
     explain = _waiting(Client.explain)
@@ -211,6 +221,10 @@ class SyncHeld(Generic[R]):
         """Raise BerthError if a renewal has found the reservation lost. It makes no call, so use it in long loops."""
         if self._held.lost is not None:
             raise self._held.lost
+
+    def transfer(self, item: ItemLike) -> None:
+        """Give the place to another item, which `bind` then assigns."""
+        self._client.ask(lambda _: self._held.transfer(item))
 
     def bind(self) -> R:
         """Assign the item, or every member."""

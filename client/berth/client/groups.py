@@ -3,12 +3,19 @@
 Each call acts on a whole tree: a root group and its descendants. The members of a group are Runs or Pods.
 """
 
-from typing import Any
+import time
+from collections.abc import Iterable
+from itertools import count
+from typing import Any, Final
 
-from berth.client.transport import Transport, read_options, set_duration
+from berth.client.transport import KEPT, Transport, pause_before_retry, read_options, set_duration
 from berth.durations import DurationLike
+from berth.errors import AbortedError, BerthError, NotFoundError
 from berth.items import GroupLike, to_group
 from berth.v1 import group_service_pb2 as group_pb
+from berth.v1 import placement_service_pb2 as placement_pb
+
+NEW_LEADER: Final = "NewLeader"
 
 
 class GroupCalls(Transport):
@@ -47,7 +54,7 @@ class GroupCalls(Transport):
         reason. `brief` omits the tree and the reservations from the response.
         """
         request = group_pb.ReserveGroupRequest(
-            **_named(group), attempt_id=attempt_id, owner_token=owner_token, brief=brief
+            **named_group(group), attempt_id=attempt_id, owner_token=owner_token, brief=brief
         )
         request.read.profile = profile
         if hold is not None:
@@ -60,17 +67,56 @@ class GroupCalls(Transport):
         """Assign the members that `reserve_group` reserved. A failed write does not raise, so check `failed`.
 
         The server continues the writes after the call's deadline, and a repeated call waits for the same writes.
+        The members whose write fails while their reservation stays are tried again within the deadline.
         """
-        request = group_pb.BindGroupRequest(**_named(group), attempt_id=attempt_id, owner_token=owner_token)
-        return await self._call(lambda to: to.groups.BindGroup, request)
+        request = group_pb.BindGroupRequest(**named_group(group), attempt_id=attempt_id, owner_token=owner_token)
+        until, tries = time.monotonic() + self._deadline, count(1)
+        answer = await self._call(lambda to: to.groups.BindGroup, request)
+        members = {member.item.uid: member for member in answer.members}
+        while any(map(is_kept, members.values())) and await pause_before_retry(until, next(tries)):
+            try:
+                answer = await self._call_until(lambda to: to.groups.BindGroup, request, until)
+            except BerthError as error:
+                _fail_kept(members.values(), error)  # the caller must still learn which members are bound
+                break
+            members |= {member.item.uid: member for member in answer.members}
+            if all(member.bound.outcome == placement_pb.BIND_OUTCOME_ALREADY_BOUND for member in answer.members):
+                break  # nothing is reserved any more
+        return latest_of(members.values())
 
     async def release_group(self, group: GroupLike, *, owner_token: str = "") -> int:
         """Release the reservations held for a tree, and return how many there were."""
-        request = group_pb.ReleaseGroupRequest(**_named(group), owner_token=owner_token)
+        request = group_pb.ReleaseGroupRequest(**named_group(group), owner_token=owner_token)
         return (await self._call(lambda to: to.groups.ReleaseGroup, request)).released
 
 
-def _named(group: GroupLike) -> dict[str, Any]:
+def is_kept(member: group_pb.MemberBinding) -> bool:
+    """Whether a member is not bound, but still reserved."""
+    return KEPT in member.failure.metadata
+
+
+def latest_of(members: Iterable[group_pb.MemberBinding]) -> group_pb.BindGroupResponse:
+    """Return a response with the last result of each member."""
+    latest = {member.item.uid: member for member in members}.values()
+    return group_pb.BindGroupResponse(members=latest, failed=sum(member.HasField("failure") for member in latest))
+
+
+def _fail_kept(members: Iterable[group_pb.MemberBinding], error: BerthError) -> None:
+    """If the error says that the hold has ended, make it the failure of the members that were still reserved."""
+    if not isinstance(error, AbortedError | NotFoundError):
+        return
+    metadata = dict(error.metadata)
+    if error.reason == "UNKNOWN_RESERVATION":
+        metadata.setdefault("cause", NEW_LEADER)  # the leader that had the hold would know how it ended
+    for member in filter(is_kept, members):
+        member.failure.CopyFrom(
+            placement_pb.Failure(
+                code=error.code.value[0], reason=error.reason, message=error.message, metadata=metadata
+            )
+        )
+
+
+def named_group(group: GroupLike) -> dict[str, Any]:
     """Return the request field that names an existing group. Raises ValueError for an inline group."""
     request = to_group(group)
     field = request.WhichOneof("what")

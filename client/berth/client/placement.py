@@ -1,18 +1,24 @@
 """The methods of `berth.Client` for PlacementService. They build requests; `transport` sends them."""
 
+import time
 from collections.abc import Sequence
+from itertools import count
+from typing import Any, Final
 
 import grpc
 
-from berth.client.transport import Transport, read_options, set_duration
-from berth.durations import DurationLike
+from berth.client.groups import named_group
+from berth.client.transport import KEPT, Connection, Transport, pause_before_retry, read_options, set_duration
+from berth.durations import DurationLike, to_seconds
 from berth.errors import BerthError, DeadlineExceededError, NotFoundError, UnavailableError
-from berth.items import ItemLike, to_item
+from berth.items import ItemLike, to_group, to_item
 from berth.outcomes import AlreadyReserved, Reserved, outcome
 from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
 
+_SHORTEST_WAIT_SECONDS: Final = 0.1
+"""The time for one attempt. The server would read 0 as its default."""
 CandidateLike = str | pb.CandidateRef | pb.ScoredCandidate | placement_pb.FilterRow
 ReservationLike = (
     str
@@ -149,6 +155,54 @@ class PlacementCalls(Transport):
         )
         return (await self._call(lambda to: to.placement.GetReservation, request)).reservation
 
+    async def renew_reservations(
+        self, renewals: Sequence[placement_pb.Renewal]
+    ) -> placement_pb.RenewReservationsResponse:
+        """Extend up to 1000 reservations in one call. `failures` has those that have ended, by ID."""
+        request = placement_pb.RenewReservationsRequest(renewals=renewals)
+        return await self._call(lambda to: to.placement.RenewReservations, request)
+
+    async def wait_for_reservation(
+        self,
+        what: ItemLike | group_pb.PlanGroupRequest,
+        *,
+        wait: DurationLike = 30,
+        hold: DurationLike | None = None,
+        owner_token: str = "",
+    ) -> placement_pb.WaitForReservationResponse:
+        """Wait in the queue for up to `wait` seconds, until an item or a whole tree is reserved for you.
+
+        `what` is an item, a member or the result of `berth.pod_group`, with its uid. If the time is up, `reservations`
+        is empty and `message` says why.
+        """
+        group = what if isinstance(what, group_pb.PlanGroupRequest) else to_group(to_item(what))
+        named = {"item" if field == "member" else field: key for field, key in named_group(group).items()}
+        request = placement_pb.WaitForReservationRequest(**named, owner_token=owner_token)
+        if hold is not None:
+            set_duration(request, "hold", hold)
+        seconds = to_seconds(wait, "wait")
+        until = time.monotonic() + seconds
+
+        def for_the_time_left(to: Connection) -> Any:
+            set_duration(request, "wait", max(until - time.monotonic(), _SHORTEST_WAIT_SECONDS))
+            return to.placement.WaitForReservation
+
+        return await self._call(for_the_time_left, request, wait=seconds)
+
+    async def transfer_reservation(
+        self, reservation: ReservationLike, item: ItemLike, *, hold: DurationLike | None = None, owner_token: str = ""
+    ) -> pb.Reservation:
+        """Give the place of a reservation to another item, atomically, and return that item's reservation.
+
+        The item must include its uid. If it does not fit there, this raises AbortedError and the reservation stays.
+        """
+        request = placement_pb.TransferReservationRequest(
+            reservation_id=_reservation_of(reservation).id, item=to_item(item), owner_token=owner_token
+        )
+        if hold is not None:
+            set_duration(request, "hold", hold)
+        return (await self._call(lambda to: to.placement.TransferReservation, request)).reservation
+
     async def release(self, reservation_id: ReservationLike, *, owner_token: str = "") -> bool:
         """Release a held reservation. Return False if it did not exist."""
         request = placement_pb.ReleaseRequest(
@@ -168,31 +222,42 @@ class PlacementCalls(Transport):
         Returns when the outcome is known. The server continues the write after the deadline, and a repeated call waits
         for the same write. A reservation ends once it is bound, so a repeated call with only its ID may raise
         UNKNOWN_RESERVATION. With the reservation itself, it returns ALREADY_BOUND, possibly without a resource version.
+        A write that fails while the reservation stays is tried again within the deadline.
         """
         request = placement_pb.BindRequest(attempt_id=attempt_id, owner_token=owner_token)
         if isinstance(what, tuple | list):
             item, candidate = what
             target = placement_pb.BindTarget(item=to_item(item), candidate=await self._candidate(item, candidate))
             request.target.CopyFrom(target)
-            return await self._call(lambda to: to.placement.Bind, request)
+            return await self._bind(request)
         reservation = _reservation_of(what)
         request.reservation_id = reservation.id
         try:
-            return await self._call(lambda to: to.placement.Bind, request)
+            return await self._bind(request)
         except NotFoundError as error:
-            if error.reason != "UNKNOWN_RESERVATION" or not await self._is_bound(reservation):
+            if error.reason != "UNKNOWN_RESERVATION" or not await self._is_bound(reservation, error.cause):
                 raise
         return placement_pb.BindResponse(
             outcome=placement_pb.BIND_OUTCOME_ALREADY_BOUND, candidate=reservation.candidate
         )
 
-    async def _is_bound(self, reservation: pb.Reservation) -> bool:
+    async def _bind(self, request: placement_pb.BindRequest) -> placement_pb.BindResponse:
+        until, tries = time.monotonic() + self._deadline, count(1)
+        while True:
+            try:
+                return await self._call_until(lambda to: to.placement.Bind, request, until)
+            except BerthError as error:
+                if KEPT not in error.metadata or not await pause_before_retry(until, next(tries), error.retry_after):
+                    raise
+
+    async def _is_bound(self, reservation: pb.Reservation, cause: str) -> bool:
         """Whether the item of a reservation that has ended is known to be on its candidate. Reserves nothing."""
         if reservation.kind not in ("Pod", "Run"):
             return False
-        item = pb.Item(pod=reservation.item) if reservation.kind == "Pod" else pb.Item(run=reservation.item)
+        if cause == "Bound":
+            return True
         try:
-            answer = await self.plan(item, dry_run=True)
+            answer = await self.plan(item_of(reservation), dry_run=True)
         except (UnavailableError, DeadlineExceededError):
             raise  # a repeated call can still tell
         except BerthError:
@@ -219,6 +284,11 @@ class PlacementCalls(Transport):
             metadata = {"verb": "list", "resource": "candidates", "namespace": scores.pool.namespace}
             raise BerthError(grpc.StatusCode.PERMISSION_DENIED, message, reason="PERMISSION_DENIED", metadata=metadata)
         raise ValueError(f"there is no Node or Runtime Pod named {candidate!r} for this item")
+
+
+def item_of(reservation: pb.Reservation) -> pb.Item:
+    """Refer to the item of a reservation."""
+    return pb.Item(pod=reservation.item) if reservation.kind == "Pod" else pb.Item(run=reservation.item)
 
 
 def _reservation_of(reservation: ReservationLike) -> pb.Reservation:

@@ -25,8 +25,11 @@ from berth.v1.queue_service_pb2_grpc import QueueServiceStub
 DEFAULT_DEADLINE: Final = 10.0
 NOT_LEADER: Final = "NOT_LEADER"
 LEADER_ADDRESS: Final = "leader_address"
+KEPT: Final = "kept"
+"""The key in the metadata of a failed bind whose reservation stays."""
 _FAILOVER_REASONS: Final = frozenset({"NO_LEADER", "SHUTTING_DOWN"})
 _RETRY_PAUSE_SECONDS: Final = 0.25
+_LONGEST_PAUSE_SECONDS: Final = 2.0
 _ATTEMPT_SECONDS: Final = 1.0
 """The time that gRPC's own retries need. With less left, a timeout would hide the cause of the failure."""
 NANO: Final = 10**9
@@ -102,6 +105,10 @@ class Transport:
                 self._has_reached_server = True
                 return response
 
+    async def _call_until(self, method: "_Method[Request, Response]", request: Request, until: float) -> Response:
+        """Make one of several calls that share the monotonic deadline `until`."""
+        return await self._call(method, request, until - time.monotonic() - self._deadline)
+
     async def _stream(self, method: "_Stream[Request, Response]", request: Request) -> AsyncGenerator[Response, None]:
         """Yield the messages of a stream, which has no deadline. Closing or dropping the generator cancels the call.
 
@@ -141,7 +148,7 @@ class Transport:
 
     def _is_failover(self, error: BerthError) -> bool:
         if error.reason:
-            # A leader that has crashed and restarted names its own address until its old Lease expires.
+            # An older leader that has crashed and restarted names its own address until its old Lease expires.
             return error.reason in _FAILOVER_REASONS or bool(_leader_named_by(error))
         # If no server has ever answered, the address or the credentials are more likely wrong.
         return self._has_reached_server and error.code in {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED}
@@ -202,6 +209,15 @@ class Connection:
 
 _Method = Callable[[Connection], "grpc.aio.UnaryUnaryMultiCallable[Request, Response]"]
 _Stream = Callable[[Connection], "grpc.aio.UnaryStreamMultiCallable[Request, Response]"]
+
+
+async def pause_before_retry(until: float, tries: int, retry_after: float | None = None) -> bool:
+    """Back off, and return True. Return False at once if the monotonic deadline `until` leaves no time for a retry."""
+    seconds = max(retry_after or 0.0, min(_RETRY_PAUSE_SECONDS * tries, _LONGEST_PAUSE_SECONDS))
+    if time.monotonic() + seconds + _ATTEMPT_SECONDS > until:
+        return False
+    await asyncio.sleep(seconds)
+    return True
 
 
 def check_process(pid: int) -> None:

@@ -46,6 +46,7 @@ _PROBLEMS: Final = {
     Reason.SHUTTING_DOWN: "the server is shutting down",
 }
 """What to log in place of the messages that tell a caller to try again. The queue does that by itself."""
+_OF_A_HANDOVER: Final = frozenset({Reason.NO_LEADER, Reason.NOT_LEADER, Reason.SHUTTING_DOWN})
 
 
 class PlanOrder:
@@ -212,9 +213,8 @@ class Driver:
             return  # the bind continues on the server
         expected = error.reason in {Reason.MEMBER_OF_GROUP, Reason.RESERVED_BY_OTHER, Reason.UNKNOWN_ITEM}
         if not expected and error.metadata.get("why") != POSTPONED:
-            self._log.warning(
-                _PROBLEMS.get(error.reason, error.message), **_log_keys(popped), reason=error.reason.value
-            )
+            write = self._log.info if error.reason in _OF_A_HANDOVER else self._log.warning
+            write(_PROBLEMS.get(error.reason, error.message), **_log_keys(popped), reason=error.reason.value)
 
 
 def _log_keys(popped: PoppedItem) -> dict[str, str]:

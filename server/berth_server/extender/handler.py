@@ -21,6 +21,7 @@ from berth_server.auth.rate_limiter import RateLimiter
 from berth_server.extender import wire
 from berth_server.extender.verbs import Verbs
 from berth_server.objects.clock import Clock, sleep
+from berth_server.objects.frozen import Frozen
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 
@@ -48,8 +49,7 @@ class _RequestError(Exception):
         self.status = status
 
 
-@dataclass(frozen=True, slots=True)
-class CallLimits:
+class CallLimits(Frozen):
     """The limits that the extender shares with the gRPC server."""
 
     admission: AbstractContextManager[Any]

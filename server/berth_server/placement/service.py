@@ -1,6 +1,6 @@
 """Joins the packages of the scheduler, and implements `ports.Service` with them."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from typing_extensions import override
 
@@ -16,15 +16,18 @@ from berth_server.api.requests import (
     PlanRequest,
     ReleaseGroupRequest,
     ReleaseRequest,
+    RenewBatchRequest,
     RenewRequest,
     ReserveGroupRequest,
     ReserveRequest,
     ScoreRequest,
+    TransferRequest,
+    WaitRequest,
 )
 from berth_server.objects.item import Item
 from berth_server.placement.binding.parts import BindingParts
 from berth_server.placement.binding.releaser import ClaimReleaser
-from berth_server.placement.callers.calls import CallerSupport
+from berth_server.placement.callers.parts import CallerParts
 from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.parts import ContextParts, Dependencies
 from berth_server.placement.cycle.descriptions import reservation_info
@@ -74,7 +77,9 @@ class PlacementService(Service):
             context, cycle, self._post_filter, decided=status.group_reporter.decided, report=keys.report_later
         )
 
-        self.callers = CallerSupport(context, status.reporter, self.groups.holds)
+        self.callers = CallerParts(
+            context, cycle.quota, self.groups.holds, status.reporter, binding, self.queueing.work, self.preemption
+        )
         self.standing = StandingKeeper(context, binding.health)
         self.recovery = RecoveryParts(context, writes, cycle, self.groups, keys)
 
@@ -108,7 +113,7 @@ class PlacementService(Service):
     async def start(self, *, needs_all: bool = True) -> None:
         """List the cluster's objects and start watching them."""
         await self.ingest.start(needs_all=needs_all)
-        self.callers.records.take_over()
+        self.callers.take_over()
 
     async def drain(self) -> None:
         """Wait until all writes in flight have finished, without cancelling any."""
@@ -137,7 +142,7 @@ class PlacementService(Service):
     async def plan(self, request: PlanRequest) -> results.PlanResult:
         self._begin(writes=not request.dry_run)
         plan = await self._planner.plan(request)
-        self.callers.planned(request, plan)
+        self.callers.answers.planned(request, plan)
         return plan
 
     @override
@@ -148,7 +153,7 @@ class PlacementService(Service):
         plans = await self._planner.plan_batch(batch, independent=independent)
         for request, plan in zip(batch, plans, strict=True):
             if isinstance(request, PlanRequest) and not isinstance(plan, results.Failure):
-                self.callers.planned(request, plan)
+                self.callers.answers.planned(request, plan)
         return plans
 
     @override
@@ -160,16 +165,16 @@ class PlacementService(Service):
         await self.groups.placer.wait_for_members(request)
         self._begin()
         result = await self.groups.placer.reserve(request)
-        self.callers.planned_group(request, result.plan)
+        self.callers.answers.planned_group(request, result.plan)
         return result
 
     @override
     async def bind_group(self, request: BindGroupRequest) -> BindGroupResult:
         self._begin()
         try:
-            return self.callers.unless_lost(request, await self.binding.group_binder.bind(request))
+            return self.callers.answers.unless_lost(request, await self.binding.group_binder.bind(request))
         except PlacementError as error:
-            raise self.callers.explained(error, request) from None
+            raise self.callers.answers.explained(error, request) from None
 
     @override
     async def release_group(self, request: ReleaseGroupRequest) -> int:
@@ -184,7 +189,22 @@ class PlacementService(Service):
     @override
     async def renew(self, request: RenewRequest) -> results.ReservationInfo:
         self._begin()
-        return await self.callers.renew(request)
+        return await self.callers.renewer.renew(request)
+
+    @override
+    async def renew_batch(self, request: RenewBatchRequest) -> Mapping[str, results.Failure]:
+        self._begin()
+        return await self.callers.renewer.renew_batch(request)
+
+    @override
+    async def wait_for_reservation(self, request: WaitRequest) -> results.WaitResult:
+        self._begin()
+        return await self.callers.line.wait(request)
+
+    @override
+    async def transfer(self, request: TransferRequest) -> results.ReservationInfo:
+        self._begin()
+        return await self.callers.transfers.transfer(request)
 
     @override
     async def release(self, request: ReleaseRequest) -> bool:

@@ -3,17 +3,16 @@
 Keys with the same signature (all the fields that filters read) form a class, and share the result of one attempt.
 """
 
-from dataclasses import dataclass
 from math import inf
 
+from berth_server.objects.frozen import Mutable
 from berth_server.queue.backoff import PREEMPTOR_BACKOFF, Jitter, backoff, limit_of
 from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.unschedulable import ClassId, Signature
 from berth_server.queue.wait import FAILED, IMMEDIATE, NOT_TRIED, REJECTED, Wait, WaitReason
 
 
-@dataclass(slots=True, eq=False)
-class Entry:
+class Entry(Mutable, eq=False):
     """The mutable state of one key. Times are monotonic seconds."""
 
     key: QueueKey

@@ -4,7 +4,6 @@ Events are coarse on purpose, so that the queue stores little. Each names a type
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
@@ -12,6 +11,7 @@ from msgspec import Struct
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
+from berth_server.objects.frozen import Frozen
 
 
 class Scope(Enum):
@@ -23,8 +23,7 @@ class Scope(Enum):
     """In any pool with the same kind and namespace as the item's pool."""
 
 
-@dataclass(frozen=True, slots=True)
-class QueueingHint:
+class QueueingHint(Frozen):
     """Declares that an event of this kind, within this scope, may make a rejected item schedulable."""
 
     kind: ChangeKind

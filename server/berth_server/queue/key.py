@@ -3,11 +3,12 @@
 A key identifies what is scheduled in one attempt: an item or a whole tree of groups.
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import Enum, IntEnum
 from typing import Final
 
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.frozen import Frozen
 from berth_server.queue.wait import WaitReason
 
 _ABOVE_ALL: Final = 2**40
@@ -41,8 +42,7 @@ class KeyState(Enum):
     """Waits until a set time, such as the end of the item's own retry delay."""
 
 
-@dataclass(frozen=True, slots=True)
-class QueueKey:
+class QueueKey(Frozen):
     """The queue's view of an item, or of a tree of groups with all its members."""
 
     uid: str
@@ -80,16 +80,14 @@ class QueueKey:
         return replace(self, sort_key=_LAST)
 
 
-@dataclass(frozen=True, slots=True)
-class Popped:
+class Popped(Frozen):
     """A new attempt on a key. `attempt` is its ID, which the queue never reuses."""
 
     attempt: int
     key: QueueKey
 
 
-@dataclass(frozen=True, slots=True)
-class PendingRow:
+class PendingRow(Frozen):
     """One key as listings show it."""
 
     key: QueueKey

@@ -34,7 +34,11 @@ def _never() -> bool:
 
 
 class PendingQueue:
-    """The scheduling queue. Only `placement` changes it, on the event loop. Each change costs amortised O(log n)."""
+    """The scheduling queue. Only `placement` changes it, and each change costs amortised O(log n).
+
+    - A key is in one state at a time, and only one attempt has it.
+    - An event that arrives during an attempt is logged, and `done` applies it, so no wake-up is lost.
+    """
 
     __slots__ = ("_hints", "_jitter", "_places", "_turns")
 
@@ -187,9 +191,13 @@ class PendingQueue:
         return True
 
     def is_outranked(self, attempt: int, now: float) -> bool:
-        """Whether the attempt must be postponed, because a key of higher priority was woken after it started."""
+        """Whether the attempt must be postponed, because a woken key of higher priority was not popped before it."""
         entry = self._places.in_flight.get(attempt)
-        return entry is not None and self._places.precedence.outranks(entry.key, attempt, now)
+        uid = None if entry is None else self._places.precedence.above(entry.key, now)
+        if uid is None:
+            return False
+        higher = self._places.entries[uid]
+        return higher.state is not KeyState.IN_FLIGHT or higher.attempt > attempt
 
     def reserved(self, attempt: int, now: float) -> None:
         """Record that the attempt made a reservation, so that the next key of its class is tried."""

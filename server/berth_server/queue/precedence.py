@@ -2,10 +2,10 @@
 
 A key is a queue entry: a Pod, a Run or a tree of groups. A woken key was rejected earlier, and an event may since have
 made it schedulable. If a later key of the same pool were tried first, it could take the capacity that the woken key
-waits for. So the woken key's backoff ends early, and an attempt that was popped before the event is postponed.
+waits for. So the woken key's backoff ends early, and an attempt that was popped before it is postponed.
 
 Backoff exists to limit the cost of keys that keep failing. Early attempts that fail, and postponed attempts, therefore
-share a time budget. Keys of equal priority may spend only half of it, which keeps the rest for higher priorities.
+share a time allowance. Keys of equal priority may spend only half of it, which keeps the rest for higher priorities.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -18,33 +18,32 @@ if TYPE_CHECKING:
 
 BURST_SECONDS: Final = 2.0
 SHARE: Final = 0.1
-"""The budget grows by this share of the time that passes, up to BURST_SECONDS."""
+"""The allowance grows by this share of the time that passes, up to BURST_SECONDS."""
 _MOST_DEBT_SECONDS: Final = 3.0
 
 
 class Precedence:
-    """The woken keys of each pool that have not been planned yet, and the budget. Times are monotonic seconds."""
+    """The woken keys of each pool that have not been planned yet, and the allowance. Times are monotonic seconds."""
 
     __slots__ = ("_balance", "_charged_until", "_lines", "_woken")
 
     def __init__(self) -> None:
         self._lines: dict[PoolKey, LazyHeap[str, tuple[int, int, str]]] = {}
-        self._woken: dict[str, tuple[QueueKey, int]] = {}
-        """Each key, with the ID of the last attempt that had started when it was woken."""
+        self._woken: dict[str, QueueKey] = {}
         self._balance = BURST_SECONDS
         self._charged_until = -float("inf")
 
-    def add(self, key: QueueKey, last_attempt: int) -> None:
+    def add(self, key: QueueKey) -> None:
         """Add a woken key, or update it."""
         self.discard(key.uid)
-        self._woken[key.uid] = key, last_attempt
+        self._woken[key.uid] = key
         for pool in (key.pool, *key.others):
             self._lines.setdefault(pool, LazyHeap()).push(key.uid, key.order)
 
     def discard(self, uid: str) -> None:
         """Remove a key if it is present."""
         if uid in self._woken:
-            key, _ = self._woken.pop(uid)
+            key = self._woken.pop(uid)
             for pool in {key.pool, *key.others}:
                 self._lines[pool].discard(uid)
                 if not self._lines[pool]:
@@ -55,31 +54,31 @@ class Precedence:
         return list(self._woken)
 
     def ahead_of(self, key: QueueKey, now: float) -> str | None:
-        """Return the UID of the first woken key that goes before `key`, if the budget allows an early attempt."""
+        """Return the UID of the first woken key that goes before `key`, if time is left for an early attempt."""
         first = self._first(key) if self._woken else None
         if first is None or first.order >= key.order:
             return None
-        return first.uid if self.budget(now) > (0 if first.level > key.level else BURST_SECONDS / 2) else None
+        return first.uid if self.allowance(now) > (0 if first.level > key.level else BURST_SECONDS / 2) else None
 
-    def outranks(self, key: QueueKey, attempt: int, now: float) -> bool:
-        """Whether a key of higher priority was woken since the attempt on `key` started, and budget is left."""
+    def above(self, key: QueueKey, now: float) -> str | None:
+        """Return the UID of the first woken key of a higher priority than `key`, if time is left."""
         first = self._first(key) if self._woken else None
         if first is None or first.level <= key.level:
-            return False
-        return self._woken[first.uid][1] >= attempt and self.budget(now) > 0
+            return None
+        return first.uid if self.allowance(now) > 0 else None
 
-    def budget(self, now: float) -> float:
+    def allowance(self, now: float) -> float:
         """Return the seconds that are left to spend. The result is negative after an attempt that took longer."""
         return min(self._balance + SHARE * (now - self._charged_until), BURST_SECONDS)
 
     def charge(self, started: float, now: float) -> None:
         """Charge an attempt that placed nothing. Attempts overlap, so no moment is charged twice."""
         started = max(started, self._charged_until)
-        self._balance = max(self.budget(started) - (1 - SHARE) * (now - started), -_MOST_DEBT_SECONDS)
+        self._balance = max(self.allowance(started) - (1 - SHARE) * (now - started), -_MOST_DEBT_SECONDS)
         self._charged_until = now
 
     def _first(self, key: QueueKey) -> QueueKey | None:
         """Return the first woken key that shares a pool with `key`."""
         lines = filter(None, map(self._lines.get, (key.pool, *key.others)))
         head = min(filter(None, (line.head() for line in lines)), default=None)
-        return None if head is None else self._woken[head[1]][0]
+        return None if head is None else self._woken[head[1]]

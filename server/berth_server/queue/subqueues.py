@@ -80,7 +80,7 @@ class SubQueues:
             entry.has_waited = True
             self.precedence.discard(key.uid)
         elif entry.has_waited and not entry.errors and state in _WOKEN:
-            self.precedence.add(key.last_of_level() if entry.is_preempting else key, self._last_attempt)
+            self.precedence.add(key.last_of_level() if entry.is_preempting else key)
         if state in _WOKEN:
             self._notify()
         match state:

@@ -13,11 +13,13 @@ event thus depends only on the classes that it wakes.
 
 from collections import Counter
 from collections.abc import Hashable, Iterator
-from dataclasses import dataclass, field
 from itertools import chain, count, product
 from typing import Final
 
+import msgspec
+
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.events import ClusterEvent, Near, QueueingHint, Scope, near
 from berth_server.queue.key import QueueKey
@@ -32,8 +34,7 @@ _Pools = tuple[PoolKey, ...]
 _LotKey = tuple[_Pools, frozenset[QueueingHint]]
 
 
-@dataclass(slots=True, eq=False)
-class KeyClass:
+class KeyClass(Mutable, eq=False):
     """Keys that wait together, and the latest rejection of any of them."""
 
     id: ClassId
@@ -43,13 +44,13 @@ class KeyClass:
     wait: Wait = NOT_TRIED
     is_clear: bool = False
     """Whether a matching event happened since the last rejection. If so, members are tried one by one."""
-    newcomers: list[str] = field(default_factory=list)
+    newcomers: list[str] = msgspec.field(default_factory=list)
     """The members that joined while the class was clear, and have not had a status update yet."""
     trying: str = ""
     """The UID of the member that is being tried, or empty. It is out of the unschedulable pool meanwhile."""
-    line: LazyHeap[str, tuple[int, int, str]] = field(default_factory=LazyHeap)
+    line: LazyHeap[str, tuple[int, int, str]] = msgspec.field(default_factory=LazyHeap)
     """The members, in queue order."""
-    backoffs: LazyHeap[str, float] = field(default_factory=LazyHeap)
+    backoffs: LazyHeap[str, float] = msgspec.field(default_factory=LazyHeap)
     """The members, by the end of their backoff in monotonic seconds."""
 
     @property
@@ -63,12 +64,11 @@ class KeyClass:
         return iter(self.line)
 
 
-@dataclass(slots=True, eq=False)
-class _Lot:
+class _Lot(Mutable, eq=False):
     """A bucket of the classes that have the same pools and hints, in insertion order."""
 
     key: _LotKey
-    classes: dict[KeyClass, None] = field(default_factory=dict)
+    classes: dict[KeyClass, None] = msgspec.field(default_factory=dict)
 
 
 class UnschedulablePool:

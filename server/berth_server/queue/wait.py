@@ -1,8 +1,9 @@
 """Why a key waits, and what ends that. docs/design/queue.md has the table of all reasons."""
 
-from dataclasses import dataclass
 from enum import Enum
 from typing import Final
+
+from berth_server.objects.frozen import Frozen
 
 
 class WaitReason(Enum):
@@ -54,8 +55,7 @@ IMMEDIATE: Final = frozenset({WaitReason.CONFLICT, WaitReason.POSTPONED, WaitRea
 """The key waits only for its turn, and keeps its position."""
 
 
-@dataclass(frozen=True, slots=True)
-class Wait:
+class Wait(Frozen):
     """The one value for "this key waits". It ends at `until`, or when the key is activated."""
 
     reason: WaitReason

@@ -1,19 +1,19 @@
 """Call deadlines. The server sets one for a call that has none, so that no call waits forever."""
 
-from dataclasses import dataclass, field
 from typing import Any
 
 import grpc.aio
+import msgspec
 
 from berth_server.objects.clock import Clock, SystemClock
+from berth_server.objects.frozen import Frozen
 
 
-@dataclass(frozen=True, slots=True)
-class CallDeadlines:
+class CallDeadlines(Frozen):
     """Computes deadlines. A unary call whose client set no deadline gets `default` seconds."""
 
     default: float = 30.0
-    clock: Clock = field(default_factory=SystemClock)
+    clock: Clock = msgspec.field(default_factory=SystemClock)
 
     def until(self, context: grpc.aio.ServicerContext[Any, Any]) -> float:
         """Return the call's deadline in monotonic seconds."""

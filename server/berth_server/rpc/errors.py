@@ -6,12 +6,10 @@ lists are truncated, because trailers above the limit (8 KiB by default) reach t
 
 import uuid
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, Final
 
 import grpc
-import structlog
 from google.protobuf.any_pb2 import Any as AnyMessage
 from google.rpc import error_details_pb2 as details_pb
 from google.rpc import status_pb2
@@ -20,6 +18,7 @@ from grpc_status import rpc_status
 
 from berth_server.api.errors import FieldViolation, PlacementError, Reason, plugin_failed
 from berth_server.framework.contracts import CustomPluginError
+from berth_server.objects.frozen import Frozen
 from berth_server.observability.host_log import StdlibLog
 
 DOMAIN: Final = "berth.dev"
@@ -29,8 +28,7 @@ _MAX_VIOLATIONS: Final = 2048  # bytes of all violations together
 Detail = Any  # a google.rpc message; that package has no type stubs
 
 
-@dataclass(frozen=True, slots=True)
-class _Rule:
+class _Rule(Frozen):
     """The status code and details of one reason.
 
     `retry_after` is the default retry delay in seconds, which an error can override. If there is no delay in either the
@@ -143,6 +141,8 @@ def of_bug(error: Exception, **context: Any) -> PlacementError:
 
     The failure of a custom plugin is logged where it happens, and the caller gets its message.
     """
+    import structlog  # noqa: PLC0415 - an embedded server needs it only here
+
     if isinstance(error, CustomPluginError):
         return plugin_failed(error.plugin, str(error))
     error_id = uuid.uuid4().hex[:12]

@@ -7,19 +7,19 @@ if the leader will see the same caller. All other calls keep their NOT_LEADER, a
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass
 from typing import Final
 
 import grpc
 import grpc.aio
 from grpc import ChannelConnectivity, StatusCode
 
-from berth.channel import NAME_OVERRIDE
+from berth.channel import KEEPALIVE, NAME_OVERRIDE
 from berth.errors import DETAILS_KEY
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.auth.callers import LOCAL_IDENTITY
 from berth_server.config.addresses import parse_tcp_address
 from berth_server.objects.clock import Clock
+from berth_server.objects.frozen import Mutable
 from berth_server.observability.logging import Log
 from berth_server.rpc.callers import Context, identity_of, token_of
 from berth_server.rpc.codec.by_name import MAX_RESPONSE_BYTES
@@ -31,17 +31,14 @@ FORWARDED_KEY: Final = "berth-forwarded"
 CONNECT_SECONDS: Final = 2.0
 FAILOVER_SECONDS: Final = 60.0
 """A leader that keeps its Lease for this long without being reachable is alive, and only cut off from this replica."""
+_UNREACHABLE: Final = "cannot forward calls: the leader is unreachable, or has another certificate"
 _PASSED_ON: Final = frozenset({"authorization", "traceparent", "tracestate"})
 _OPTIONS: Final = (
     ("grpc.max_receive_message_length", MAX_RESPONSE_BYTES),
     ("grpc.enable_http_proxy", 0),  # a proxy in the environment is meant for the API server
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.max_reconnect_backoff_ms", 1000),
-    # End the calls to a frozen leader about when its Lease expires. A server allows one ping in 10 s.
-    ("grpc.keepalive_time_ms", 11_000),
-    ("grpc.keepalive_timeout_ms", 5000),
-    ("grpc.http2.ping_timeout_ms", 5000),
-    ("grpc.http2.max_pings_without_data", 0),
+    *KEEPALIVE,
 )
 
 
@@ -55,14 +52,14 @@ class LeaderStatusError(Exception):
         self.trailing_metadata = tuple(pair for pair in error.trailing_metadata() or () if pair[0] == DETAILS_KEY)
 
 
-@dataclass(slots=True, eq=False)
-class _LeaderChannel:
+class _LeaderChannel(Mutable, eq=False):
     address: str
     trust: PeerTrust | None
     channel: grpc.aio.Channel
     calls: int = 0
     has_connected: bool = False
     failing_since: float | None = None
+    has_warned: bool = False
 
 
 class Forwarder:
@@ -156,11 +153,13 @@ class Forwarder:
         if state is ChannelConnectivity.READY:
             used.has_connected, used.failing_since = True, None
             return True
+        now = self._clock.monotonic()
         if used.failing_since is None:
-            used.failing_since = self._clock.monotonic()
-            self._log.warning(
-                "cannot forward calls: the leader is unreachable, or has another certificate", leader=used.address
-            )
+            used.failing_since, used.has_warned = now, False
+            self._log.info(_UNREACHABLE, leader=used.address)  # normal while a leader shuts down
+        elif now >= used.failing_since + FAILOVER_SECONDS and not used.has_warned:
+            used.has_warned = True
+            self._log.warning(_UNREACHABLE, leader=used.address)
         return False
 
     def _check_for_failover(self, context: Context) -> None:

@@ -37,6 +37,8 @@ from berth_server.rpc.read_throttle import ReadThrottle
 DEADLINE_KEY: Final = "berth-deadline-seconds"
 MAX_STREAMS: Final = 1024
 _OURS: Final = "/berth."
+_WAIT: Final = "/berth.v1.PlacementService/WaitForReservation"
+"""It is unary, but lasts as a stream does. It must neither take the slots of other calls nor delay a shutdown."""
 _DRAIN_SECONDS: Final = 0.2  # lets a health watcher see NOT_SERVING before its stream ends
 
 Context = grpc.aio.ServicerContext[Any, Any]
@@ -98,6 +100,8 @@ class CallGuard:
 
     def drain(self) -> None:
         """Reject new Berth calls and end open streams, both with SHUTTING_DOWN. Unary calls in progress continue."""
+        if self._draining:
+            return  # every stream has its end, and one that is ending cannot be given another
         self._draining = True
         self.admission.close()
         end = asyncio.get_running_loop().time() + _DRAIN_SECONDS
@@ -131,7 +135,8 @@ class CallGuard:
         return wrapped
 
     def _unary(self, method: str, handler: Handler, authenticator: Authenticator | None) -> Behaviour:
-        gate = self.admission if method.startswith(_OURS) else _OPEN
+        limiter = self._open_streams if method == _WAIT else self.admission
+        gate = limiter if method.startswith(_OURS) else _OPEN
         behaviour: Behaviour = handler.unary_unary or handler.stream_unary  # type: ignore[assignment]
         if method.rpartition("/")[2] in LONG_CALLS:
             behaviour = one_at_a_time(behaviour)
@@ -155,6 +160,8 @@ class CallGuard:
                     return response
 
         async def work(request: Any, context: Context) -> Any:
+            if method == _WAIT:
+                return await self._until_drained(admitted(request, context))
             return await self._in_time(admitted, request, context)
 
         return work
@@ -201,12 +208,12 @@ class CallGuard:
                 raise
             raise _OutOfTimeError(f"No answer within {limit} s, the limit for a call without a deadline.") from None
 
-    async def _until_drained(self, work: Awaitable[None]) -> None:
+    async def _until_drained(self, work: Awaitable[Any]) -> Any:
         scope = asyncio.timeout(_DRAIN_SECONDS if self._draining else None)
         self._streams.add(scope)
         try:
             async with scope:
-                await work
+                return await work
         except TimeoutError:
             if not scope.expired():
                 raise

@@ -15,6 +15,7 @@ from typing import Final
 import grpc.aio
 
 from berth_server.config.addresses import ListenAddress, TcpAddress, UnixAddress
+from berth_server.rpc.tls import Certificates
 
 SOCKET_MODE: Final = 0o660
 _PROBE_SECONDS: Final = 1.0
@@ -41,17 +42,17 @@ def check_addresses(addresses: Iterable[ListenAddress], *, authenticated: bool =
 
 
 def open_address(
-    server: grpc.aio.Server, address: ListenAddress, credentials: grpc.ServerCredentials | None = None
+    server: grpc.aio.Server, address: ListenAddress, certificates: Certificates | None = None
 ) -> ListenAddress:
     """Make `server` listen on `address`, and return the address with its actual port. Raises ListenError.
 
-    `credentials` enable TLS on TCP ports only. A unix socket is protected by its file mode.
+    `certificates` enable TLS on TCP ports only. A unix socket is protected by its file mode.
     """
     try:
-        if credentials is None or isinstance(address, UnixAddress):
+        if certificates is None or isinstance(address, UnixAddress):
             port = server.add_insecure_port(str(address))
         else:
-            port = server.add_secure_port(str(address), credentials)
+            port = server.add_secure_port(str(address), certificates.credentials())
     except RuntimeError as error:
         raise ListenError(f"cannot listen on {address}: the system refused it") from error
     if isinstance(address, TcpAddress):

@@ -9,7 +9,7 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.rpc.callers import Context, caller_of
 from berth_server.rpc.codec import decode, encode
 from berth_server.rpc.codec.responses import encoded
-from berth_server.rpc.deadlines import CallDeadlines
+from berth_server.rpc.deadlines import CallDeadlines, time_remaining
 from berth_server.rpc.read_throttle import ReadThrottle
 
 
@@ -67,6 +67,29 @@ class PlacementServicer(PlacementServiceServicer):
         decoded, response = decode.renew_question(request, identity=caller_of(context)), pb.GetReservationResponse()
         encode.put_reservation(response.reservation, await self._service.renew(decoded))
         return response
+
+    @override
+    async def RenewReservations(
+        self, request: pb.RenewReservationsRequest, context: Context
+    ) -> pb.RenewReservationsResponse:
+        decoded = decode.renew_batch(request, identity=caller_of(context))
+        return encoded(pb.RenewReservationsResponse, await self._service.renew_batch(decoded))
+
+    @override
+    async def WaitForReservation(
+        self, request: pb.WaitForReservationRequest, context: Context
+    ) -> pb.WaitForReservationResponse:
+        # The request says how long it may take, so the server's default deadline does not apply.
+        deadline = None if time_remaining(context) is None else self._deadlines.until(context)
+        decoded = decode.wait_request(request, identity=caller_of(context), deadline=deadline)
+        return encoded(pb.WaitForReservationResponse, await self._service.wait_for_reservation(decoded))
+
+    @override
+    async def TransferReservation(
+        self, request: pb.TransferReservationRequest, context: Context
+    ) -> pb.TransferReservationResponse:
+        decoded = decode.transfer_request(request, identity=caller_of(context), deadline=self._deadlines.until(context))
+        return encoded(pb.TransferReservationResponse, await self._service.transfer(decoded))
 
     @override
     async def Release(self, request: pb.ReleaseRequest, context: Context) -> pb.ReleaseResponse:

@@ -7,7 +7,6 @@ the item when its lease expires.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -31,6 +30,7 @@ from berth_server.api.requests import (
 )
 from berth_server.api.results import PoppedItem
 from berth_server.objects.clock import Clock
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.observability.logging import Log
 from berth_server.rpc.codec.manifest import POD, RUN
@@ -42,8 +42,7 @@ _WRONG: Final = {Reason.UNAUTHENTICATED, Reason.PERMISSION_DENIED, Reason.INVALI
 """Errors that a retry cannot fix."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Decided:
+class _Decided(Frozen):
     """Implements `ports.Decided`."""
 
     reservation_id: str
@@ -71,7 +70,9 @@ class RemotePlacing(Placing):
                 if failure.reason in _WRONG:
                     raise failure from None
                 if not tries:
-                    self._log.warning("cannot pop from the server; retrying", reason=str(error))
+                    self._log.info("cannot pop from the server; retrying", reason=str(error))
+                elif tries == len(PAUSES):  # a change of leader would be over by now
+                    self._log.warning("still cannot pop from the server; retrying", reason=str(error))
                 await asyncio.sleep(PAUSES[min(tries, len(PAUSES) - 1)])
                 tries += 1
             else:

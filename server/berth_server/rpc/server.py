@@ -17,9 +17,8 @@ from berth.v1.queue_service_pb2_grpc import add_QueueServiceServicer_to_server
 from berth_server.api.ports import Inspection, Service
 from berth_server.auth.access import AccessControl
 from berth_server.auth.audit import AuditedService
-from berth_server.auth.authorizing import AuthorizingInspection, AuthorizingService
 from berth_server.config.addresses import ListenAddress, TcpAddress
-from berth_server.observability.logging import Log, audit_log
+from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import OtelTracer
 from berth_server.rpc.admission import DEFAULT_LIMIT, CallLimiter
@@ -178,10 +177,16 @@ def build_server(
     guard = CallGuard(
         server, admission, metrics, deadlines, tracer, access.authenticator if access else None, open_to_all, forwarder
     )
+    # An embedded server needs neither of the modules that are imported below.
     if access is not None:
+        from berth_server.auth.authorizing import AuthorizingInspection, AuthorizingService  # noqa: PLC0415
+
         service = AuthorizingService(service, access.authorizer)
         inspection = AuthorizingInspection(inspection, access.authorizer)
-    audit = audit or audit_log()
+    if audit is None:
+        from berth_server.observability.log_setup import audit_log  # noqa: PLC0415
+
+        audit = audit_log()
     service = AuditedService(service, audit)
     rules = StreamRules(admission, guard.pace, guard.turns, metrics, deadlines)
     # The guard can replace the server here, because generated code only calls its methods that add handlers.
@@ -192,6 +197,5 @@ def build_server(
     add_QueueServiceServicer_to_server(QueueServicer(service, inspection, deadlines, rules), registrar)
     if reflection_enabled:
         add_reflection(registrar, (PLACEMENT, GROUPS, INSPECTION, QUEUE, health.SERVICE_NAME, REFLECTION))
-    credentials = None if certificates is None else certificates.credentials()
-    opened = [open_address(server, address, credentials) for address in addresses]
+    opened = [open_address(server, address, certificates) for address in addresses]
     return RpcServer(server, guard, opened, health_address)

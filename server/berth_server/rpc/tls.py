@@ -6,7 +6,6 @@ written or briefly missing, the previous certificate stays in use. gRPC supports
 
 import ssl
 import threading
-from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
 
@@ -14,6 +13,7 @@ import grpc
 
 from berth.manifests.limits import problem_of, read_bytes
 from berth_server.config.settings import TlsFiles
+from berth_server.objects.frozen import Frozen
 from berth_server.observability.logging import Log
 
 _Stamp = tuple[tuple[int, int, int], ...]
@@ -23,15 +23,13 @@ class ListenerTlsError(Exception):
     """The certificate files are unusable. The message is one sentence for the operator."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Content:
+class _Content(Frozen):
     certificate: bytes
     key: bytes
     client_ca: bytes | None
 
 
-@dataclass(frozen=True, slots=True)
-class PeerTrust:
+class PeerTrust(Frozen):
     """How to verify another replica: the certificates to trust (PEM), and the name that its certificate must have."""
 
     certificates: bytes
@@ -48,7 +46,7 @@ class Certificates:
         self._lock = threading.Lock()
         self._stamp = self._stamps()
         self._said = ""
-        self._content = self._previous = self._served = self._read()
+        self._content = self._previous = self._read()
 
     @property
     def authenticates(self) -> bool:
@@ -56,10 +54,22 @@ class Certificates:
         return self._files.client_ca is not None
 
     def credentials(self) -> grpc.ServerCredentials:
-        """Return the credentials for a TLS port."""
+        """Return the credentials for one TLS port. Ports cannot share them, because each change is reported once."""
+        served = self._content
+
+        def fetch() -> grpc.ServerCertificateConfiguration | None:
+            """Return the new configuration if the files changed, or None to keep the current one. Never raises."""
+            nonlocal served
+            self._reload()
+            with self._lock:
+                if served is self._content:
+                    return None
+                served = self._content
+                return _configuration(served)
+
         return grpc.dynamic_ssl_server_credentials(
-            _configuration(self._content),
-            self.fetch,  # type: ignore[arg-type] # the stubs do not allow None, which means unchanged
+            _configuration(served),
+            fetch,  # type: ignore[arg-type] # the stubs do not allow None, which means unchanged
             require_client_authentication=self.authenticates,
         )
 
@@ -71,15 +81,6 @@ class Certificates:
         self._reload()
         own = self._content.certificate
         return PeerTrust(own + b"\n" + self._previous.certificate, _name_in(own))
-
-    def fetch(self) -> grpc.ServerCertificateConfiguration | None:
-        """Return the new configuration if the files changed, or None to keep the current one. Never raises."""
-        self._reload()
-        with self._lock:
-            if self._served is self._content:
-                return None
-            self._served = self._content
-            return _configuration(self._served)
 
     def _reload(self) -> None:
         with self._lock:

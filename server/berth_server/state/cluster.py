@@ -39,8 +39,8 @@ from berth_server.state.view_sources import SharedState
 class ClusterState:
     """The cluster state. Its attributes may be read directly, but only its methods may change them."""
 
-    def __init__(self, standing_at: int | None = None, schedule_wakeup: ScheduleWakeup = ignored) -> None:
-        """`standing_at` freezes the clock at that time, in wall microseconds, for a cluster loaded from files.
+    def __init__(self, frozen_at: int | None = None, schedule_wakeup: ScheduleWakeup = ignored) -> None:
+        """`frozen_at` freezes the clock at that time, in wall microseconds, for a cluster loaded from files.
 
         `schedule_wakeup` is called with each time at which a heartbeat may expire or become valid.
         """
@@ -57,7 +57,7 @@ class ClusterState:
         self.references = ReferenceIndex()
         self.groups = Groups()
         self.pools: dict[PoolKey, Pool] = {}
-        self.heartbeats = Heartbeats(standing_at, schedule_wakeup)
+        self.heartbeats = Heartbeats(frozen_at, schedule_wakeup)
         self.reserved: dict[str, str] = {}
         """Item UID -> UID of the candidate that it is reserved on."""
         self._reserved_names: dict[str, Named] = {}
@@ -205,7 +205,7 @@ class ClusterState:
     def put_group(self, group: Group) -> None:
         """Add or update a group."""
         known = self.groups.named(group.kind, group.namespace, group.name)
-        self._changing(Table.GROUPS, group.uid, known)
+        self._changing(Table.GROUPS, group.uid, known or self.groups.get(group.uid))
         self.groups.put(group)
         if known is None or known.priority != group.priority:
             self._reprioritized(group)

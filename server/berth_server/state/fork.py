@@ -6,6 +6,7 @@ in a fork, so its heartbeats do not expire. It shares all immutable values with 
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from itertools import count
@@ -91,6 +92,22 @@ class Fork(ClusterState):
         """Add or replace a candidate. It must not have heartbeats."""
         self.put_candidate(candidate, monotonic=0.0, wall=0)
         self.take_events()
+
+    @contextmanager
+    def with_candidates(self, candidates: Sequence[Candidate], related: Sequence[Related]) -> Iterator[None]:
+        """Add new candidates and their related objects for a block that places nothing."""
+        for thing in related:
+            self.put_related(thing)
+        for candidate in candidates:
+            self.set_candidate(candidate)
+        try:
+            yield
+        finally:
+            for candidate in candidates:
+                self.remove_candidate(candidate.uid)
+            for thing in related:
+                self.remove_related(thing.key)
+            self.take_events()
 
     def place(self, item: Item, candidate: str, assumed: Assumptions = ()) -> None:
         """Put a known or new item on the candidate of that UID."""

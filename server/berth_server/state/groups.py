@@ -83,7 +83,8 @@ class Groups:
 
     def linked(self, group: Group) -> AbstractSet[str]:
         """Return the UIDs of a PodGroup's members without copying. The set is valid until the next await."""
-        return self.naming(group.namespace, group.name) if group.kind == POD_GROUP else frozenset()
+        name = self._by_uid.get(group.uid, group).name  # a gang's run may have been renamed since the caller got it
+        return self.naming(group.namespace, name) if group.kind == POD_GROUP else frozenset()
 
     def naming(self, namespace: str, name: str) -> AbstractSet[str]:
         """Like `linked`, for a PodGroup that need not exist."""

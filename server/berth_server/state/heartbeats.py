@@ -18,15 +18,15 @@ _CLOCK_STEP_SECONDS = 0.5
 class Heartbeats:
     """Candidate UID -> heartbeat and pulse."""
 
-    __slots__ = ("_due", "_heartbeats", "_offset", "_pulses", "_schedule_wakeup", "_standing_at")
+    __slots__ = ("_due", "_frozen_at", "_heartbeats", "_offset", "_pulses", "_schedule_wakeup")
 
-    def __init__(self, standing_at: int | None = None, schedule_wakeup: ScheduleWakeup = ignored) -> None:
-        """`standing_at` is the time of a frozen clock in wall microseconds, or None if time advances.
+    def __init__(self, frozen_at: int | None = None, schedule_wakeup: ScheduleWakeup = ignored) -> None:
+        """`frozen_at` is the time of a frozen clock in wall microseconds, or None if time advances.
 
         `schedule_wakeup` is called with each time at which a pulse may change.
         """
         self._schedule_wakeup = schedule_wakeup
-        self._standing_at = standing_at
+        self._frozen_at = frozen_at
         self._heartbeats: dict[str, Heartbeat] = {}
         self._pulses: dict[str, Pulse] = {}
         self._due: LazyHeap[str, float] = LazyHeap()
@@ -38,8 +38,8 @@ class Heartbeats:
         if self._offset is None:
             self._offset = wall / SECOND - monotonic
         before = self._heartbeats.get(uid)
-        if self._standing_at is not None:
-            self._heartbeats[uid] = first_sight(stamp, monotonic=0.0, wall=self._standing_at)
+        if self._frozen_at is not None:
+            self._heartbeats[uid] = first_sight(stamp, monotonic=0.0, wall=self._frozen_at)
         elif before is None:
             self._heartbeats[uid] = first_sight(stamp, monotonic=monotonic, wall=wall)
         else:
@@ -62,7 +62,7 @@ class Heartbeats:
 
     def advance(self, *, monotonic: float, wall: int) -> list[str]:
         """Advance the time, and return the UIDs of the candidates whose pulse changed."""
-        if self._standing_at is not None:
+        if self._frozen_at is not None:
             return []
         offset = wall / SECOND - monotonic
         due = []
@@ -85,11 +85,11 @@ class Heartbeats:
         return math.inf if head is None else head[0]
 
     def _judge(self, uid: str, monotonic: float, wall: int) -> Pulse:
-        if self._standing_at is not None:
-            monotonic, wall = 0.0, self._standing_at
+        if self._frozen_at is not None:
+            monotonic, wall = 0.0, self._frozen_at
         pulse, until = judge(self._heartbeats[uid], monotonic=monotonic, wall=wall)
         self._pulses[uid] = pulse
-        if self._standing_at is None and until < math.inf:
+        if self._frozen_at is None and until < math.inf:
             # Check again at `until`. The bound is inclusive, so if that is now, check just afterwards.
             due = until if until > monotonic else math.nextafter(monotonic, math.inf)
             self._due.push(uid, due)

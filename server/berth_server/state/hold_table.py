@@ -6,13 +6,14 @@ by candidate name, so the candidate need not be known. Only `ClusterState` chang
 
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from operator import attrgetter
 from typing import Final
 
 import numpy as np
 
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item, Requests, Stage, is_waiting
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.related import Related
@@ -21,15 +22,14 @@ from berth_server.state.holds import NOMINATION, RETRY_HOLD, STANDING, HeldRow, 
 from berth_server.state.occupancy import Named
 from berth_server.state.pool import Columns, Int64s
 
-Held = tuple[Sequence[HeldRow], Int64s | None]
+Nominees = tuple[Sequence[HeldRow], Int64s | None]
 """Nominees, and the sum of their requests if there are any."""
-NO_NOMINEES: Final[Held] = (), None
+NO_NOMINEES: Final[Nominees] = (), None
 _MOST: Final = MAX_UNITS - 1
 """Caps nominated amounts, so that free capacity minus this still fits an int64."""
 
 
-@dataclass(slots=True)
-class _Counted:
+class _Counted(Mutable):
     """The nominees of at least one priority, on one layout of a pool."""
 
     columns: Columns
@@ -158,7 +158,7 @@ class HoldTable:
             self._recount(uid, name)
         return name
 
-    def nominees_against(self, columns: Columns, item: Item, besides: AbstractSet[str]) -> Held:
+    def nominees_against(self, columns: Columns, item: Item, besides: AbstractSet[str]) -> Nominees:
         """Return the other nominated items that `item` must leave capacity for, on the rows of `columns`.
 
         `besides` has the UIDs of items that a what-if `Trial` has placed or removed. Their nominations are ignored.

@@ -1,6 +1,8 @@
-"""The records of holds. A hold keeps a place for an item that waits; a *reservation* counts as the placed item itself.
+"""The records of the holds for items that still wait.
 
-A hold covers all that its owner needs on one candidate, also while only a part of that is free: capacity, host ports,
+The remaining sort of hold is a reservation. It counts as the placed item itself, so `state.reservations` keeps it.
+
+Each covers all that its owner needs on one candidate, also while only a part of that is free: capacity, host ports,
 devices, volumes, attach slots, and anti-affinity in the topology domain. It counts against equal and lower priorities,
 and ends when its owner no longer waits.
 
@@ -14,11 +16,12 @@ filters read them as `View.holds`. Scores ignore holds, and so does required aff
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import Enum
 from typing import Final
 
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.related import Related
 
@@ -44,8 +47,7 @@ class HoldCause(Enum):
     """Holds nothing. It overrides the item's status until that has the record's version, which its write sets."""
 
 
-@dataclass(frozen=True, slots=True)
-class Hold:
+class Hold(Frozen):
     """The hold of one item, on the candidate of this name."""
 
     candidate: str
@@ -57,8 +59,7 @@ class Hold:
         return Related(item.pool, kind, item.namespace, item.uid, item.uid, 0, self)
 
 
-@dataclass(frozen=True, slots=True)
-class Standing:
+class Standing(Frozen):
     """The hold of an item or a tree that has waited long. `uid`, `kind`, `namespace` and `name` are its owner's."""
 
     uid: str

@@ -5,18 +5,17 @@
 
 from collections import Counter
 from collections.abc import Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 
 import numpy as np
 
+from berth_server.objects.frozen import Frozen
 from berth_server.state.occupancy import Occupancy, Place
 from berth_server.state.pool import Int64s, Pool
 from berth_server.state.row_counts import OfTypes, row_counts
 from berth_server.state.targets import Target, Targets
 
 
-@dataclass(frozen=True, slots=True)
-class PlacedTerms:
+class PlacedTerms(Frozen):
     """The terms on the candidates of one view. It is valid for as long as that view."""
 
     pool: Pool

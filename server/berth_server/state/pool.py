@@ -10,14 +10,16 @@ valid until the next await.
 """
 
 from collections.abc import Callable, Hashable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from itertools import count
 from typing import Any, TypeVar
 
+import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.objects.candidate import Candidate, PoolKey
+from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.quantity import MAX_UNITS
 
 Int64s = NDArray[np.int64]
@@ -29,8 +31,7 @@ MAX_IMAGE_FACETS = 256
 _epochs = count(1)
 
 
-@dataclass(frozen=True, slots=True)
-class Columns:
+class Columns(Frozen):
     """One layout of a pool: N candidates, R resources. The arrays are read-only and valid until the next await."""
 
     key: PoolKey
@@ -52,8 +53,7 @@ class Columns:
         return len(self.names)
 
 
-@dataclass(slots=True)
-class _Row:
+class _Row(Mutable):
     """The source values of one row."""
 
     candidate: Candidate
@@ -61,35 +61,34 @@ class _Row:
     use: Mapping[str, int]
 
 
-@dataclass(slots=True)
-class Pool:
+class Pool(Mutable):
     """The live columns of one pool, and a bounded log of the rows that changed."""
 
     key: PoolKey
     capacity_generation: int = 0
     """Incremented when any capacity or the layout changes."""
-    derived: dict[str, Any] = field(default_factory=dict)
+    derived: dict[str, Any] = msgspec.field(default_factory=dict)
     """A cache for per-row values that other modules compute. It is reset when any capacity or the layout changes."""
     facet_generation: int = 0
     """Incremented when `facets` is reset or an `image_facet` is dropped. What was computed from them is then void."""
-    facets: dict[Hashable, Any] = field(default_factory=dict)
+    facets: dict[Hashable, Any] = msgspec.field(default_factory=dict)
     """A cache for values computed only from `Candidate.traits`. It is reset when any, or the layout, changes."""
     occupants: Any = None
     """The index of preemption, once one was planned. It is costly to build, so it outlasts a layout."""
-    health_changed: set[str] = field(default_factory=set)
+    health_changed: set[str] = msgspec.field(default_factory=set)
     """The candidates, by name, on which an item's phase or readiness has changed since that index last took them."""
     is_contested: bool = False
     """Whether the pool has ever had a standing reservation."""
-    _image_facets: dict[tuple[str, tuple[str, ...]], Any] = field(default_factory=dict)
-    _rows: dict[str, _Row] = field(default_factory=dict)
+    _image_facets: dict[tuple[str, tuple[str, ...]], Any] = msgspec.field(default_factory=dict)
+    _rows: dict[str, _Row] = msgspec.field(default_factory=dict)
     _columns: Columns | None = None
-    _candidates: list[Candidate] = field(default_factory=list)
+    _candidates: list[Candidate] = msgspec.field(default_factory=list)
     _uids: tuple[str, ...] = ()
-    _epoch: int = field(default_factory=lambda: next(_epochs))
-    _availability: NDArray[np.uint8] = field(default_factory=lambda: np.zeros(0, np.uint8))
-    _capacity: Int64s = field(default_factory=lambda: np.zeros((0, 0), np.int64))
-    _used: Int64s = field(default_factory=lambda: np.zeros((0, 0), np.int64))
-    _log: list[int] = field(default_factory=list)
+    _epoch: int = msgspec.field(default_factory=lambda: next(_epochs))
+    _availability: NDArray[np.uint8] = msgspec.field(default_factory=lambda: np.zeros(0, np.uint8))
+    _capacity: Int64s = msgspec.field(default_factory=lambda: np.zeros((0, 0), np.int64))
+    _used: Int64s = msgspec.field(default_factory=lambda: np.zeros((0, 0), np.int64))
+    _log: list[int] = msgspec.field(default_factory=list)
     _log_start: int = 0
 
     def put(self, candidate: Candidate, availability: int, use: Mapping[str, int]) -> None:

@@ -6,11 +6,12 @@ dry runs, simulations and replays rank as the scheduler does. `placement/binding
 
 from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field
+from dataclasses import field
 from operator import attrgetter
 from typing import ClassVar, Final
 
 from berth_server.objects.item import Item
+from berth_server.objects.read_only import read_only
 from berth_server.objects.related import Related
 from berth_server.objects.sensitive import PSEUDONYM
 from berth_server.objects.workload import revision_name
@@ -21,7 +22,7 @@ DeviceName = tuple[str, str, str]
 """The driver, pool and name of a device."""
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class RefusedPlace:
     """One candidate, and the items of one namespace that avoid it."""
 

@@ -8,25 +8,31 @@ PRE_BINDING the item's claims are written; those writes hold their own assumptio
 time. From BINDING on, it ends only when the write's outcome is known, because with a lagging watch a timeout would free
 the capacity too early. Only `placement` calls this module, and `ended` reports every end.
 
+A caller's reservation returns to HELD when its write is known to have failed for a reason that passes.
+
 A tree is a root group with all its descendant groups. The write is the request that binds an item.
 """
 
-import secrets
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from math import inf
 from typing import Final
 
-from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.assumptions import Assumptions, ReservedDevice
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import ScheduleWakeup, ignored
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.sensitive import OMITTED
 from berth_server.state.cluster import ClusterState
+from berth_server.state.reservation_ids import new_id, new_prefix
 
 EXTENDER: Final = "extender"
 """The owner of the reservations for other schedulers' items, which the HTTP extender binds."""
+UNCHECKED: Final = -1
+"""The `checked_generation` of a reservation whose validity is in doubt."""
 
 
 class State(Enum):
@@ -68,6 +74,8 @@ class End(Enum):
     """A preemptor of higher priority needed the place."""
     INVALIDATED = "invalidated"
     """A write with an unknown outcome can no longer succeed."""
+    TRANSFERRED = "transferred"
+    """Its owner has passed the place to another item."""
 
 
 @dataclass(slots=True, eq=False)
@@ -101,6 +109,24 @@ class Reservation:
     """The assumptions for which PreBind has been started."""
     waiting_for: str = ""
     """PRE_BINDING: what the item waits for."""
+    term: float = 0.0
+    """The seconds for which its caller last asked. 0 if it was made for a single bind, as a driver's is."""
+    fingerprint: int = field(default=0, metadata=OMITTED)
+    """For a caller's: the `fingerprint_of` its item when that was last known to fit."""
+    is_inherited: bool = False
+    """Whether it comes from a stored record, and its owner has not renewed it since."""
+    devices: tuple[ReservedDevice, ...] = field(default=(), metadata=OMITTED)
+    """Set only for a caller's."""
+
+    @property
+    def key(self) -> str:
+        """What the reservations that end together share: the UID of their root, or else the ID."""
+        return self.group or self.id
+
+    @property
+    def outlasts_bind(self) -> bool:
+        """Whether it stays after a write that can be tried again."""
+        return self.is_callers and self.term > 0
 
     @property
     def is_callers(self) -> bool:
@@ -108,8 +134,7 @@ class Reservation:
         return not self.attempt_id and self.owner != EXTENDER
 
 
-@dataclass(frozen=True, slots=True)
-class MemberAssignment:
+class MemberAssignment(Frozen):
     """One member of a group and its chosen candidate. `attempt_id` is that of the member's own attempt."""
 
     item: Item
@@ -118,8 +143,7 @@ class MemberAssignment:
     assumed: Assumptions = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Terms:
+class Terms(Frozen):
     """The arguments of `Reservations.hold` that all members of one tree share. `group` is the root's UID."""
 
     group: str
@@ -127,6 +151,7 @@ class Terms:
     held_until: float
     wall: int
     profile: str = ""
+    term: float = 0.0
 
 
 Ended = Callable[[Reservation, End], None]
@@ -145,7 +170,10 @@ class Reservations:
         """`ended` is called after a reservation's capacity is freed, and `flush_events` after each state change."""
         self.began: Callable[[Reservation], None] = lambda _: None
         """Called with each new reservation."""
-        self.id_prefix = secrets.token_hex(4)
+        self.held_again: Callable[[Reservation], None] = lambda _: None
+        """Called with a reservation that is back in HELD, whose term must start again."""
+        self.term_changed: Callable[[Reservation], None] = lambda _: None
+        self.id_prefix = new_prefix()
         """Tells the IDs of this process from those of an earlier leader."""
         self._flush_events = flush_events
         self._state = state
@@ -172,6 +200,11 @@ class Reservations:
         """Return the reservations of a tree in decision order. The list is empty after `commit`."""
         return list(self._by_group.get(root, {}).values())
 
+    def of_key(self, key: str) -> list[Reservation]:
+        """Return the reservations that have this `key`, and end together."""
+        alone = self._by_id.get(key)
+        return [alone] if alone else self.of_group(key)
+
     def pre_binding(self) -> frozenset[str]:
         """Return the UIDs of the drivers' items that wait for their claims."""
         return frozenset(held.item.uid for held in self if held.state is State.PRE_BINDING and not held.is_callers)
@@ -192,7 +225,7 @@ class Reservations:
         return len(self._by_id)
 
     def next_due(self) -> float:
-        """Return the monotonic time at which the next HELD reservation expires, or infinity if there is none."""
+        """Return the monotonic time at which the next HELD reservation may expire, or infinity if there is none."""
         head = self._holds.head()
         return inf if head is None else head[0]
 
@@ -209,12 +242,13 @@ class Reservations:
         wall: int,
         profile: str = "",
         assumed: Assumptions = (),
+        term: float = 0.0,
     ) -> Reservation:
         """Reserve capacity for an item that has no reservation. The bind checks it again with the same `profile`."""
         assert item.uid not in self._by_item, f"{item.uid} is reserved already"
-        held = self._hold(
-            Reservation(self._new_id(), item, candidate, owner, attempt_id, held_until, wall, profile), assumed
-        )
+        reservation_id = new_id(self.id_prefix, item.uid, candidate.name, owner)
+        held = Reservation(reservation_id, item, candidate, owner, attempt_id, held_until, wall, profile, term=term)
+        self._hold(held, assumed)
         self._flush_events()
         return held
 
@@ -225,11 +259,20 @@ class Reservations:
         """
         taken = [assignment for assignment in assignments if assignment.item.uid in self._by_item]
         assert not taken, f"{taken[0].item.uid} is reserved already"
-        common = terms.held_until, terms.wall, terms.profile
         held = []
         for wanted in assignments:
-            new = Reservation(self._new_id(), wanted.item, wanted.candidate, terms.owner, wanted.attempt_id, *common)
-            new.group = terms.group
+            new = Reservation(
+                new_id(self.id_prefix, wanted.item.uid, wanted.candidate.name, terms.owner),
+                wanted.item,
+                wanted.candidate,
+                owner=terms.owner,
+                attempt_id=wanted.attempt_id,
+                held_until=terms.held_until,
+                created_at=terms.wall,
+                profile=terms.profile,
+                group=terms.group,
+                term=terms.term,
+            )
             held.append(self._hold(new, wanted.assumed))
         self._flush_events()
         return held
@@ -237,12 +280,9 @@ class Reservations:
     def inherit(self, held: Sequence[Reservation]) -> None:
         """Add the reservation of one item, or those of one tree, that an earlier leader made. They are unchecked."""
         for reservation in held:
-            self._hold(reservation, ()).checked_generation = -1
+            self._hold(reservation, ()).checked_generation = UNCHECKED
             if reservation.group:
                 self._by_group.setdefault(reservation.group, {})[reservation.id] = reservation
-
-    def _new_id(self) -> str:
-        return self.id_prefix + secrets.token_hex(12)
 
     def _hold(self, reservation: Reservation, assumed: Assumptions) -> Reservation:
         item, candidate = reservation.item, reservation.candidate
@@ -269,12 +309,14 @@ class Reservations:
         self._by_group.setdefault(terms.group, {}).update((reservation.id, reservation) for reservation in held)
         return held
 
-    def commit(self, root: str, held_until: float) -> None:
-        """Start binding a tree. From now on, each member's reservation ends independently of the others."""
-        for reservation in self._by_group.pop(root).values():
+    def commit(self, root: str, held_until: float) -> list[Reservation]:
+        """Start binding a tree, and return its reservations. From now on, each ends independently of the others."""
+        members = list(self._by_group.pop(root).values())
+        for reservation in members:
             if reservation.state is State.PRE_BINDING:
                 reservation.state, reservation.held_until = State.HELD, held_until
             self.renew(reservation, held_until)
+        return members
 
     def exclude(self, reservation: Reservation, end: End) -> None:
         """End the reservation of one member of an uncommitted tree, and keep the others."""
@@ -296,6 +338,17 @@ class Reservations:
         assert reservation.state.is_unsent
         if reservation.state is State.HELD:
             self._hold_until(reservation, max(reservation.held_until, held_until))
+
+    def start_term(self, reservation: Reservation, term: float, now: float) -> None:
+        """Renew a reservation for its owner, who asks for `term` seconds."""
+        if reservation.is_inherited and reservation.state is State.HELD:
+            self._hold_until(reservation, now + term)  # its end was only this leader's guess
+        elif reservation.held_until < now + term and reservation.state is State.HELD:
+            reservation.held_until = now + term  # thousands are renewed each second, so `pass_time` updates the heap
+        reservation.is_inherited = False
+        if reservation.term != term and reservation.is_callers:
+            reservation.term = term
+            self.term_changed(reservation)
 
     def adopt(self, reservation: Reservation, attempt_id: str) -> None:
         """Transfer a reservation to an attempt, which is then notified of its end and of the result of its write."""
@@ -328,7 +381,11 @@ class Reservations:
     def pass_time(self, now: float) -> None:
         """Expire the HELD reservations that are due at or before `now`."""
         while (head := self._holds.head()) is not None and head[0] <= now:
-            self.drop(self._by_id[head[1]], End.EXPIRED)
+            reservation = self._by_id[head[1]]
+            if reservation.held_until > now:
+                self._hold_until(reservation, reservation.held_until)
+            else:
+                self.drop(reservation, End.EXPIRED)
 
     def _hold_until(self, reservation: Reservation, until: float) -> None:
         reservation.held_until = until
@@ -370,6 +427,25 @@ class Reservations:
         reservation.version = version
         self._apply_newest(reservation)
 
+    def not_written(self, reservation: Reservation, end: End) -> None:
+        """Record that the write has failed, and could succeed later. Unless it `outlasts_bind`, it ends with `end`."""
+        if reservation.id not in self._by_id:
+            return
+        item = self._state.items[reservation.item.uid]
+        if not reservation.outlasts_bind:
+            self.drop(reservation, end)
+        elif not _still_ours(reservation, item):
+            self.drop(reservation, _end_by(item))
+        elif reservation.candidate.uid not in self._state.candidates:
+            self.drop(reservation, End.CANDIDATE_GONE)
+        else:
+            reservation.state, reservation.newest = State.HELD, None
+            reservation.held_until, reservation.checked_generation = 0.0, UNCHECKED
+            if reservation.group:
+                # The members that are left form a hold again, which a repeated BindGroup completes.
+                self._by_group.setdefault(reservation.group, {})[reservation.id] = reservation
+            self.held_again(reservation)
+
     # --- observations ---------------------------------------------------------------------------------------------
 
     def item_seen(self, item: Item) -> None:
@@ -377,9 +453,16 @@ class Reservations:
         reservation = self._by_item.get(item.uid)
         if reservation is None:
             return
+        if item.group and item.group != reservation.item.group:
+            root = self._state.groups.get(reservation.group)
+            if root is not None and root.source and root.name == item.group:  # its run was only renamed
+                reservation.item = replace(reservation.item, group=item.group)
         if reservation.state.is_unsent:
-            if not _still_ours(reservation, item):
-                self.drop(reservation, End.TAKEN if item.holds_capacity else End.ITEM_CHANGED)
+            if reservation.is_callers and self._state.occupancy.assigned_to(item) == reservation.candidate.uid:
+                # A write of the previous leader may land late. The other members of a tree keep their places.
+                self.exclude(reservation, End.HANDED_OVER)
+            elif not _still_ours(reservation, item):
+                self.drop(reservation, _end_by(item))
             return
         if reservation.newest is None or item.version >= reservation.newest.version:
             reservation.newest = item
@@ -414,9 +497,18 @@ class Reservations:
         # In BOUND, `version` is the result of the write, so that version already shows the outcome. In UNCONFIRMED,
         # `version` is the write's precondition, so only a later version does.
         telling = reservation.version if reservation.state is State.BOUND else reservation.version + 1
-        if seen.version >= telling:
-            there = self._state.occupancy.assigned_to(seen) == reservation.candidate.uid
-            self.drop(reservation, End.HANDED_OVER if there else End.ITEM_CHANGED)
+        if seen.version < telling:
+            return
+        if self._state.occupancy.assigned_to(seen) == reservation.candidate.uid:
+            self.drop(reservation, End.HANDED_OVER)
+        elif reservation.state is State.UNCONFIRMED:
+            self.not_written(reservation, End.ITEM_CHANGED)
+        else:
+            self.drop(reservation, End.ITEM_CHANGED)
+
+
+def _end_by(item: Item) -> End:
+    return End.TAKEN if item.holds_capacity else End.ITEM_CHANGED
 
 
 def _still_ours(reservation: Reservation, item: Item) -> bool:

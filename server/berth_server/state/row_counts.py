@@ -8,13 +8,13 @@ cached, and updated from the log of changes in `Targets`. The cache is bounded, 
 
 from collections import OrderedDict
 from collections.abc import Hashable, Iterable, Mapping
-from dataclasses import dataclass
 from itertools import chain, repeat
 from typing import Final
 
 import numpy as np
 from msgspec import Struct
 
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.selectors import Selector
 from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.targets import Target, Targets
@@ -69,8 +69,7 @@ class OfTypes(Struct, frozen=True):
 Query = Selected | Having | OfTypes
 
 
-@dataclass(slots=True)
-class _Cached:
+class _Cached(Mutable):
     """The counts of one query over `sources`, as of their `generations`."""
 
     sources: list[Targets]

@@ -66,7 +66,7 @@ class BySelector(Generic[T]):
 
 
 class SelectorIndex:
-    """Indexes the related objects whose value is a Selector that requires a label to have one value."""
+    """Indexes the Services whose Selector requires a label to have one value. Controllers are looked up by name."""
 
     __slots__ = ("_buckets", "_filed")
 
@@ -75,7 +75,9 @@ class SelectorIndex:
         self._filed: dict[RelatedKey, Selector] = {}
 
     def put(self, related: Related) -> None:
-        """Add or update an object. One whose value is not such a Selector is ignored."""
+        """Add or update an object. Any but such a Service is ignored."""
+        if related.kind != "Service":
+            return
         key, selector = related.key, related.value
         self.remove(key)
         if not isinstance(selector, Selector):
@@ -93,6 +95,8 @@ class SelectorIndex:
 
     def matching(self, place: tuple[str, str, str], labels: Mapping[str, str]) -> Iterator[Selector]:
         """Yield the selectors that match `labels`. `place` is a RelatedKey without the name."""
-        for key in self._buckets[place].near(labels) if place in self._buckets else ():
+        if place not in self._buckets:
+            return
+        for key in self._buckets[place].near(labels):
             if self._filed[key].matches(labels):
                 yield self._filed[key]

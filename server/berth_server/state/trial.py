@@ -9,10 +9,10 @@ across an await, but its views may not.
 """
 
 from collections.abc import Hashable, Iterable, Mapping
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.assumed import Assumed
@@ -42,8 +42,7 @@ class _Layer:
         self.targets: dict[Place, Targets] = {}
 
 
-@dataclass(slots=True)
-class _Use:
+class _Use(Mutable):
     """One pool's cached usage, including the trial's changes, except on the candidates in `stale`."""
 
     columns: Columns
@@ -141,9 +140,18 @@ class Trial:
         shown = used.view()
         shown.flags.writeable = False
         besides = {candidate: presence.target for candidate, presence in own.items()}
-        targets = placed.targets.get((item.kind, item.namespace))
-        claims = self._assumed, self._evicted, self._departed
-        return view.with_overlay(Overlay(shown, targets, besides, placed.targets, removed.targets, is_removed, *claims))
+        overlay = Overlay(
+            used=shown,
+            targets=placed.targets.get((item.kind, item.namespace)),
+            besides=besides,
+            everywhere=placed.targets,
+            removed=removed.targets,
+            is_removed=is_removed,
+            assumed=self._assumed,
+            evicted=self._evicted,
+            departed=self._departed,
+        )
+        return view.with_overlay(overlay)
 
     def _follow_state(self) -> None:
         """Catch up with the state, in which a removed item may have changed, moved or disappeared."""

@@ -11,7 +11,6 @@ is read-only and valid only until the next await.
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, TypeVar
 
@@ -21,6 +20,7 @@ from numpy.typing import NDArray
 from berth_server.objects.assumptions import Assumption, ClaimKey
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.followed import OlderApi
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
@@ -47,8 +47,7 @@ _NOWHERE: Mapping[str, Target] = MappingProxyType({})
 _NONE_REMOVED: Mapping[str, Item] = MappingProxyType({})
 
 
-@dataclass(frozen=True, slots=True)
-class FoundTargets:
+class FoundTargets(Frozen):
     """The result of a search for affinity targets."""
 
     rows: Rows
@@ -300,7 +299,7 @@ class View:
         return self._around.indexes.build(index_type)
 
     def selecting(self, kind: str, namespace: str, labels: Mapping[str, str]) -> list[Selector]:
-        """Return the selectors of the related objects of this kind that select `labels`. See SelectorIndex."""
+        """Return the selectors of the objects of this kind that select `labels`. Only Services are indexed."""
         return list(self._around.selectors.matching((self.pool.key.kind, kind, namespace), labels))
 
     def referring(self, kind: str, target: str) -> Collection[Any]:

@@ -1,9 +1,9 @@
 """What a view reads besides its pool: the live parts of the state, and the changes of a trial."""
 
 from collections.abc import Hashable, Mapping
-from dataclasses import dataclass
 
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
@@ -18,8 +18,7 @@ from berth_server.state.selecting import SelectorIndex
 from berth_server.state.targets import Target, Targets
 
 
-@dataclass(frozen=True, slots=True)
-class SharedState:
+class SharedState(Frozen):
     """The live parts of the state, other than the pool, that all views share."""
 
     occupancy: Occupancy
@@ -40,8 +39,7 @@ Departed = frozenset[str] | None
 unused volume, and freed the claims that name only the items with these UIDs."""
 
 
-@dataclass(frozen=True, slots=True)
-class Overlay:
+class Overlay(Frozen):
     """What a trial changes in a view."""
 
     used: Int64s

@@ -13,7 +13,7 @@ from berth_server.api.ports import STALL_SECONDS
 from berth_server.api.requests import BindRequest, PlanRequest
 from berth_server.api.results import PlanResult, PoppedItem
 from berth_server.driver.loop import BATCH, MAX_BINDS, Driver
-from testkit.builders import joins, pod, run, term
+from testkit.builders import joins, run, runtime_pod, term
 from testkit.fakes.log import NullLog
 from testkit.harness import Harness
 
@@ -69,7 +69,7 @@ async def scripted(*objects: Any, **failures: Exception) -> tuple[Harness, Scrip
 
 async def test_order_of_calls() -> None:
     """The calls are plan, bind, done, or plan, done if nothing fits. Bind is sent before the next plan."""
-    _, service, driver = await scripted(run("a"), run("b"), pod("p1", capacity={"runs": 1}))
+    _, service, driver = await scripted(run("a"), run("b"), runtime_pod("p1", capacity={"runs": 1}))
     assert await driver.step(wait=0) == 2
     await driver.settle()
     assert service.calls == [("plan", "a"), ("bind", "a"), ("plan", "b"), ("done", "b"), ("done", "a")]
@@ -77,7 +77,7 @@ async def test_order_of_calls() -> None:
 
 async def test_order_over_a_channel() -> None:
     """With a slow Plan, the next item still waits until the previous one is planned and its Bind is sent."""
-    _, service, driver = await scripted(run("a"), run("b"), run("c"), pod("p1", capacity={"runs": 3}))
+    _, service, driver = await scripted(run("a"), run("b"), run("c"), runtime_pod("p1", capacity={"runs": 3}))
     service.distance = 3
     assert await driver.step(wait=0) == 3
     await driver.settle()
@@ -88,7 +88,9 @@ async def test_order_over_a_channel() -> None:
 async def test_pipelined_order() -> None:
     """Plans of independent items overlap. A seed waits for those before it, and is bound before the next is planned."""
     seed = run("c", labels={"app": "x"}, affinity=joins(term(app="x")))
-    _, service, _ = await scripted(run("a"), run("b"), seed, run("d"), run("e"), pod("p1", capacity={"runs": 5}))
+    _, service, _ = await scripted(
+        run("a"), run("b"), seed, run("d"), run("e"), runtime_pod("p1", capacity={"runs": 5})
+    )
     service.distance = 3
     driver = Driver(service, NullLog(), pipelined=True)
     assert await driver.step(wait=0) == 5
@@ -101,7 +103,7 @@ async def test_pipelined_order() -> None:
 async def test_others_get_their_turn(seconds, in_a_row) -> None:
     """A batch is planned in a row until its turn is over, and then one item at a time, in order."""
     names = [f"r{number:02}" for number in range(BATCH)]
-    _, service, _ = await scripted(*map(run, names), pod("p1"))
+    _, service, _ = await scripted(*map(run, names), runtime_pod("p1"))
 
     def planned():
         return [name for what, name in service.calls if what == "plan"]
@@ -143,7 +145,7 @@ async def test_others_get_their_turn(seconds, in_a_row) -> None:
 )
 async def test_failures(failures: dict[str, Exception], want_lines: list[str]) -> None:
     """The attempt of a ends, b is placed, and the log says once what went wrong."""
-    harness, service, driver = await scripted(run("a"), run("b"), pod("p1"), **failures)
+    harness, service, driver = await scripted(run("a"), run("b"), runtime_pod("p1"), **failures)
     await driver.step(wait=0)
     await driver.settle()
     assert ("done", "a") in service.calls
@@ -156,7 +158,7 @@ async def test_seeds_in_one_batch() -> None:
     """A seed is bound before a later Run of the batch can become its affinity target on another Pod."""
     seed = run("a", labels={"app": "x"}, affinity=joins(term(app="x")), requests={"gpu": 1})
     target = run("b", labels={"app": "x"})
-    harness = await Harness(seed, target, pod("p1"), pod("p2", capacity={"gpu": 1})).start()
+    harness = await Harness(seed, target, runtime_pod("p1"), runtime_pod("p2", capacity={"gpu": 1})).start()
     assert await harness.driver.step(wait=0) == 2
     await harness.driver.settle()
     assert harness.placements() == {"ns/a": "ns/p2", "ns/b": "ns/p1"}
@@ -166,7 +168,7 @@ async def test_seeds_in_one_batch() -> None:
 async def test_batches() -> None:
     """One step takes at most a batch; binds overlap."""
     runs = [run(f"r{number:03}") for number in range(BATCH + 8)]
-    harness = await Harness(*runs, pod("p1", capacity={"runs": 100}), held=True).start()
+    harness = await Harness(*runs, runtime_pod("p1", capacity={"runs": 100}), held=True).start()
     assert await harness.driver.step(wait=0) == BATCH
     await harness.rest()
     assert len(harness.store.writes) == BATCH
@@ -176,7 +178,7 @@ async def test_batches() -> None:
 async def test_waits_while_too_many_bind() -> None:
     """The driver stops popping at MAX_BINDS binds in flight. If it is cancelled, those binds still complete."""
     runs = [run(f"r{number:03}") for number in range(3 * BATCH)]
-    harness = await Harness(*runs, pod("p1", capacity={"runs": 100}), held=True).start()
+    harness = await Harness(*runs, runtime_pod("p1", capacity={"runs": 100}), held=True).start()
     running = asyncio.create_task(harness.driver.run())
     for _ in range(20):
         await harness.rest()
@@ -199,7 +201,7 @@ async def test_waits_while_too_many_bind() -> None:
 async def test_terminal_statuses_that_hang_do_not_stop_the_driver():
     """Done writes the status of a cancelled Run, and so waits for the API server as a bind does."""
     cancelled = [run(f"a{number}", cancelRequested=True) for number in range(MAX_BINDS)]
-    harness, service, driver = await scripted(pod(), *cancelled, run("healthy"))
+    harness, service, driver = await scripted(runtime_pod(), *cancelled, run("healthy"))
     harness.store.held = True
     running = asyncio.create_task(driver.run())
     await harness.advance(STALL_SECONDS)

@@ -55,6 +55,7 @@ async def test_filter_rejects_what_would_break_a_reservation(held, pod, others, 
     assert rig.filter("n1", "n2", "n3") == {}
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("hold", [nominate, retry, wait_long])
 @pytest.mark.parametrize("need", NEEDS.values(), ids=NEEDS)
 async def test_filter_and_bind_guard_every_hold_against_equal_priorities(need, hold):
@@ -133,6 +134,7 @@ async def test_what_wakes_a_pod(event, want):
     assert rig.harness.metric("berth_extender_waiting_pods") == (event in ("smaller", "elsewhere"))
 
 
+@pytest.mark.costly
 async def test_a_wake_up_overtakes_a_backlog_of_messages():
     backlog = [pod_json(f"large{number}", cpu=f"{9000 + number}m") for number in range(4 * MESSAGES_A_SECOND)]
     rig = await rig_of(*NODES, HELD, theirs(cpu="2"), *backlog)

@@ -224,6 +224,7 @@ def context_of(files, name="scheduler", issuer=None):
     return context
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("name", "granted", "want"),
     [

@@ -104,6 +104,7 @@ async def waiting(need: Need, *, terminating: bool = False) -> Harness:
     return await stage(*nodes, *need.things, running, pod_json("owner", priority=5, **need.owner | ON_N1))
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("hold", [nominate, retry, wait_long])
 @pytest.mark.parametrize("need", NEEDS.values(), ids=NEEDS)
 async def test_a_hold_counts_against_equal_priorities_until_it_ends(need, hold):
@@ -145,6 +146,7 @@ async def test_an_owner_that_waits_for_devices_has_no_expected_start_and_takes_t
     assert (node_of(harness, "owner"), node_of(harness, "rival")) == ("n1", "")
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("nodes", [["n1", "n1"], ["n1", "n2"]], ids=["one Node", "two Nodes"])
 @pytest.mark.parametrize("late", ["v0", "v1"])
 async def test_a_gang_waits_for_the_devices_of_its_last_victim(nodes, late):

@@ -17,7 +17,7 @@ from berth_server.inspection.simulate import tree_placer
 from berth_server.objects import steps
 from berth_server.placement.groups import describer, inline_group
 from berth_server.rpc.codec.decode_groups import plan_group_question
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.fakes.clock import no_pause
 from testkit.group_objects import composite, member_pod, pod_group, stage
 from testkit.pods import node_json
@@ -35,7 +35,7 @@ WIDE = berth.inline_group(
 @pytest.mark.parametrize(("namespace", "want_shown"), [("ns", True), ("other", False)])
 async def test_a_manifest_with_the_uid_of_a_reserved_item(namespace: str, *, want_shown: bool) -> None:
     """Rights are checked in the manifest's namespace, so its UID must not reach into another one."""
-    harness = await stage(pod(), run("secret", uid="u1"))
+    harness = await stage(runtime_pod(), run("secret", uid="u1"))
     await harness.reserve("secret")
     item = HypotheticalItem("Run", msgspec.json.encode(run("mine", namespace=namespace, uid="u1")), namespace)
     planned = await harness.service.plan(PlanRequest(item, owner="me", dry_run=True))
@@ -56,7 +56,7 @@ async def test_a_forged_page_token(after: str) -> None:
 @pytest.mark.parametrize("rpc", ["PlanBatch", "GetServerInfo"])
 async def test_long_reads_let_the_loop_run(rpc: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """With a negative STEP_SECONDS, the call yields after every unit of work."""
-    harness = await stage(pod(), *(run(f"r{number}") for number in range(300)))
+    harness = await stage(runtime_pod(), *(run(f"r{number}") for number in range(300)))
     monkeypatch.setattr(steps, "STEP_SECONDS", -1.0)
     service, batch = harness.service, [PlanRequest(harness.run("r0"), owner="me", dry_run=True)] * 5
     call: Any = service.plan_batch(batch) if rpc == "PlanBatch" else harness.inspector.server_info()

@@ -16,7 +16,7 @@ from berth_server.api.requests import (
     ReserveRequest,
     ScoreRequest,
 )
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.harness import Harness
 
 Ask = Callable[[Harness], Awaitable[object]]
@@ -42,7 +42,7 @@ Ask = Callable[[Harness], Awaitable[object]]
 )
 async def test_a_reader_decides_nothing(ask: Ask) -> None:
     """Every leader-only call fails with NOT_LEADER."""
-    harness = await Harness(pod(), run("a"), leader=False).start()
+    harness = await Harness(runtime_pod(), run("a"), leader=False).start()
     with pytest.raises(PlacementError) as raised:
         await ask(harness)
     assert raised.value.reason is Reason.NOT_LEADER
@@ -50,7 +50,7 @@ async def test_a_reader_decides_nothing(ask: Ask) -> None:
 
 async def test_a_reader_answers_who_does_not_mind() -> None:
     """With consistency ANY the call succeeds, and the response says that reservations are not included."""
-    harness = await Harness(pod(), run("a"), leader=False).start()
+    harness = await Harness(runtime_pod(), run("a"), leader=False).start()
     answer = await harness.service.score(ScoreRequest(harness.run("a"), ReadOptions(consistency=Consistency.ANY)))
     assert answer.chosen is not None
     assert (answer.snapshot.leader, answer.snapshot.reservations_included) == (False, False)
@@ -70,7 +70,7 @@ async def test_a_replica_that_waits_names_the_leader(
     *, other: bool, address: str, want_reason: Reason, want_metadata: dict[str, str]
 ) -> None:
     """The error gives the leader's address if known, or is the transient NO_LEADER if there is no leader."""
-    harness = await Harness(pod(), run("a"), leader=False).start()
+    harness = await Harness(runtime_pod(), run("a"), leader=False).start()
     identity = harness.service.reader.replica
     identity.elects, identity.other, identity.address = True, other, address
     with pytest.raises(PlacementError) as raised:
@@ -81,11 +81,10 @@ async def test_a_replica_that_waits_names_the_leader(
 
 async def test_a_write_that_is_fenced_off_gives_its_room_back() -> None:
     """Nothing was sent, so the outcome is certain: the reservation is dropped and the caller gets NO_LEADER."""
-    harness = await Harness(pod(), run("a")).start()
-    reservation = await harness.reserve("a")
+    harness = await Harness(runtime_pod(), run("a")).start()
     harness.store.failures.append(FencedError("this process does not lead"))
     with pytest.raises(PlacementError) as raised:
-        await harness.bind(reservation.id)
+        await harness.bind_target("a")
     assert raised.value.reason is Reason.NO_LEADER
     assert harness.reservations == []
     assert harness.placements() == {}

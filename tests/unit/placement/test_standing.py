@@ -16,7 +16,7 @@ from berth_server.inspection.replay import dump
 from berth_server.inspection.replay.restore import Restored
 from berth_server.objects.steps import STEP_SECONDS
 from berth_server.placement.standing.keeper import PERIOD_SECONDS, REVIEW_SECONDS
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.group_objects import RACK, pod_group, stage
 from testkit.members import KINDS
 from testkit.pods import node_json, pod_json
@@ -29,7 +29,11 @@ PODS = KINDS[1]
 
 
 def lone(members, name, on="", **more):
-    return pod_json(name, on=on, **more) if members.kind == "Pod" else run(name, on=pod(on) if on else None, **more)
+    return (
+        pod_json(name, on=on, **more)
+        if members.kind == "Pod"
+        else run(name, on=runtime_pod(on) if on else None, **more)
+    )
 
 
 def gang(members, name="g", size=4, **more):
@@ -56,6 +60,7 @@ async def half_free(members, *more, config=ON):
     return await settled(await stage(*members.place("n", 4), *running, *gang(members), *more), config)
 
 
+@pytest.mark.one_in(3)
 @both
 @pytest.mark.parametrize(("after", "starts"), [(0.0, False), (120.0, True)], ids=["off", "on"])
 async def test_a_gang_starts_behind_a_stream_of_small_items(members, after, starts):
@@ -99,8 +104,8 @@ async def test_a_pod_that_kueue_has_admitted_is_not_blocked(label, starts):
     assert {"blocked", "queued"} & PODS.placed(harness).keys() == ({"queued"} if starts else set())
 
 
-def program(name):
-    made = pod_json(f"{name}-5d-x", cpu="0", on="n", labels={"pod-template-hash": "5d"})
+def program(name, labels=()):
+    made = pod_json(f"{name}-5d-x", cpu="0", on="n", labels={"pod-template-hash": "5d", **dict(labels)})
     made["metadata"]["ownerReferences"] = [{"kind": "ReplicaSet", "name": f"{name}-5d", "controller": True}]
     return made
 
@@ -110,6 +115,11 @@ def program(name):
     [
         pytest.param({"karpenter.sh/nodepool": "a"}, [], False, id="karpenter"),
         pytest.param({}, [program("prod-aws-cluster-autoscaler")], False, id="cluster-autoscaler"),
+        pytest.param({}, [program("default", {"k8s-app": "cluster-autoscaler"})], False, id="openshift"),
+        pytest.param(
+            {}, [node_json("k", cpu="0", labels={"karpenter.sh/nodepool": "a"})], False, id="beside-karpenter"
+        ),
+        pytest.param({}, [program("karpenter")], False, id="karpenter-without-nodes"),
         pytest.param({}, [program("cluster-autoscaler-operator")], True, id="only-its-operator"),
         pytest.param({"berth.dev/autoscaled": "true"}, [], False, id="labelled"),
         pytest.param({"berth.dev/autoscaled": "false", "karpenter.sh/nodepool": "a"}, [], True, id="fixed-pool"),
@@ -196,6 +206,7 @@ def large(*cpus, **more):
     return [pod_json(f"large{number}", cpu=str(cpu), **more) for number, cpu in enumerate(cpus)]
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("nodes", "owners"),
     [
@@ -250,6 +261,7 @@ async def test_a_gang_that_needs_every_node_starts_between_two_reservations():
     assert "g0" in PODS.placed(await checked_for(harness, 5))
 
 
+@pytest.mark.costly
 @both
 @pytest.mark.parametrize("never_fit", [1, 3])
 async def test_a_gang_gets_its_turn_after_owners_that_never_fit(members, never_fit):

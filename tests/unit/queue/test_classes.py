@@ -207,6 +207,7 @@ def test_an_event_in_flight_opens_the_class_again() -> None:
     assert [attempt(queue, LATER, None) for _ in "ab"] == ["a", "b"]
 
 
+@pytest.mark.costly
 @given(
     rooms=st.lists(st.integers(1, 4), min_size=1, max_size=6),
     asides=st.lists(st.sampled_from([None, None, failed(), CONFLICT, RESERVED_FOR_OTHER, HELD]), max_size=12),

@@ -67,8 +67,8 @@ def test_the_budget_charges_overlapping_attempts_once_and_recovers():
     precedence = Precedence()
     precedence.charge(NOW, NOW + 0.5)
     precedence.charge(NOW, NOW + 1.0)
-    assert precedence.budget(NOW + 1.0) == pytest.approx(BURST_SECONDS - 1.0 + SHARE)
-    assert precedence.budget(NOW + 1.0 / SHARE + 1.0) == BURST_SECONDS
+    assert precedence.allowance(NOW + 1.0) == pytest.approx(BURST_SECONDS - 1.0 + SHARE)
+    assert precedence.allowance(NOW + 1.0 / SHARE + 1.0) == BURST_SECONDS
 
 
 @pytest.mark.parametrize(("priority", "want"), [(5, True), (0, False)], ids=["higher priority", "equal priority"])
@@ -83,3 +83,22 @@ def test_an_attempt_is_postponed_for_a_key_that_is_woken_after_its_pop(priority,
     queue.done(number, Wait(WaitReason.POSTPONED), NOW)
     popped = queue.pop(NOW, 1) + queue.pop(NOW, 1)
     assert [(each.key.uid, queue.is_outranked(each.attempt, NOW)) for each in popped] == [("a", False), ("b", False)]
+
+
+@pytest.mark.parametrize("batches", [1, 2], ids=["one batch at a time", "two batches in flight"])
+@pytest.mark.parametrize("is_group", [False, True], ids=["items", "groups"])
+def test_a_batch_passes_none_of_several_woken_keys(is_group, batches):
+    queue = queue_of(*(replace(key(uid, priority=5), is_group=is_group) for uid in "abc"))
+    for _ in "abc":
+        fail(queue, NOW)
+    queue.happened(RELEASED, NOW)
+    queue.add(key("z"), NOW)
+    planned = []
+    for _ in range(4):
+        for popped in [one for _ in range(batches) for one in queue.pop(NOW, 2)]:
+            if queue.is_outranked(popped.attempt, NOW):
+                queue.done(popped.attempt, Wait(WaitReason.POSTPONED), NOW)
+            else:
+                planned.append(popped.key.uid)
+                queue.done(popped.attempt, None, NOW)
+    assert planned == list("abcz")

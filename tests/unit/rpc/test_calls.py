@@ -13,6 +13,7 @@ from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2
+from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ExistingItem
 from berth_server.rpc.deadlines import CallDeadlines
 from testkit.fakes.clock import FakeClock
@@ -192,6 +193,29 @@ async def test_a_call_that_arrives_while_draining_is_told_to_go_elsewhere(rig: R
     assert error.code() is grpc.StatusCode.UNAVAILABLE
     assert details_of(error)["ErrorInfo"].reason == "SHUTTING_DOWN"
     assert await rig.health("") == "SERVING"
+
+
+async def test_stop_may_follow_drain_while_a_stream_is_ending(rig: Rig) -> None:
+    """The stream's time is up, but its handler has not returned yet."""
+    is_cancelled, may_return = asyncio.Event(), asyncio.Event()
+
+    async def handler() -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            is_cancelled.set()
+            await may_return.wait()
+
+    stream = asyncio.create_task(rig.server.guard._until_drained(handler()))
+    await rig.server.drain()
+    await is_cancelled.wait()
+    try:
+        await rig.server.stop(0)
+    finally:
+        may_return.set()
+    with pytest.raises(PlacementError) as caught:
+        await stream
+    assert caught.value.reason is Reason.SHUTTING_DOWN
 
 
 async def test_draining_goes_on_while_calls_come(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:

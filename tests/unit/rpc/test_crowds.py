@@ -25,6 +25,7 @@ def port_of(rig: Rig) -> int:
     return address.port
 
 
+@pytest.mark.costly
 async def test_a_crowd_costs_others_nothing() -> None:
     """Other clients are still served, and slow senders do not count against the concurrency limit."""
     with many_files(2 * (IDLE + SLOW) + 500):

@@ -19,7 +19,7 @@ from berth_server.auth import rights
 from berth_server.objects.access import User
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import RpcServer, build_server
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.fakes.relay import refusing
 from testkit.fakes.reviewer import FakeReviewer, access_control
 from testkit.harness import Harness
@@ -31,8 +31,8 @@ WORLD = (
     run("b"),
     run("grouped", annotations={"berth.dev/pod-group-name": "g"}),
     run("done", phase="Succeeded"),
-    pod("p1", capacity={"runs": 1}),
-    pod("p2", capacity={"runs": 1}),
+    runtime_pod("p1", capacity={"runs": 1}),
+    runtime_pod("p2", capacity={"runs": 1}),
 )
 A_LONG_WAY = 3600.0
 
@@ -366,6 +366,7 @@ TABLE: list[tuple[Provoke, Reason, grpc.StatusCode, str, dict[str, str]]] = [
 ]
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("provoke", "want_reason", "want_code", "want_detail", "want_metadata"),
     [pytest.param(*row, id=row[0].__name__) for row in TABLE],

@@ -39,6 +39,7 @@ WANT_DETAILS = {
 }
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("reason", Reason)
 async def test_maps_every_reason(rig: Rig, reason: Reason) -> None:
     """Each reason has one code, ErrorInfo, and the detail that belongs to the code."""

@@ -19,6 +19,7 @@ from berth_server.objects.access import User
 from berth_server.objects.clock import SystemClock
 from berth_server.rpc import forwarding
 from berth_server.rpc.forwarding import Forwarder
+from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.fakes.reviewer import FakeReviewer, access_control
 from tests.unit.rpc.rig import ANY_PORT, serving, socket_in
@@ -48,8 +49,8 @@ async def replica():
     """Starts a replica; with `of`, a standby of that one."""
     async with AsyncExitStack() as stack:
 
-        async def start(files=None, *, of=None, address=ANY_PORT, mutual=False, tokens=False):
-            clock, log = SystemClock(), NullLog()
+        async def start(files=None, *, of=None, address=ANY_PORT, mutual=False, tokens=False, clock=None):
+            clock, log = clock or SystemClock(), NullLog()
             made = SimpleNamespace(leader=of.address if of else "", files=files)
             certificates = files and files.certificates(mutual=mutual)
             forwarder = Forwarder(lambda: made.leader, certificates, clock, log)
@@ -160,6 +161,19 @@ async def test_a_lost_leader_is_worth_a_retry_for_as_long_as_a_failover_takes(re
     assert await plan(standby) == "NOT_LEADER"
     standby.leader = (await replica()).address
     assert await plan(standby) == "OK"
+
+
+@pytest.mark.costly
+async def test_each_outage_of_one_leader_gets_the_whole_time_of_a_failover(replica):
+    clock, leader = FakeClock(), await replica()
+    standby = await replica(of=leader, clock=clock)
+    for _ in range(2):
+        while await plan(standby) != "OK":
+            pass  # the channel connects again after its backoff
+        await leader.rig.server.stop(0)
+        assert [await plan(standby), await plan(standby)] == ["NO_LEADER", "NO_LEADER"]
+        clock.advance(forwarding.FAILOVER_SECONDS)
+        leader = await replica(address=leader.rig.server.addresses[0])
 
 
 async def test_streams_are_relayed_and_end_with_their_caller(replica):

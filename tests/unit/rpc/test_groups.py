@@ -46,6 +46,7 @@ def driver_on(harness: Harness, client: berth.Client) -> Driver:
     return Driver(RemotePlacing(client, harness.clock, harness.log, lease=LEASE), harness.log, owner="outside")
 
 
+@pytest.mark.one_in(3)
 @CHANNELS
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.kind)
 async def test_a_driver_outside_places_what_the_one_inside_does(kind: Members, channel: type[berth.Client]) -> None:

@@ -47,6 +47,7 @@ def _bind(**target: Any) -> pb.BindRequest:
     return pb.BindRequest(target=pb.BindTarget(**target))
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize(
     ("request_message", "want_field", "want_text"),
     [

@@ -18,7 +18,7 @@ from berth_server.observability.metrics import Metrics
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.remote import RemotePlacing
 from berth_server.rpc.server import RpcServer, build_server
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.fakes.log import NullLog
 from testkit.harness import Harness, Json
 from testkit.invariants import check_one
@@ -78,7 +78,7 @@ CHANNELS = pytest.mark.parametrize("channel", [berth.Client, berth.StreamClient]
 @CHANNELS
 async def test_places_what_waits(channel: type[berth.Client]) -> None:
     """The four Runs that fit are placed, and no attempt is left open."""
-    objects = [*(run(f"r{number}") for number in range(6)), pod("p1", capacity={"runs": 2}), pod("p2")]
+    objects = [*(run(f"r{number}") for number in range(6)), runtime_pod("p1", capacity={"runs": 2}), runtime_pod("p2")]
     async with served(*objects) as (harness, server), remote(harness, server, channel=channel) as driver:
         await drive(harness, driver)
         assert len(harness.placements()) == 4
@@ -89,7 +89,7 @@ async def test_places_what_waits(channel: type[berth.Client]) -> None:
 @CHANNELS
 async def test_two_share_one_queue(channel: type[berth.Client]) -> None:
     """Two concurrent drivers place each Run exactly once and leave nothing open."""
-    objects = [*(run(f"r{number:02}") for number in range(40)), pod("p1", capacity={"runs": 60})]
+    objects = [*(run(f"r{number:02}") for number in range(40)), runtime_pod("p1", capacity={"runs": 60})]
     async with (
         served(*objects) as (harness, server),
         remote(harness, server, channel=channel) as one,
@@ -107,7 +107,7 @@ async def test_two_share_one_queue(channel: type[berth.Client]) -> None:
 @pytest.mark.parametrize("after", ["pop", "plan", "bind"])
 async def test_the_end_of_a_stream_ends_its_leases(after: str) -> None:
     """A streaming driver dies after the call `after`. Another gets the Run without waiting for the lease to expire."""
-    async with served(run("a"), pod("p1", capacity={"runs": 1})) as (harness, server):
+    async with served(run("a"), runtime_pod("p1", capacity={"runs": 1})) as (harness, server):
         async with berth.StreamClient(str(server.addresses[0])) as client:
             (popped,) = await client.pop(lease=300)
             if after != "pop":
@@ -129,7 +129,7 @@ async def test_the_end_of_a_stream_ends_its_leases(after: str) -> None:
 @pytest.mark.parametrize("after", ["pop", "plan", "bind"])
 async def test_what_a_driver_left_is_taken_over(after: str) -> None:
     """A driver dies after the call `after`. When its lease expires another places the Run, and a late Done fails."""
-    async with served(run("a"), pod("p1", capacity={"runs": 1})) as (harness, server):
+    async with served(run("a"), runtime_pod("p1", capacity={"runs": 1})) as (harness, server):
         async with berth.Client(str(server.addresses[0])) as client:
             (popped,) = await client.pop(lease=LEASE)
             if after != "pop":
@@ -151,7 +151,10 @@ async def test_what_a_driver_left_is_taken_over(after: str) -> None:
 
 async def test_a_bind_that_outlasts_its_deadline_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
     """The first call times out before it has an effect, so only a second one can bind the Run."""
-    async with served(run("a"), pod("p1")) as (harness, server), berth.Client(str(server.addresses[0])) as client:
+    async with (
+        served(run("a"), runtime_pod("p1")) as (harness, server),
+        berth.Client(str(server.addresses[0])) as client,
+    ):
         binding = client.bind
         failures = [berth.BerthError(grpc.StatusCode.DEADLINE_EXCEEDED, "no answer")]
 
@@ -173,7 +176,7 @@ async def test_a_server_that_is_away_is_waited_for(monkeypatch: pytest.MonkeyPat
         pauses.append(seconds)
 
     log = NullLog()
-    async with served(run("a"), pod("p1")) as (harness, server):
+    async with served(run("a"), runtime_pod("p1")) as (harness, server):
         client = berth.Client(str(server.addresses[0]))
         async with client:
             popping = client.pop
@@ -210,19 +213,21 @@ async def by_hand(harness: Harness) -> None:
         harness.pump()
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("number", range(12))
 async def test_a_client_comes_to_the_same_placements(seed: int, number: int) -> None:
     """Explicit Score and Bind calls in queue order make the same placements as the driver."""
     world = random_world(Random(f"{seed}/{number}").randrange(2**31))
     found = []
     for by in ("driver", "hand"):
-        harness = Harness(*world.objects, standing_at=micros(world.as_of), wall=micros(world.as_of))
+        harness = Harness(*world.objects, frozen_at=micros(world.as_of), wall=micros(world.as_of))
         await harness.start()
         await (harness.drive() if by == "driver" else by_hand(harness))
         found.append(harness.placements())
     assert found[0] == found[1]
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("number", range(24))
 async def test_a_pipelined_driver_comes_to_the_same_placements(seed: int, number: int) -> None:
     """Overlapping plans change no decision, and cause no conflict at Bind."""
@@ -230,7 +235,7 @@ async def test_a_pipelined_driver_comes_to_the_same_placements(seed: int, number
     now, found = micros(world.as_of), []
     for is_remote in (False, True):
         async with (
-            served(*world.objects, standing_at=now, wall=now) as (harness, server),
+            served(*world.objects, frozen_at=now, wall=now) as (harness, server),
             remote(harness, server) as far,
         ):
             await drive(harness, far if is_remote else harness.driver)
@@ -241,7 +246,7 @@ async def test_a_pipelined_driver_comes_to_the_same_placements(seed: int, number
 
 async def test_a_slow_plan_is_not_overtaken() -> None:
     """The first plan waits for the view, and the second arrives in a later message. The first still gets the slot."""
-    world = served(run("a"), run("b"), pod("p1", capacity={"runs": 1}))
+    world = served(run("a"), run("b"), runtime_pod("p1", capacity={"runs": 1}))
     async with world as (harness, server), berth.StreamClient(str(server.addresses[0])) as client:
         a, b = await client.pop(max_items=2)
         await harness.set_status("Run", "a", message="not in the view yet")

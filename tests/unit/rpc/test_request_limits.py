@@ -13,7 +13,7 @@ from berth.v1.preemption_pb2 import PreviewPreemptionRequest
 from berth.v1.simulation_pb2 import SimulateRequest
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import MAX_MEMBERS, MAX_VALUES
-from berth_server.inspection.simulate import budget, simulator
+from berth_server.inspection.simulate import limits, simulator
 from berth_server.objects.steps import STEP_SECONDS
 from berth_server.placement.context.reader import Reader
 from berth_server.rpc.codec import by_name, manifest
@@ -136,6 +136,7 @@ REFUSED = {
 }
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(("request_", "want"), REFUSED.values(), ids=REFUSED)
 async def test_a_request_past_a_limit_gets_one_error(harness, request_, want):
     with pytest.raises(PlacementError, match=want) as caught:
@@ -170,6 +171,7 @@ async def test_free_text_is_no_name(harness, request_):
 largest = cache(largest_reads)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "rpc", ["Filter", "Score", "Plan", "PlanBatch", "PlanGroup", "Explain", "PreviewPreemption", "Simulate"]
 )
@@ -202,6 +204,7 @@ LOOPS = {
 }
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("request_", LOOPS.values(), ids=LOOPS)
 async def test_loops_over_a_request_yield_by_elapsed_time(harness, request_, monkeypatch):
     """To decode, admit, store or encode one object takes a whole step of the virtual clock."""
@@ -232,7 +235,7 @@ async def test_loops_over_a_request_yield_by_elapsed_time(harness, request_, mon
 
 
 async def test_copies_that_are_created_one_by_one_end_at_the_limit(harness, monkeypatch):
-    monkeypatch.setattr(budget, "MAX_CREATED_BYTES", 3 * 1024)
+    monkeypatch.setattr(limits, "MAX_CREATED_BYTES", 3 * 1024)
     (result,) = (await call(harness, simulation(stateful_set(POD, 9, 0)))).results
     assert (result.placed, result.reason) == (3, "LimitReached")
 

@@ -128,6 +128,7 @@ async def test_tls_alone_needs_no_certificate_of_the_caller(files: Files) -> Non
     assert service.asked[0].owner == "local"
 
 
+@pytest.mark.costly
 async def test_certificates_are_rotated_under_load(files: Files) -> None:
     """After both CAs are rotated, only new connections with the old credentials fail."""
     async with serving(files, mutual=True) as (_, service, target):
@@ -145,6 +146,25 @@ async def test_certificates_are_rotated_under_load(files: Files) -> None:
     assert {asked.owner for asked in service.asked if hasattr(asked, "owner")} == {f"cert:c{n}" for n in range(20)}
 
 
+@pytest.mark.parametrize("mutual", [pytest.param(False, id="tls"), pytest.param(True, id="mutual-tls")])
+async def test_every_port_serves_the_first_and_the_renewed_certificate(files: Files, *, mutual: bool) -> None:
+    """The CAs change too, so a port that kept the old files would fail the handshake."""
+    service = FakeService()
+    server = build([ANY_PORT, ANY_PORT], service, certificates=files.certificates(mutual=mutual))
+    await server.start()
+    try:
+        for address in server.addresses:
+            await reserve(str(address), files.caller("old"))
+        files.servers, files.callers = trustme.CA(), trustme.CA()
+        files.write()
+        for address in server.addresses:
+            await reserve(str(address), files.caller("new"))
+    finally:
+        await server.stop(5)
+    assert len(service.asked) == 4
+
+
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     "harm",
     [

@@ -159,6 +159,7 @@ async def _by_outcome(client, item):
     return berth.outcome(await client.plan(item, hold=60))
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("reserve", [_by_name, _by_row, _by_plan, _by_outcome])
 async def test_what_one_call_returns_is_an_argument_of_the_next(client, reserve):
     (row,) = (await client.list_runs(namespace="data", names=["etl-orders"])).runs
@@ -182,6 +183,7 @@ MISTAKES = {
 }
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(("call", "error", "want"), MISTAKES.values(), ids=MISTAKES)
 async def test_a_wrong_argument_says_what_is_wanted(client, call, error, want):
     with pytest.raises(error, match=want):

@@ -53,6 +53,7 @@ def test_parts_add_up(hours: int, minutes: int, seconds: int) -> None:
     assert parse_duration(f"{hours}h{minutes}m{seconds}s") == hours * 3600 + minutes * 60 + seconds
 
 
+@pytest.mark.costly
 @given(st.text() | st.text("0123456789.+-hmsnu\u00b5\u03bc ", max_size=70))
 def test_any_text_has_an_answer(text: str) -> None:
     """Parsing never raises."""

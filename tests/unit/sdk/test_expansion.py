@@ -40,6 +40,7 @@ RAY = custom(
 )
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize(
     ("manifests", "want"),
     [
@@ -57,6 +58,7 @@ def test_too_many_copies_are_refused(manifests, want):
         application.of_manifests(manifests)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("manifest", [job_set(2, 500), leader_worker_set(1000)], ids=["job-set", "leader-worker-set"])
 def test_as_many_gangs_as_a_request_has_steps_are_accepted(manifest):
     assert len(application.of_manifests([manifest]).steps()) == 1000

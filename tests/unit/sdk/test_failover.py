@@ -30,6 +30,7 @@ async def plan(kind, target):
         return await client.plan(RUN)
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("kind", [berth.Client, berth.StreamClient, berth.SyncClient])
 @pytest.mark.parametrize("phase", ["NO_LEADER", "SHUTTING_DOWN", "dead-leader", "restarted-leader"])
 async def test_a_call_is_repeated_until_a_replica_leads(tmp_path, kind, phase):

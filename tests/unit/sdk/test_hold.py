@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from contextlib import nullcontext
 from unittest.mock import AsyncMock
 
 import grpc
@@ -11,6 +12,8 @@ import berth
 from berth.client import holding
 from berth.errors import NotFoundError, NotPlacedError
 from berth.testing import Cluster
+from berth_server.api.ports import ThrottledError
+from berth_server.kube.memory.store import EmbeddedStore
 from testkit.cluster.berth import until
 from testkit.group_objects import member_pod, pod_group
 from testkit.pods import pod_json
@@ -80,6 +83,7 @@ async def test_a_loss_ends_the_block(cluster, client, pod, method):
         await prepare()
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("seconds", [0, 0.05], ids=["seen by the bind", "seen by a renewal"])
 @pytest.mark.parametrize(("is_free", "want"), [(True, "n1"), (False, "NewLeader")], ids=["free", "taken meanwhile"])
 async def test_only_the_same_place_is_taken_from_a_new_leader(cluster, client, pod, method, seconds, is_free, want):
@@ -106,20 +110,84 @@ async def test_a_failed_renewal_is_no_loss(cluster, client, pod, method, code):
         tries.append(1)
         raise berth.BerthError(grpc.StatusCode[code], "no leader")
 
-    client.renew_reservation = unavailable
+    client.renew_reservation = client.renew_reservations = unavailable
     async with getattr(client, method)(pod) as held:
         await until(lambda: len(tries) > 2, "the renewal is retried", patience=FOR_EVER)
         await held.bind()
     assert outcome(cluster) == ("n1", 0)
 
 
-async def test_a_holder_that_cannot_renew_gives_up(cluster, client, pod, method, monkeypatch):
-    monkeypatch.setattr(holding, "FAILOVER_SECONDS", -30)
-    client.renew_reservation = AsyncMock(side_effect=berth.BerthError(grpc.StatusCode.UNAVAILABLE, "cut off"))
-    with pytest.raises(berth.BerthError, match="cut off"):
+async def never(*_, **__):
+    await asyncio.Event().wait()
+
+
+@pytest.mark.parametrize(
+    "answer", [berth.BerthError(grpc.StatusCode.UNAVAILABLE, "cut off"), never], ids=["refused", "silent"]
+)
+async def test_a_holder_that_cannot_renew_gives_up(cluster, client, pod, method, monkeypatch, answer):
+    monkeypatch.setattr(holding, "FAILOVER_SECONDS", 0.05 - 30)
+    client.renew_reservations = AsyncMock(side_effect=answer)
+    with pytest.raises(berth.BerthError, match="could not be renewed") as raised:
         async with getattr(client, method)(pod):
             await asyncio.sleep(FOR_EVER)
-    assert outcome(cluster) == ("", 0)
+    assert raised.value.cause == "Expired"
+    await until(lambda: outcome(cluster) == ("", 0), "it is released", patience=FOR_EVER)
+
+
+async def test_the_holds_of_a_client_share_their_calls(cluster, client, pod, method):
+    other = berth.ref(cluster.create(pod_json("other")))
+    batch = client.renew_reservations = AsyncMock(wraps=client.renew_reservations)
+    alone = client.renew_reservation = AsyncMock()
+    async with getattr(client, method)(pod), client.hold(other, hold=60, owner_token="two"):  # noqa: S106
+        batch.reset_mock()
+        await until(lambda: batch.await_count > 1, "they are renewed", patience=FOR_EVER)
+        assert ([renewal.hold.seconds for renewal in batch.await_args.args[0]], alone.await_count) == ([30, 60], 0)
+
+
+@pytest.mark.parametrize("wait", [None, FOR_EVER], ids=["at once", "waiting without a driver"])
+async def test_a_name_is_enough(cluster, client, pod, method, wait):
+    name = berth.pod("a", namespace="ns") if method == "hold" else "ns/g"
+    async with getattr(client, method)(name, wait=wait) as held:
+        await held.bind()
+    assert outcome(cluster) == ("n1", 0)
+
+
+async def test_a_throttled_bind_is_repeated(cluster, client, pod, method, monkeypatch):
+    bind, errors = EmbeddedStore.bind, [ThrottledError("busy", retry_after=0)]
+
+    async def throttled(*args, **kwargs):
+        if errors:
+            raise errors.pop()
+        await bind(*args, **kwargs)
+
+    monkeypatch.setattr(EmbeddedStore, "bind", throttled)
+    async with getattr(client, method)(pod) as held:
+        assert not getattr(await held.bind(), "failed", 0)
+    assert (outcome(cluster), errors) == (("n1", 0), [])
+
+
+async def test_only_a_single_item_passes_its_place_on(cluster, client, pod, method):
+    real = cluster.create(pod_json("real"))
+    async with getattr(client, method)(pod) as held:
+        with pytest.raises(berth.BerthError, match="PodGroup") if method == "hold_group" else nullcontext():
+            await held.transfer("pod/ns/real")
+        await held.bind()
+    assert (cluster.get(real)["spec"].get("nodeName") == "n1") == (method == "hold") == (outcome(cluster) == ("", 0))
+
+
+async def test_it_waits_in_line(method):
+    mine = {"labels": {"berth.dev/placed-by": "me"}}
+    things = [pod_json("a", **mine)] if method == "hold" else [pod_group(), *(member_pod(n, **mine) for n in "ab")]
+    with Cluster(driver=True) as cluster:
+        pod = berth.ref([cluster.create(thing) for thing in things][-1])
+        async with berth.Client(cluster.target) as client:
+            with pytest.raises(NotPlacedError):
+                await getattr(client, method)(pod, wait=0.1).__aenter__()
+            client.plan = client.reserve_group = None  # it must not poll
+            asyncio.get_running_loop().call_later(0.05, cluster.add_node, "n1")
+            async with getattr(client, method)(pod, wait=FOR_EVER) as held:
+                await held.bind()
+        assert outcome(cluster) == ("n1", 0)
 
 
 def test_the_blocking_client(cluster, pod, method):

@@ -29,6 +29,7 @@ def python(*arguments: str, folder: Path) -> str:
     return done.stdout
 
 
+@pytest.mark.costly
 def test_the_programs_of_the_page_work(tmp_path: Path) -> None:
     """The programs run as written, except for the address."""
     wants = [
@@ -106,6 +107,7 @@ def test_no_thread_is_left() -> None:
     assert not {"berth server", "berth client"} & {each.name for each in threading.enumerate()}
 
 
+@pytest.mark.costly
 def test_no_call_waits_for_a_backoff() -> None:
     """A group in error is always in backoff. Each new member of a waiting gang doubles its backoff."""
     with Cluster(driver=True) as cluster:

@@ -156,6 +156,7 @@ def test_removing_what_is_not_there_changes_nothing() -> None:
     assert state.take_events() == []
 
 
+@pytest.mark.costly
 def test_churn_leaves_nothing_behind() -> None:
     """A thousand Runs pass through one Pod. Usage is always exact, and deleted Runs leave no state."""
     state = state_of(candidate("p1"))

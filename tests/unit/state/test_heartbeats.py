@@ -15,9 +15,9 @@ from testkit.fakes.clock import FakeClock
 class Monitor:
     """Heartbeats on a clock that a test moves."""
 
-    def __init__(self, standing_at: int | None = None) -> None:
+    def __init__(self, frozen_at: int | None = None) -> None:
         self.clock = FakeClock(monotonic=MONOTONIC, wall=NOW)
-        self.heartbeats = Heartbeats(standing_at)
+        self.heartbeats = Heartbeats(frozen_at)
 
     def beat(self, uid: str, age: float | None = 0.0) -> Pulse:
         """Observe a stamp that is `age` seconds old now."""
@@ -171,7 +171,7 @@ def test_forgotten_candidates_are_not_judged() -> None:
 )
 def test_a_clock_that_stands_still(age: float | None, want: Pulse) -> None:
     """With a stopped clock, every timestamp is evaluated as if seen for the first time, and nothing expires."""
-    monitor = Monitor(standing_at=NOW)
+    monitor = Monitor(frozen_at=NOW)
     monitor.beat("p", 500.0)
     assert monitor.beat("p", age) is want
     monitor.clock.step_wall(3600)

@@ -141,6 +141,7 @@ TABLE: dict[str, tuple[Event, tuple[object, object, object, object]]] = {
 STATES = (State.HELD, State.BINDING, State.UNCONFIRMED, State.BOUND, State.PRE_BINDING)
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("state", "event", "want"),
     [

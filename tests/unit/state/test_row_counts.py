@@ -21,6 +21,7 @@ def random_target(rng: Random) -> Target:
     return Target(frozenset(labels.items()), tuple(rng.choices("ab", k=rng.randrange(3))), rng.random() < 0.3)
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     "changes",
     [

@@ -118,6 +118,7 @@ def test_nothing_stays_behind() -> None:
     assert targets.generation > before
 
 
+@pytest.mark.costly
 def test_random_churn_agrees_with_a_scan(seed: int) -> None:
     """Indexed queries give the same result as a scan of all Runs, including when one Run is excluded."""
     rng = Random(seed)

@@ -4,6 +4,7 @@ from random import Random
 from typing import Any
 
 import numpy as np
+import pytest
 
 from berth_server.kinds.run.eligibility import RunEligibility
 from berth_server.objects.item import Item
@@ -111,6 +112,7 @@ def _world(rng: Random) -> ClusterState:
     return state_of(*pods, *there)
 
 
+@pytest.mark.costly
 def test_it_decides_as_the_state_would(seed: int) -> None:
     """On random clusters, a trial makes the same series of decisions as a state in which each item is reserved."""
     for number in range(60):
@@ -149,6 +151,7 @@ def _seen(view: View) -> Any:
     )
 
 
+@pytest.mark.costly
 def test_removals_and_undo_equal_a_state_built_that_way(seed: int) -> None:
     """After any series of changes, undos and deletions beneath, every item sees what a fresh state would show."""
     for number in range(25):

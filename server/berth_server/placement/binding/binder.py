@@ -1,7 +1,7 @@
 """Bind: rechecks a reservation, sends one write, and returns when the outcome is known.
 
 The write runs in its own task, so its outcome is recorded even if the call is cancelled or times out. A repeated call
-waits for the same task. A reservation goes from HELD to BINDING only once, with no await between the check and the
+waits for the same task. A reservation goes from HELD to BINDING with no await between the check and the
 change. If the item's claims have to be written first, PreBind runs in between, and the check is repeated after it.
 
 A reservation sets aside capacity for an item on a candidate. An attempt is a driver's work on one queue entry, from Pop
@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final
 
 from berth_server.api import results
-from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.errors import KEPT, PlacementError, Reason
 from berth_server.api.ports import (
     LONGEST_WRITE_SECONDS,
     ConflictError,
@@ -32,7 +32,7 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
 from berth_server.placement.binding.assign import assign
-from berth_server.placement.binding.failures import UNREACHABLE, BindFailure, refused
+from berth_server.placement.binding.failures import UNREACHABLE, BindFailure, passes, refused
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.binding.pre_bind import PreBinder, waiting_for_claims
 from berth_server.placement.context.attempts import Attempts
@@ -40,7 +40,8 @@ from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_O
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.descriptions import check_owner, check_single, stale_item, unknown_reservation
-from berth_server.placement.cycle.reserve import Reserver, invalidity
+from berth_server.placement.cycle.reserve import Reserver
+from berth_server.placement.cycle.validity import Invalidity, invalidity
 from berth_server.placement.writes.dispatcher import Dispatcher
 from berth_server.placement.writes.requests import ref_of
 from berth_server.queue.wait import Wait, WaitReason
@@ -51,7 +52,7 @@ DEFAULT_HOLD_SECONDS: Final = 30.0
 
 @dataclass(eq=False)
 class Binder:
-    """Turns reservations into assignments."""
+    """Turns reservations into assignments. Capacity stays reserved for as long as its write may still be applied."""
 
     _reader: Reader
     _reservations: Reservations
@@ -92,9 +93,7 @@ class Binder:
             # Shield the task, because the write's outcome must be recorded even if the caller disconnects.
             outcome, result = results.BindOutcome.BOUND, await asyncio.shield(self._writes[target.id])
         else:
-            result = (
-                CycleResult(Done.BOUND, target.version) if target.state is State.BOUND else _unconfirmed(target.item)
-            )
+            result = CycleResult(Done.BOUND, target.version) if target.state is State.BOUND else _unconfirmed(target)
             outcome, result = results.BindOutcome.ALREADY_BOUND, self._attempts.record(target.attempt_id, result)
         return results.BindResult(outcome, target.candidate.ref, result.unwrap())
 
@@ -119,14 +118,16 @@ class Binder:
         if held is not None and held.owner == request.owner and held.candidate.uid == candidate.uid:
             return held
         take = ReserveRequest(named, candidate, request.owner, hold=DEFAULT_HOLD_SECONDS, attempt_id=request.attempt_id)
-        return self._reserver.take(self._reader.new_cycle(item), take)
+        held = self._reserver.take(self._reader.new_cycle(item), take)
+        held.term = 0.0  # the caller never learns its ID, so it could not release it after a failure
+        return held
 
     def _start_pre_bind(self, reservation: Reservation) -> None:
         work, name = self._pre_bind(reservation), f"pre-bind {reservation.item.uid}"
         task = self._pre_binds[reservation.id] = self._pre_binder.start(
             [reservation], work, reservation.attempt_id, name
         )
-        task.add_done_callback(lambda _: self._pre_binds.pop(reservation.id, None))
+        task.add_done_callback(partial(_forget, self._pre_binds, reservation.id))
 
     async def _pre_bind(self, reservation: Reservation) -> CycleResult[int]:
         """Wait for the item's claims, then bind it. Returns errors, because there may be no caller to await them."""
@@ -149,9 +150,8 @@ class Binder:
             self._abort(reservation, End.REJECTED, CycleResult(Wait(WaitReason.ERROR, message), bug))
             raise
         if lost is not None:
-            end, error = lost
-            self._abort(reservation, end, CycleResult(CONFLICT, error))
-            raise error
+            self._abort(reservation, lost.end, CycleResult(CONFLICT, lost.error))
+            raise lost.error
 
     def send(self, reservation: Reservation) -> None:
         """Start the write of a reservation that was checked since the last await. `bind` waits for its outcome."""
@@ -160,12 +160,12 @@ class Binder:
         task = asyncio.create_task(self._write(reservation, item), name=f"bind {item.uid}")
         self._writes[reservation.id] = task
         self._dispatcher.tasks.add(task)
-        task.add_done_callback(lambda _: self._writes.pop(reservation.id, None))
+        task.add_done_callback(partial(_forget, self._writes, reservation.id))
 
-    def _recheck(self, reservation: Reservation) -> tuple[End, PlacementError] | None:
+    def _recheck(self, reservation: Reservation) -> Invalidity | None:
         """Evaluate the reservation again. Return why it is no longer valid, or None if it still is."""
-        invalid = invalidity(self._reader, reservation)
-        if invalid is not None and invalid[1].reason is Reason.RESERVATION_CONFLICT:
+        invalid = invalidity(self._reader, self._reservations, reservation)
+        if invalid is not None and invalid.error.reason is Reason.RESERVATION_CONFLICT:
             self._telemetry.metrics.reservation_conflicts["bind"].inc()
         return invalid
 
@@ -200,7 +200,10 @@ class Binder:
                 return self._unknown(reservation, error)
             except KubeError as error:
                 tracer.failed(error)
-                return self._abort(reservation, End.REFUSED, self._refused(reservation, error))
+                if reservation.outlasts_bind and passes(error):
+                    return self._keep(reservation, error)
+                end = End.ITEM_GONE if isinstance(error, NotFoundError) and reservation.is_callers else End.REFUSED
+                return self._abort(reservation, end, self._refused(reservation, error))
             except Exception as bug:
                 # Nothing was sent. Once a request is sent, the writer raises OutcomeUnknownError even for a bug.
                 tracer.failed(bug)
@@ -212,6 +215,18 @@ class Binder:
         self.count_scheduled(reservation)
         result = self._attempts.record(reservation.attempt_id, CycleResult(Done.BOUND, version))
         self._reservations.succeeded(reservation, version)
+        return result
+
+    def _keep(self, reservation: Reservation, error: KubeError) -> CycleResult[int]:
+        """Return a caller's reservation to HELD, unless its item or its candidate has gone during the write."""
+        item = self._reader.state.items.get(reservation.item.uid)
+        if item and self._reader.state.occupancy.assigned_to(item) == reservation.candidate.uid:
+            self._reservations.succeeded(reservation, item.version)  # a write of the previous leader has landed late
+            return CycleResult(Done.BOUND, item.version)
+        result = self._refused(reservation, error)
+        self._reservations.not_written(reservation, End.REFUSED)
+        if self._reservations.get(reservation.id) and isinstance(result.answer, PlacementError):
+            result.answer.metadata[KEPT] = "true"
         return result
 
     def _stalled(self, reservation: Reservation) -> None:
@@ -243,7 +258,7 @@ class Binder:
         )
 
     def _unknown(self, reservation: Reservation, error: OutcomeUnknownError) -> CycleResult[int]:
-        result = _unconfirmed(reservation.item)
+        result = _unconfirmed(reservation)
         if error.status:
             # A webhook that fails closed gives a 500 each time. So from the second one on, back off as after a refusal.
             if self._health.failures(reservation.item.uid).refused_as:
@@ -267,7 +282,7 @@ class Binder:
             return CycleResult(CONFLICT, answer, stale_version=reservation.version)
         if isinstance(error, RefusedError):
             remedy = f"the rights on {self._reader.kind(item).messages.rights} and the admission policies and webhooks"
-            cause = BindFailure(f"{error.code} {error.reason}", remedy) if error.code else UNREACHABLE
+            cause = UNREACHABLE if error.is_unreachable else BindFailure(f"{error.code} {error.reason}", remedy)
             self._count_failure(reservation, cause, error)
             return CycleResult(refused(cause.status), answer, cause.status, str(error))
         until = self._reader.clock.monotonic() + error.retry_after if isinstance(error, ThrottledError) else None
@@ -282,14 +297,21 @@ class Binder:
             self._telemetry.log.warning("scheduling is paused", reason=self._health.reason_for(item), error=str(error))
 
 
+def _forget(tasks: dict[str, asyncio.Task[CycleResult[int]]], reservation_id: str, ended: object) -> None:
+    if tasks.get(reservation_id) is ended:  # a repeated Bind may have started the next one
+        del tasks[reservation_id]
+
+
 def _internal(item: Item, bug: Exception) -> CycleResult[int]:
     error = PlacementError(Reason.INTERNAL, f"{item.title} was not assigned because of an internal error: see the log.")
     return CycleResult(Wait(WaitReason.ERROR, repr(bug)), error)
 
 
-def _unconfirmed(item: Item) -> CycleResult[int]:
-    message = f"the outcome of binding {item.title} is unknown: call Bind again to get the result."
+def _unconfirmed(reservation: Reservation) -> CycleResult[int]:
+    message = f"the outcome of binding {reservation.item.title} is unknown: call Bind again to get the result."
     error = PlacementError(Reason.BIND_IN_PROGRESS, message, metadata={"state": State.UNCONFIRMED.value})
+    if reservation.outlasts_bind:
+        error.metadata[KEPT] = "true"
     return CycleResult(RESERVED_FOR_OTHER, error)
 
 
@@ -309,8 +331,9 @@ def _refusal(item: Item, error: KubeError) -> PlacementError:
         )
     reason = error.reason if isinstance(error, RefusedError) else type(error).__name__.removesuffix("Error")
     after = error.retry_after if isinstance(error, ThrottledError) else None
-    is_unreachable = isinstance(error, RefusedError) and not error.code
-    what = f"{item.title} was not assigned" if is_unreachable else f"the API server refused to assign {item.title}"
+    what = (
+        f"{item.title} was not assigned" if error.is_unreachable else f"the API server refused to assign {item.title}"
+    )
     return PlacementError(
         Reason.BIND_REFUSED,
         f"{what}: {error}.",

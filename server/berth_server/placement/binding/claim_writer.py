@@ -15,11 +15,12 @@ import asyncio
 import contextlib
 import secrets
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final, TypeVar
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError, OutcomeUnknownError
 from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.writes import ObjectWrite, StatusPatch
 from berth_server.observability.logging import Log
@@ -34,7 +35,6 @@ POLL_SECONDS: Final = 1.0
 _Target = tuple[str, str, str]
 
 
-@dataclass(frozen=True, slots=True)
 class ItemStatusWrite(ObjectWrite):
     """A patch of the item's own status. It takes its turn with the item's other writes."""
 
@@ -47,12 +47,11 @@ class ItemStatusWrite(ObjectWrite):
         return ItemStatusWrite(item.kind, item.namespace, item.name, item.uid, item.version, item, patch)
 
 
-@dataclass(frozen=True, slots=True)
-class WriteRefusal:
+class WriteRefusal(Frozen):
     """A write that definitely failed, for a reason other than a conflict."""
 
     write: ObjectWrite
-    error: Exception
+    error: KubeError
 
 
 Batch = asyncio.Task[WriteRefusal | None]
@@ -60,7 +59,7 @@ Batch = asyncio.Task[WriteRefusal | None]
 
 
 class ClaimWriter:
-    """Writes claims, volumes and other related objects. Not thread-safe."""
+    """Writes claims, volumes and other related objects."""
 
     def __init__(self, ingest: Ingest, dispatcher: Dispatcher, changes: Changes, log: Log, jitter: Jitter) -> None:
         self._ingest = ingest

@@ -2,17 +2,18 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from http import HTTPStatus
 from typing import Final
 
+from berth_server.api.ports import KubeError, NotFoundError, RefusedError
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.workload import Tenant, Workload
 from berth_server.queue.wait import Wait, WaitReason
 
 _MOST_NAMED: Final = 3
 
 
-@dataclass(frozen=True, slots=True)
-class BindFailure:
+class BindFailure(Frozen):
     """Why a bind failed."""
 
     status: str
@@ -22,6 +23,13 @@ class BindFailure:
 
 
 UNREACHABLE: Final = BindFailure("Unreachable", "the connection to the API server")
+
+
+def passes(error: KubeError) -> bool:
+    """Whether a write that has failed may succeed unchanged. An expired token is replaced, and code 0 is no answer."""
+    if isinstance(error, RefusedError):
+        return error.code in {0, HTTPStatus.UNAUTHORIZED}
+    return not isinstance(error, NotFoundError)
 
 
 def refused(status: str, what: str = "the assignment") -> Wait:
@@ -67,4 +75,5 @@ def of_tenants(causes: Mapping[Tenant, BindFailure], stalled: Mapping[Tenant, in
 def _namespaces(tenants: Iterable[Tenant]) -> str:
     names = sorted({tenant.namespace for tenant in tenants})
     more = f" and {len(names) - _MOST_NAMED} more" if len(names) > _MOST_NAMED else ""
-    return f"namespace{'s' * (len(names) > 1)} {', '.join(names[:_MOST_NAMED])}{more}"
+    noun = "namespaces" if len(names) > 1 else "namespace"
+    return f"{noun} {', '.join(names[:_MOST_NAMED])}{more}"

@@ -1,18 +1,19 @@
 """BindGroup: rechecks a group tree's hold (its members' reservations), then binds each member separately.
 
 If one member's write fails, the other members stay bound. The work runs in its own task, so that a caller that
-disconnects does not leave a gang half bound. A repeated call waits for the same task.
+disconnects does not leave a gang half bound. A repeated call waits for the same task, or binds the members that have
+kept their reservations.
 
 If members have claims, PreBind ends for all of them before the first is bound. A member whose PreBind fails is left
 out, and the hold is released as a whole if the others do not reach the minimum.
 """
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.errors import KEPT, PlacementError, Reason
 from berth_server.api.group_results import BindGroupResult, MemberBound
 from berth_server.api.requests import BindGroupRequest, BindRequest, ExistingItem
 from berth_server.api.results import BindOutcome, BindResult, Failure
@@ -20,12 +21,14 @@ from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.assembly import fault_of
 from berth_server.groups.model.headcount import headcount
 from berth_server.objects.candidate import CandidateRef
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.binding.binder import Binder
 from berth_server.placement.binding.pre_bind import PreBinder, waiting_for_claims
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.left_to_callers import caller_wait
 from berth_server.placement.groups.holds import GroupHolds, reserved_by_other
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.writes.dispatcher import AT_ONCE, Dispatcher
@@ -35,8 +38,7 @@ TURN_SECONDS: Final = 300.0
 """How long a member stays reserved while it waits for its write to be sent."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Binding:
+class _Binding(Frozen):
     """A hold that is being bound.
 
     The task returns errors instead of raising them, because there may be no caller to await it.
@@ -50,7 +52,7 @@ class _Binding:
 
 @dataclass(eq=False)
 class GroupBinder:
-    """Implements BindGroup. Not thread-safe."""
+    """Implements BindGroup. It sends no binding until enough members for the minimum are ready."""
 
     _reader: Reader
     _reservations: Reservations
@@ -62,6 +64,8 @@ class GroupBinder:
     _dispatcher: Dispatcher
     _bindings: list[_Binding] = field(default_factory=list)
     """Oldest first. A tree has two entries if it gets a new hold while the previous one is still being bound."""
+    store: Callable[[Sequence[Reservation]], Awaitable[None]] = field(init=False)
+    """Stores a caller's hold for the next leader. `placement.callers` sets it."""
 
     async def bind(self, request: BindGroupRequest) -> BindGroupResult:
         """Recheck the owner's hold on a tree, then bind each member."""
@@ -82,18 +86,24 @@ class GroupBinder:
         result = await asyncio.shield(binding.task)
         if isinstance(result, PlacementError):
             raise result
-        return result
+        return result if request.attempt_id else self._with_unbound(root, result, request.owner)
+
+    def _with_unbound(self, root: Group, result: BindGroupResult, owner: str) -> BindGroupResult:
+        """Add the members whose write an earlier call left unsettled. Without them, the gang would look complete."""
+        listed = {member.item.uid for member in result.members}
+        others = [held for held in self._holds.unbound(root) if held.owner == owner and held.item.uid not in listed]
+        failure = Failure(Reason.BIND_IN_PROGRESS, "it is not bound yet: call BindGroup again.", {KEPT: "true"})
+        return BindGroupResult([*result.members, *(_member(held.item, failure) for held in others)])
 
     def _begin(self, root: Group, held: Sequence[Reservation], attempt_id: str) -> _Binding:
         name = f"bind {root.title}"
         if any(map(self._pre_binder.is_needed, held)):
             task = self._pre_binder.start(held, self._pre_bound(root, held), attempt_id, name)
             binding = _Binding(held, task, in_background=True)
-        elif held[0].checked_generation == self._reader.state.generation:
+        elif held[0].checked_generation == self._reader.state.generation and not self._must_store(root, held):
             # Nothing has changed since the decision, so commit without a recheck. By the time a task starts, the state
             # may have changed, and the hold would need a costly recheck.
-            self._commit(root)
-            binding = _Binding(held, asyncio.create_task(self._all(held), name=name))
+            binding = _Binding(held, asyncio.create_task(self._all(self._commit(root)), name=name))
         else:
             binding = _Binding(held, asyncio.create_task(self._checked(root, held), name=name))
         if not binding.in_background:
@@ -102,8 +112,14 @@ class GroupBinder:
         binding.task.add_done_callback(lambda _: self._bindings.remove(binding))
         return binding
 
-    def _commit(self, root: Group) -> None:
-        self._reservations.commit(root.uid, self._reader.clock.monotonic() + TURN_SECONDS)
+    def _must_store(self, root: Group, held: Sequence[Reservation]) -> bool:
+        """Whether a crash between two binds would split a gang that no driver completes."""
+        if not held[0].is_callers:
+            return False
+        return caller_wait(self._reader, [*self._trees.below(root), *(member.item for member in held)]) is not None
+
+    def _commit(self, root: Group) -> list[Reservation]:
+        return self._reservations.commit(root.uid, self._reader.clock.monotonic() + TURN_SECONDS)
 
     async def _pre_bound(self, root: Group, held: Sequence[Reservation]) -> BindGroupResult | PlacementError:
         """Run PreBind for all members, then bind those for which it succeeded."""
@@ -130,7 +146,7 @@ class GroupBinder:
         result = await self._dispatcher.tasks.run(self._checked(root, ready))
         if isinstance(result, PlacementError):
             return result
-        left_out = [_member(reservation.item, _failure(error)) for reservation, error in failed.items()]
+        left_out = [_member(reservation.item, Failure.of(error)) for reservation, error in failed.items()]
         return BindGroupResult([*result.members, *left_out])
 
     def _leave_out(self, root: Group, member: Reservation) -> None:
@@ -144,12 +160,15 @@ class GroupBinder:
                 self._reservations.drop_group(root.uid, End.PRE_BIND_FAILED)
 
     async def _checked(self, root: Group, held: Sequence[Reservation]) -> BindGroupResult | PlacementError:
+        if self._must_store(root, held):
+            for member in self._reservations.of_group(root.uid):
+                self._reservations.renew(member, self._reader.clock.monotonic() + TURN_SECONDS)
+            await self.store(held)
         try:
             await self._holds.confirm(root, held, "bind")
         except PlacementError as error:
             return error
-        self._commit(root)
-        return await self._all(held)
+        return await self._all(self._commit(root))
 
     async def _all(self, held: Sequence[Reservation]) -> BindGroupResult:
         results: dict[str, MemberBound] = {}
@@ -169,7 +188,7 @@ class GroupBinder:
         try:
             bound = await self._binder.bind(BindRequest(held.id, held.owner, attempt_id), with_group=True)
         except PlacementError as error:
-            return _member(held.item, _failure(error))
+            return _member(held.item, Failure.of(error))
         return _member(held.item, bound)
 
     async def _already_bound(self, root: Group, request: BindGroupRequest) -> BindGroupResult:
@@ -186,10 +205,6 @@ class GroupBinder:
             elif written is not None:
                 members.append(await self._one(written))
         return BindGroupResult(members)
-
-
-def _failure(error: PlacementError) -> Failure:
-    return Failure(error.reason, error.message, error.metadata)
 
 
 def _member(item: Item, result: BindResult | Failure) -> MemberBound:

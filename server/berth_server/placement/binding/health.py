@@ -9,12 +9,14 @@ kind, for a lost right. Together they give a key's *window*, which is how many k
     all     otherwise. A narrower window would let lower priorities take the capacity
 """
 
-from dataclasses import dataclass, field
 from itertools import chain, islice
 from math import inf
 from typing import Final
 
+import msgspec
+
 from berth_server.api.ports import STALL_SECONDS
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.objects.workload import Tenant, Workload, workload_of
 from berth_server.placement.binding.failures import BindFailure, of_tenants, of_workload, refusing, stalling
@@ -40,23 +42,22 @@ MOST_STALLED: Final = (32, 128, 256)
 _KEYS_A_ROUND: Final = 512
 """After stalls, because a whole backlog might only be put back again. An API server binds fewer in a round."""
 _Scope = Workload | Tenant | str
+"""A string names a kind."""
 
 
-@dataclass(slots=True)
-class _Record:
+class _Record(Mutable):
     """The binds of a workload, a tenant or a kind. The sets hold the UIDs of items."""
 
-    stalled: set[str] = field(default_factory=set)
+    stalled: set[str] = msgspec.field(default_factory=set)
     """The binds that take long, or whose outcome is unknown."""
-    refused: set[str] = field(default_factory=set)
+    refused: set[str] = msgspec.field(default_factory=set)
     """Since the last success. A workload has only first refusals: an item that fails beside others says nothing."""
     cause: BindFailure | None = None
     """Set once the refusals are too many."""
     probe_at: float = -inf
 
 
-@dataclass(slots=True)
-class Failures:
+class Failures(Mutable):
     """The failed binds of one pending item."""
 
     count: int = 0
@@ -72,17 +73,16 @@ class Failures:
         return self.count > HELD_RETRIES
 
 
-@dataclass(slots=True)
-class _Line:
+class _Line(Mutable):
     """The UIDs of the keys of one workload that the brake holds back, oldest first."""
 
-    untried: dict[str, None] = field(default_factory=dict)
-    refused: dict[str, None] = field(default_factory=dict)
+    untried: dict[str, None] = msgspec.field(default_factory=dict)
+    refused: dict[str, None] = msgspec.field(default_factory=dict)
     has_stalled: bool = False
 
 
 class BindHealth:
-    """Only the failures of drivers count, because outside callers retry by themselves. Not thread-safe."""
+    """Decides what waits after failed binds. Only those of drivers count, because callers retry by themselves."""
 
     def __init__(self, reader: Reader, ingest: Ingest, queue: PendingQueue, timers: Timers) -> None:
         self._clock = reader.clock
@@ -121,8 +121,10 @@ class BindHealth:
         uid = reservation.item.uid
         failures = self._failures.setdefault(uid, Failures())
         if failures.reservation_id != reservation.id:
-            failures.count, failures.in_pre_bind = self.failures(uid).count + 1, in_pre_bind
-            failures.at, failures.reservation_id = self._clock.monotonic(), reservation.id
+            failures.count = self.failures(uid).count + 1  # this starts again at 1 once the last failure is old
+            failures.in_pre_bind = in_pre_bind
+            failures.at = self._clock.monotonic()
+            failures.reservation_id = reservation.id
         return failures
 
     def refused(self, reservation: Reservation, cause: BindFailure) -> bool:
@@ -182,7 +184,9 @@ class BindHealth:
 
     def _forget_refusal(self, uid: str) -> None:
         workload = self._failures[uid].refused_as
-        for scope in () if workload is None else _scopes(workload):
+        if workload is None:
+            return
+        for scope in _scopes(workload):
             self._record(scope).refused.discard(uid)
             self._tidy(scope)
 
@@ -295,8 +299,10 @@ class BindHealth:
         elif line.untried and not self._record(workload).refused:
             keys = list(islice(line.untried, limit))
         elif is_due and (probe := self._next_probe(line)):
-            keys, self._probes[workload] = [probe], probe
-            tenant.probe_at, self._probe_at = now + PROBE_SECONDS, now + STALL_SECONDS
+            keys = [probe]
+            self._probes[workload] = probe
+            tenant.probe_at = now + PROBE_SECONDS
+            self._probe_at = now + STALL_SECONDS
         else:
             return 0
         for uid in keys:

@@ -23,6 +23,7 @@ from berth_server.objects.tasks import Tasks
 from berth_server.objects.writes import ObjectWrite, PatchObject
 from berth_server.placement.binding.changes import Changes
 from berth_server.placement.binding.claim_writer import POLL_SECONDS, Batch, ClaimWriter, ItemStatusWrite, WriteRefusal
+from berth_server.placement.binding.failures import passes
 from berth_server.placement.binding.refused_candidates import RefusedCandidates
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.cycle_result import CycleResult
@@ -42,7 +43,7 @@ _FORBIDDEN: Final = 403
 
 @dataclass(eq=False)
 class PreBinder:
-    """Runs the PreBind plugins of reservations. Not thread-safe."""
+    """Runs the PreBind plugins of reservations."""
 
     _reader: Reader
     _reservations: Reservations
@@ -167,7 +168,8 @@ class PreBinder:
             # If the same writes come twice in a row, they had no effect on the view, so pause before the next try.
             if writes and writes != last:
                 last = writes
-                if refusal := await self._outcome(reservation, self._writer.send(writes, reservation.pre_bound)):
+                refusal = await self._outcome(reservation, self._writer.send(writes, reservation.pre_bound))
+                if refusal and not (reservation.outlasts_bind and passes(refusal.error)):
                     return Fail(self._refused(refusal))
             else:
                 last = None

@@ -6,12 +6,13 @@ bind for any reason, so only several refusals in a row suggest a policy that gua
 
 from collections import OrderedDict
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import count
 from typing import Final, TypeVar
 
 from berth_server.kinds.pod.eligibility import is_rejected_by_kubelet
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.workload import Tenant, revision_name, tenant_of
@@ -29,8 +30,7 @@ MOST_OF_A_TENANT: Final = 256
 """The limit on a tenant's records, and on the subjects and devices of each. The oldest are forgotten."""
 
 
-@dataclass(slots=True)
-class _Record:
+class _Record(Mutable):
     """The refusals of one tenant's binds on one candidate, or else those of one revision there."""
 
     place: RefusedPlace
@@ -40,7 +40,7 @@ class _Record:
 
 
 class RefusedCandidates:
-    """The only writer of the state's refusals. Not thread-safe."""
+    """The only writer of the state's refusals."""
 
     def __init__(self, reader: Reader, ingest: Ingest, timers: Timers) -> None:
         self._reader = reader

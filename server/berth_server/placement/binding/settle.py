@@ -2,9 +2,9 @@
 
 A read is not enough, because it can show the item as unassigned while the bind is still in flight. So the settler
 changes one byte of the item's status, conditional on the resourceVersion that was sent with the bind. If this write
-succeeds, the bind can never be applied, and the reservation is released. If this write conflicts, something else
-changed the item first, and a read shows whether that was the bind. The capacity stays reserved, with no timeout, until
-the outcome is known.
+succeeds, the bind can never be applied: a caller's reservation is held again, and any other is released. If this write
+conflicts, something else changed the item first, and a read shows whether that was the bind. The capacity stays
+reserved, with no timeout, until the outcome is known.
 """
 
 import asyncio
@@ -47,25 +47,25 @@ class Settler:
         self._jitter = jitter
         self._landed = landed
         self._sleep = sleep
-        self._taken: asyncio.Queue[Reservation] = asyncio.Queue()
+        self._taken: asyncio.Queue[tuple[Reservation, int]] = asyncio.Queue()
 
     def take(self, reservation: Reservation) -> None:
         """Queue a reservation whose write has an unknown outcome."""
-        self._taken.put_nowait(reservation)
+        self._taken.put_nowait((reservation, reservation.version))
 
     async def run(self) -> None:
         """Settle reservations until cancelled. Cancellation abandons those that are still unsettled."""
         async with asyncio.TaskGroup() as tasks:
             while True:
-                reservation = await self._taken.get()
-                tasks.create_task(self._settle(reservation), name=f"settle {reservation.item.uid}")
+                reservation, sent = await self._taken.get()
+                tasks.create_task(self._settle(reservation, sent), name=f"settle {reservation.item.uid}")
 
-    async def _settle(self, reservation: Reservation) -> None:
+    async def _settle(self, reservation: Reservation, sent: int) -> None:
         failures = 0
-        while self._open(reservation):
+        while self._open(reservation, sent):
             pause = 0.0
             try:
-                await self._try(reservation)
+                await self._try(reservation, sent)
             except KubeError as error:
                 failures += 1
                 pause = error.retry_after if isinstance(error, ThrottledError) else 0.0
@@ -83,26 +83,29 @@ class Settler:
                 return
             await self._sleep(max(backoff(failures, self._jitter), pause))
 
-    async def _try(self, reservation: Reservation) -> None:
+    async def _try(self, reservation: Reservation, sent: int) -> None:
         """Try once to settle the reservation. Raises KubeError if the outcome is still unknown."""
-        write = self._reader.kind(reservation.item).writes.invalidate(reservation.version)
+        item = self._reader.state.items[reservation.item.uid]
+        write = self._reader.kind(item).writes.invalidate(sent, item.message if reservation.outlasts_bind else "")
         try:
-            await self._dispatcher.send(invalidate_bind(reservation.item, reservation.version, write), Lane.BIND)
+            await self._dispatcher.send(invalidate_bind(reservation.item, sent, write), Lane.BIND)
         except (ConflictError, NotFoundError):
             version = await assigned_at(self._dispatcher, self._reader.kind(reservation.item), reservation)
         else:
             version = 0
-        if not self._open(reservation):
+        if not self._open(reservation, sent):
             # A watch event has settled it meanwhile.
             return
         if version:
             self._landed(reservation)
             self._reservations.succeeded(reservation, version)
         else:
-            self._reservations.drop(reservation, End.INVALIDATED)
+            self._reservations.not_written(reservation, End.INVALIDATED)
 
-    def _open(self, reservation: Reservation) -> bool:
-        return self._reservations.get(reservation.id) is not None and reservation.state is State.UNCONFIRMED
+    def _open(self, reservation: Reservation, sent: int) -> bool:
+        """Whether the write at version `sent` is unsettled. A caller may have sent another since."""
+        is_unconfirmed = self._reservations.get(reservation.id) is not None and reservation.state is State.UNCONFIRMED
+        return is_unconfirmed and reservation.version == sent
 
     def _log_unsettled(self, reservation: Reservation, why: str) -> None:
         item = reservation.item

@@ -1,15 +1,20 @@
 """Remembers why the callers' reservations have ended, and adds that cause to their errors."""
 
-import re
 from collections import OrderedDict
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
+from functools import cached_property
 from typing import Final, NamedTuple
 
 from berth_server.api.errors import PlacementError, Reason
+from berth_server.groups.model.rank import rank_of
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.descriptions import unknown_reservation
+from berth_server.placement.groups.trees import Trees
+from berth_server.queue.key import Rank
+from berth_server.state.reservation_ids import ID_PATTERN, ITEM_DIGITS, is_id_of, item_digits
 from berth_server.state.reservations import End, Reservation, Reservations
 
 _REMEMBERED: Final = 16_384
-_ID: Final = re.compile("[0-9a-f]{32}")
 
 
 class Loss(NamedTuple):
@@ -20,10 +25,12 @@ class Loss(NamedTuple):
 
 
 NEW_LEADER: Final = Loss("NewLeader", "it did not pass to the new leader")
+_BOUND: Final = Loss("Bound", "it was bound")
 _RELEASED: Final = Loss("Released", "it was released")
 _BIND_FAILED: Final = Loss("BindFailed", "its bind failed")
 LOSSES: Final[Mapping[End, Loss]] = {
-    End.HANDED_OVER: Loss("Bound", "it was bound"),
+    End.HANDED_OVER: _BOUND,
+    End.TRANSFERRED: Loss("Transferred", "it was passed to another item"),
     End.RELEASED: _RELEASED,
     End.LEASE_ENDED: _RELEASED,
     End.EXPIRED: Loss("Expired", "it was not renewed in time"),
@@ -32,48 +39,90 @@ LOSSES: Final[Mapping[End, Loss]] = {
     End.TAKEN: Loss("Taken", "another scheduler has taken the place or the item"),
     End.REJECTED: Loss("NoLongerFits", "a filter now rejects the place"),
     End.ITEM_GONE: Loss("ItemChanged", "the item or its group was deleted"),
-    End.ITEM_CHANGED: Loss("ItemChanged", "the item no longer waits as it did"),
+    End.ITEM_CHANGED: Loss("ItemChanged", "the item or its group has changed"),
     End.REFUSED: _BIND_FAILED,
     End.INVALIDATED: _BIND_FAILED,
     End.PRE_BIND_FAILED: _BIND_FAILED,
 }
 
 
-class Losses:
-    """A key is the ID of a reservation, or the UID of the root of its tree."""
+class _Ending(NamedTuple):
+    loss: Loss
+    root: str = ""
 
-    def __init__(self, reservations: Reservations) -> None:
+
+class Losses:
+    """The causes of recent losses. Only the owner of a reservation learns how it ended.
+
+    A key is the ID of a reservation, or the UID of the root of its tree.
+    """
+
+    def __init__(self, reader: Reader, reservations: Reservations) -> None:
+        self._reader = reader
         self._reservations = reservations
-        self._ends: OrderedDict[tuple[str, str], Loss] = OrderedDict()
+        self._ends: OrderedDict[tuple[str, str], _Ending] = OrderedDict()
         """By key and owner, the oldest first."""
 
     def began(self, reservation: Reservation) -> None:
         """Forget how the previous hold of a tree ended."""
         self._ends.pop((reservation.group, reservation.owner), None)
 
-    def ended(self, keys: Iterable[str], owner: str, end: End) -> None:
-        """Remember an end."""
-        for key in filter(None, keys):
-            self._ends[key, owner] = LOSSES[end]
+    def ended(self, reservation_id: str, root: str, owner: str, end: End) -> None:
+        """Remember an end. The bind of one member does not hide the loss of the others."""
+        ending, earlier = _Ending(LOSSES[end], root), self._ends.get((root, owner))
+        if earlier and earlier.loss is not _BOUND and end is End.ITEM_CHANGED:
+            ending = earlier  # that loss has left the group below its minimum
+        self._ends[reservation_id, owner] = ending
+        if root and not (earlier and end is End.HANDED_OVER):
+            self._ends[root, owner] = ending
         while len(self._ends) > _REMEMBERED:
             self._ends.popitem(last=False)
 
     def was_lost(self, key: str, owner: str) -> bool:
         """Whether the reservation is known to have ended before its bind."""
-        return self._ends.get((key, owner)) not in (None, LOSSES[End.HANDED_OVER], _BIND_FAILED)
+        ending = self._ends.get((key, owner))
+        return ending is not None and ending.loss not in (_BOUND, _BIND_FAILED)
+
+    def root_of_bound(self, reservation_id: str, owner: str) -> str:
+        """Return the UID of the root if the ID is that of a member which was bound, or else ""."""
+        ending = self._ending(reservation_id, owner)
+        return ending.root if ending is not None and ending.loss is _BOUND else ""
+
+    def unknown(self, reservation_id: str, owner: str) -> PlacementError:
+        """Return the error for an ID that no reservation has. That of a bound member stands for the rest."""
+        root = self.root_of_bound(reservation_id, owner)
+        error = unknown_reservation(reservation_id)
+        if ending := self._ends.get((root, owner)):
+            return _with_cause(error, ending.loss)
+        group = self._reader.state.groups.get(root)
+        if group and rank_of(self._reader.state, self._reader.kinds, group) is not Rank.FRESH:
+            return _with_cause(error, NEW_LEADER)  # the previous leader has bound only a part
+        return self.explained(error, reservation_id, owner)
 
     def explained(self, error: PlacementError, key: str, owner: str) -> PlacementError:
         """Return the error of a call, with the cause if the reservation has ended. The reason stays."""
-        loss = self._ends.get((key, owner)) or (NEW_LEADER if self._is_of_other_leader(key) else None)
-        if loss is None:
-            return error
-        if error.reason is Reason.UNKNOWN_RESERVATION:
-            error = PlacementError(
-                error.reason, f"there is no reservation any more: {loss.clause}.", metadata=error.metadata
-            )
-        error.metadata["cause"] = loss.cause
-        return error
+        ending = None if self._reservations.of_key(key) else self._ending(key, owner)
+        return error if ending is None else _with_cause(error, ending.loss)
 
-    def _is_of_other_leader(self, key: str) -> bool:
-        is_foreign = _ID.fullmatch(key) is not None and not key.startswith(self._reservations.id_prefix)
-        return is_foreign and self._reservations.get(key) is None
+    def _ending(self, key: str, owner: str) -> _Ending | None:
+        is_of_other_leader = ID_PATTERN.match(key) and not key.startswith(self._reservations.id_prefix)
+        if (key, owner) in self._ends or not is_of_other_leader:
+            return self._ends.get((key, owner))
+        item = self._reader.state.items.get(self._item_uids.get(key[ITEM_DIGITS], ""))
+        if item is None or not is_id_of(key, item.uid, item.assigned_name, owner):
+            return _Ending(NEW_LEADER)
+        root = Trees(self._reader).root_of_member(item)
+        return _Ending(_BOUND, root.uid if root else "")
+
+    @cached_property
+    def _item_uids(self) -> dict[str, str]:
+        """By their digits in an ID. What an earlier leader has reserved existed by then, so it needs no updates."""
+        return {item_digits(uid): uid for uid in self._reader.state.items}
+
+
+def _with_cause(error: PlacementError, loss: Loss) -> PlacementError:
+    if error.reason is Reason.UNKNOWN_RESERVATION:
+        message = f"there is no reservation any more: {loss.clause}."
+        error = PlacementError(error.reason, message, metadata=error.metadata)
+    error.metadata["cause"] = loss.cause
+    return error

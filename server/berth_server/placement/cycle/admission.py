@@ -121,7 +121,9 @@ def _charges(items: Iterable[Item], others: Sequence[Admitted]) -> Iterator[Char
         copies.setdefault((id(item.admitted), id(item.draft_group)), []).append(item)
     for item, *more in copies.values():
         shared = () if item.draft_group is None else [entry.name for entry in item.draft_group.claims]
-        for charge in () if item.admitted is None else item.admitted.charges:
+        if item.admitted is None:
+            continue
+        for charge in item.admitted.charges:
             if charge.entry not in shared:
                 yield replace(charge, amount=charge.amount * (1 + len(more))) if more else charge
 

@@ -5,6 +5,8 @@ from typing import Final
 from berth_server.api import results
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligibility, Ineligible, Invalid, Member
+from berth_server.framework.kind import Kind
+from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND, Clock
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
@@ -36,6 +38,7 @@ def reservation_info(clock: Clock, reservation: Reservation) -> results.Reservat
         created_at=instant(reservation.created_at),
         decision_id=reservation.decision_id,
         waiting_for=reservation.waiting_for,
+        devices=reservation.devices,
     )
 
 
@@ -124,5 +127,16 @@ def stale_item(item: Item) -> PlacementError:
         Reason.STALE_ITEM,
         f"{item.title} was deleted or retried after it was reserved: plan again.",
         metadata={"namespace": item.namespace, "name": item.name, "uid": item.uid},
+        retry_after=0.0,
+    )
+
+
+def stale_target(item: Item, candidate: CandidateRef, uid: str, kind: Kind) -> PlacementError:
+    """Return the STALE_TARGET error. `uid` is the recreated candidate's UID, or "" if the candidate left the pool."""
+    now = f"has uid {uid} now" if uid else f"is not {kind.messages.describe(item.pool)} any more"
+    return PlacementError(
+        Reason.STALE_TARGET,
+        f"{candidate.name} {now}, it was {candidate.uid}: filter again.",
+        metadata={"candidate": candidate.name, "asked_uid": candidate.uid, "uid": uid},
         retry_after=0.0,
     )

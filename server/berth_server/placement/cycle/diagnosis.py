@@ -51,7 +51,9 @@ def summarize(cycle: Cycle, counts: Sequence[int], kind: Kind) -> Diagnosis:
     """Return a diagnosis without nearest misses. `counts[code]` is the number of rows with that code."""
     reasons = [ReasonCount(*cycle.profile.reasons[code - 1], counts[code]) for code in _ranked(counts)]
     diagnosis = _diagnosis(sum(counts), reasons, kind)
-    for counted in reasons if diagnosis.message else ():
+    if not diagnosis.message:
+        return diagnosis
+    for counted in reasons:
         if counted.reason in kind.messages.errors and (error := _error(cycle, counted)):
             return replace(diagnosis, message=f"{diagnosis.message}; {error[:_MAX_ERROR]}")
     return diagnosis

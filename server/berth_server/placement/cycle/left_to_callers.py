@@ -1,24 +1,49 @@
-"""Finds the items and trees that the label `berth.dev/placed-by` keeps from the driver."""
+"""What a driver's attempt does with an item or a tree that has the label `berth.dev/placed-by`.
 
-from collections.abc import Iterable
+It leaves the key alone, unless a caller waits in line for it. Then it places the key like any other, but the
+reservation is the caller's.
+"""
+
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from berth_server.api.errors import PlacementError, Reason
+from berth_server.groups.model.headcount import headcount
+from berth_server.groups.model.outcome import Placed
+from berth_server.groups.model.rank import rank_of
 from berth_server.objects.group import Group
 from berth_server.objects.item import PLACED_BY, Item
-from berth_server.placement.context.cycle_result import CycleResult
+from berth_server.placement.context.cycle_result import CycleResult, Done, put_back
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.waiters import Waiter
+from berth_server.queue.key import Rank
 from berth_server.queue.wait import Wait, WaitReason
+from berth_server.state.holds import Hold
 
 WAITING_FOR_CALLER: Final = "WaitingForCaller"
+PARTLY_BOUND: Final = "PartlyBound"
+RESERVED_RETRY_SECONDS: Final = 1.0
+"""When another owner binds its reservations, no event wakes the remaining members of the tree."""
 
 
-def caller_wait(subjects: Iterable[Item | Group]) -> Wait | None:
-    """Return why the driver leaves an item, or the tree with these groups and waiting members, alone. Or None."""
+def caller_wait(reader: Reader, subjects: Sequence[Item | Group], *, only_present: bool = False) -> Wait | None:
+    """Return why the driver leaves an item, or the tree with these groups and waiting members, alone. Or None.
+
+    Unless `only_present`, a caller that is expected back after a failover counts as waiting in line.
+    """
+    waiters = reader.waiters.present if only_present else reader.waiters
     names = [subject.labels[PLACED_BY] for subject in subjects if PLACED_BY in subject.labels]
-    if not names:
+    if not names or any(subject.uid in waiters for subject in subjects):
         return None
     message = f"waits for {max(names) or 'a controller'} to place it (label {PLACED_BY})"
-    return Wait(WaitReason.NOT_ELIGIBLE, message, reasons=(WAITING_FOR_CALLER,))
+    root = next((subject for subject in subjects if isinstance(subject, Group) and not subject.parent), None)
+    if root is None or rank_of(reader.state, reader.kinds, root) is Rank.FRESH:
+        return Wait(WaitReason.NOT_ELIGIBLE, message, reasons=(WAITING_FOR_CALLER,))
+    count = headcount(reader.state, root)
+    message += f", while {root.title} is bound in part ({count.there} of {count.minimum})"
+    message += "; remove the label to let Berth place the rest"
+    return Wait(WaitReason.NOT_ELIGIBLE, message, reasons=(WAITING_FOR_CALLER, PARTLY_BOUND))
 
 
 def is_left_to_caller(wait: Wait | None) -> bool:
@@ -30,3 +55,33 @@ def left_alone(title: str, wait: Wait) -> CycleResult[Any]:
     """Return the result of an attempt on a key that is left to a caller."""
     error = PlacementError(Reason.RESERVED_BY_OTHER, f"{title} {wait.message}.", metadata={"why": WAITING_FOR_CALLER})
     return CycleResult(wait, error)
+
+
+def handed_to(context: ContextParts, waiter: Waiter, attempt_id: str, subject: Item | Group) -> CycleResult[Any]:
+    """Wake the caller for whom an attempt has reserved, and return the attempt's result."""
+    alone = context.reservations.of_item(subject.uid)
+    waiter.serve([alone] if alone else context.reservations.of_group(subject.uid))
+    context.attempts.record(attempt_id, CycleResult(Done.RESERVED, None))  # the next key of its class may fit too
+    until = context.reader.clock.monotonic() + RESERVED_RETRY_SECONDS if isinstance(subject, Group) else None
+    reason = WaitReason.RESERVED_FOR_OTHER
+    return left_alone(subject.title, Wait(reason, "is reserved for its caller", until, (reason.value,)))
+
+
+def refused_to(waiter: Waiter, error: PlacementError, subject: Item | Group) -> CycleResult[Any]:
+    """Give the caller the error of its quota, and return the attempt's result."""
+    waiter.fail(error)
+    wait = Wait(WaitReason.NOT_ELIGIBLE, "exceeds the quota of its caller", reasons=(WAITING_FOR_CALLER,))
+    return left_alone(subject.title, wait)
+
+
+def kept_for_expected(context: ContextParts, uid: str, placed: Iterable[Placed]) -> CycleResult[Any] | None:
+    """If the key's caller has yet to find this leader, keep the places until then and return the attempt's result."""
+    until = context.reader.waiters.expected.get(uid)
+    if until is None:
+        return None
+    seconds = until - context.reader.clock.monotonic()
+    for member in placed:
+        if candidate := context.state.candidates.get(member.candidate):
+            context.ingest.put_own(Hold(candidate.name).related(member.item), seconds)
+    context.ingest.flush_events()
+    return put_back(WaitReason.RESERVED_FOR_OTHER, "its place is kept until its caller finds the new leader", until)

@@ -10,6 +10,7 @@ from berth_server.api.results import ReasonCount
 from berth_server.framework.contracts import Lack
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.kind import Kind
+from berth_server.framework.plain_advice import in_words
 from berth_server.objects.candidate import Candidate, CandidateRef
 from berth_server.objects.clock import SECOND
 from berth_server.state.view import Rows, View
@@ -43,9 +44,22 @@ def group_miss_text(
     `totals` pairs the group's shortage of each resource with one member's request. `others` are the rejections that are
     not about resources.
     """
-    words = [_free(kind, *total) for total in totals] + [f"{reason.count} {reason.reason}" for reason in others]
+    words = [_free(kind, *total) for total in totals]
+    for rejected in others:
+        words.append(_ruled_out(kind, rejected, follows_others=bool(words)))
+    causes = "; ".join(words) or f"there are no {kind.messages.candidates.title()}"
     count = "1 member" if members == 1 else f"{'' if exact else 'up to '}{members} members"
-    return f"lacks {count}: {'; '.join(words) or kind.messages.none}"
+    return f"lacks {count}: {causes}"
+
+
+def _ruled_out(kind: Kind, rejected: ReasonCount, *, follows_others: bool) -> str:
+    """Return a clause such as `2 other Nodes are cordoned`."""
+    noun, verb = kind.messages.candidates.title(), "are"
+    if rejected.count == 1:
+        noun, verb = noun.removesuffix("s"), "is"
+    phrase = kind.messages.phrases.get(rejected.reason) or in_words(rejected.reason)
+    predicate = kind.advice.ruled_out(rejected.reason, rejected.count) or f"{verb} ruled out ({phrase})"
+    return f"{rejected.count} {'other ' if follows_others else ''}{noun} {predicate}"
 
 
 def _needs(kind: Kind, lack: Lack) -> str:

@@ -1,6 +1,7 @@
 """Builds the steps that the scheduling cycles of items and of trees share."""
 
 from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.cycle.reserve import Reserver
 from berth_server.placement.cycle.rivals import Rivals
 from berth_server.placement.cycle.warm_ups import WarmUps
@@ -13,4 +14,7 @@ class CycleParts:
         reader, telemetry = context.reader, context.telemetry
         self.warm_ups = WarmUps(reader, context.queue, telemetry.log)
         self.rivals = Rivals(reader, context.ingest)
-        self.reserver = Reserver(reader, context.reservations, context.attempts, context.decisions, telemetry)
+        self.quota = Quota(reader, context.reservations, context.given.reservations)
+        self.reserver = Reserver(
+            reader, context.reservations, context.attempts, context.decisions, telemetry, self.quota
+        )

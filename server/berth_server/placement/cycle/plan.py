@@ -27,12 +27,19 @@ from berth_server.placement.context import decision_results
 from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.cycle_result import RESERVED_FOR_OTHER, CycleResult, Done
 from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.context.waiters import Waiter
 from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.cycle.descriptions import check_owner, group_not_found, not_eligible, reservation_info
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.dry_run import answered, dry_run
 from berth_server.placement.cycle.evaluation import Evaluation, unschedulable, verdict_of_settled
-from berth_server.placement.cycle.left_to_callers import caller_wait, left_alone
+from berth_server.placement.cycle.left_to_callers import (
+    caller_wait,
+    handed_to,
+    kept_for_expected,
+    left_alone,
+    refused_to,
+)
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest
 from berth_server.queue.wait import Wait, WaitReason
@@ -64,6 +71,7 @@ class Planner:
     """Implements Plan and PlanBatch. Each item is decided atomically."""
 
     def __init__(self, context: ContextParts, cycle: CycleParts, post_filter: PostFilter) -> None:
+        self._context = context
         self._reader = context.reader
         self._reservations = context.reservations
         self._attempts = context.attempts
@@ -126,7 +134,7 @@ class Planner:
                 planned.append(request if isinstance(request, results.Failure) else await self.plan(request, earlier))
             except (PlacementError, CustomPluginError) as error:
                 failure = error if isinstance(error, PlacementError) else plugin_failed(error.plugin, str(error))
-                planned.append(results.Failure(failure.reason, failure.message, failure.metadata))
+                planned.append(results.Failure.of(failure))
         return planned
 
     def _cycle(self, item: Item, request: PlanRequest) -> _Result:
@@ -138,7 +146,7 @@ class Planner:
             return self._ineligible(cycle, why)
         if held := self._reservations.of_item(item.uid):
             return self._already_reserved(cycle, held, request)
-        if request.attempt_id and (wait := caller_wait([item])):
+        if request.attempt_id and (wait := caller_wait(self._reader, [item])):
             return left_alone(item.title, wait)
         if why := unjudged(self._reader.kind(item), item, cycle.view, cycle.profile):
             return self._ineligible(cycle, why)
@@ -160,7 +168,11 @@ class Planner:
         if request.attempt_id and (postponed := self._rivals.postponed(item.uid, placed, request.read.profile)):
             return postponed
 
-        # 6. Reserve. Binding is a separate call.
+        # 6. Reserve, for the caller that waits in line if there is one. Binding is a separate call.
+        if request.attempt_id and (waiter := self._reader.waiters.present.get(item.uid)):
+            return self._reserve_for(waiter, cycle, row, diagnosis, request)
+        if request.attempt_id and (kept := kept_for_expected(self._context, item.uid, placed)):
+            return kept
         return self._reserve(cycle, row, diagnosis, request)
 
     def _snapshot(self, item: Item, profile: str) -> Cycle:
@@ -216,6 +228,17 @@ class Planner:
         answer = answered(self._reader, cycle, diagnosis, results.Unschedulable(), verdict)
         wait = Wait(WaitReason.UNSCHEDULABLE, diagnosis.message, reasons=reasons)
         return CycleResult(wait, answer, decision_id=decision_id)
+
+    def _reserve_for(
+        self, waiter: Waiter, cycle: Cycle, row: int, diagnosis: results.Diagnosis, request: PlanRequest
+    ) -> _Result:
+        try:
+            result = self._reserve(cycle, row, diagnosis, PlanRequest(request.item, waiter.owner, hold=waiter.hold))
+        except PlacementError as error:
+            return refused_to(waiter, error, cycle.item)
+        if result.code is not Done.RESERVED:
+            return result
+        return handed_to(self._context, waiter, request.attempt_id, cycle.item)
 
     def _reserve(self, cycle: Cycle, row: int, diagnosis: results.Diagnosis, request: PlanRequest) -> _Result:
         with self._telemetry.tracer.span("reserve"):

@@ -4,17 +4,17 @@ It runs only for a key that a driver has popped. Dry runs, and Plan or ReserveGr
 """
 
 from collections.abc import Hashable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Protocol
 
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.assembly import ReadyTree
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.queue.wait import Wait, WaitReason
 
 
-@dataclass(frozen=True, slots=True)
-class PostFilterRequest:
+class PostFilterRequest(Frozen):
     """An attempt whose filters found no place. `message` says why."""
 
     preemptor: Item | ReadyTree
@@ -24,8 +24,7 @@ class PostFilterRequest:
     pause: Pause
 
 
-@dataclass(frozen=True, slots=True)
-class PostFilterResult:
+class PostFilterResult(Frozen):
     """The key stays unschedulable in any case."""
 
     suffix: str = ""

@@ -4,18 +4,15 @@ There is no await between the check and the reservation. A row is a candidate's 
 """
 
 from dataclasses import dataclass
-from typing import Final
 
 from berth_server.api import results
 from berth_server.api.decisions import Basis
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import PlanRequest, ReadOptions, ReleaseRequest, ReserveRequest
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.eligibility import Ineligible
 from berth_server.framework.kind import Kind
-from berth_server.framework.recheck import CandidateGone, Rejected, recheck, unjudged
+from berth_server.framework.recheck import unjudged
 from berth_server.objects.candidate import CandidateRef
-from berth_server.objects.item import Item
 from berth_server.placement.context import decision_results
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.cycle_result import CONFLICT, CycleResult, Done
@@ -28,15 +25,13 @@ from berth_server.placement.cycle.descriptions import (
     conflict,
     not_eligible,
     reservation_info,
-    stale_item,
+    stale_target,
 )
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
-from berth_server.placement.cycle.quota import check_quota
+from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.cycle.rows import rejection_at
+from berth_server.placement.cycle.validity import invalidity
 from berth_server.state.reservations import End, Reservation, Reservations, State
-
-_ONLY_WHEN_PLACED: Final = {("PodTopologySpread", "TopologySpread"), ("InterPodAffinity", "PodAffinity")}
-"""Any Pod that comes or goes elsewhere can cause these. They end neither a running Pod nor a caller's reservation."""
 
 
 @dataclass(eq=False)
@@ -48,6 +43,7 @@ class Reserver:
     _attempts: Attempts
     _decisions: DecisionRing
     _telemetry: Telemetry
+    _quota: Quota
 
     async def reserve(self, request: ReserveRequest) -> results.ReserveResult:
         """Run the filters on the named candidate, then reserve it. A repeated call renews the hold."""
@@ -66,7 +62,7 @@ class Reserver:
             check_owner(reservation, request.owner)
         check_single(reservation)
         if reservation.state is not State.HELD:
-            raise _in_progress(reservation)
+            raise in_progress(reservation)
         self._reservations.drop(reservation, End.RELEASED)
         return True
 
@@ -96,7 +92,7 @@ class Reserver:
             error = conflict(item, cycle.view.columns.names[row], rejection_at(cycle, row, code))
             return CycleResult(CONFLICT, error)
         if not request.attempt_id:
-            check_quota(self._reader, self._reservations, (item,), request.owner)
+            self._quota.check((item,), request.owner, replaced=item.uid)
         assumed = cycle.reserve(row)
         recorded = decision_results.of_cycle(cycle, row, diagnosis or EMPTY_DIAGNOSIS)
         basis = Basis.CALLER if diagnosis is None else Basis.SNAPSHOT
@@ -110,6 +106,7 @@ class Reserver:
             wall=clock.wall(),
             profile=cycle.profile.name,
             assumed=assumed,
+            term=0.0 if request.attempt_id else request.hold,
         )
         reservation.decision_id = decision_id
         return CycleResult(Done.RESERVED, reservation)
@@ -125,60 +122,14 @@ class Reserver:
                 retry_after=0.0,
             )
         if held.state is not State.HELD:
-            raise _in_progress(held)
+            raise in_progress(held)
         row_of(cycle, request.candidate, self._reader.kind(item))
-        if (invalid := invalidity(self._reader, held)) is not None:
-            self._reservations.drop(held, invalid[0])
+        if (invalid := invalidity(self._reader, self._reservations, held)) is not None:
+            self._reservations.drop(held, invalid.end)
             self._telemetry.metrics.reservation_conflicts["reserve"].inc()
-            raise invalid[1]
-        self._reservations.renew(held, self._reader.clock.monotonic() + request.hold)
+            raise invalid.error
+        self._reservations.start_term(held, request.hold, self._reader.clock.monotonic())
         return held
-
-
-def invalidity(reader: Reader, reservation: Reservation) -> tuple[End, PlacementError] | None:
-    """Return how a reservation must end because it is no longer valid, and the error, or None if it is valid."""
-    item, candidate = reader.state.items.get(reservation.item.uid), reservation.candidate
-    if item is None or item.attempt != reservation.item.attempt:
-        return End.ITEM_CHANGED, stale_item(reservation.item)
-    why = reader.member_ineligibility(item) if reservation.group else reader.ineligibility(item)
-    if why is not None:
-        return End.ITEM_CHANGED, not_eligible(item, why)
-    if reservation.checked_generation == reader.state.generation:
-        return None  # nothing has changed since the filters accepted it
-    kind, cycle = reader.kind(item), cycle_of(reader, reservation)
-    match recheck(kind, cycle, candidate.uid, _waived(cycle, reservation)):
-        case Ineligible() as why:
-            return End.REJECTED, not_eligible(item, why)
-        case CandidateGone():
-            namesake = reader.state.candidate_named(item.pool, candidate.name)
-            uid = namesake.uid if namesake is not None and namesake.uid != candidate.uid else ""
-            return End.CANDIDATE_GONE, stale_target(item, candidate.ref, uid, kind)
-        case Rejected(row, code):
-            has_same_size = reader.state.candidates[candidate.uid].capacity == candidate.capacity
-            is_taken = code in cycle.profile.resolvable and has_same_size and item.spec == reservation.item.spec
-            error = conflict(item, candidate.name, rejection_at(cycle, row, code))
-            return End.TAKEN if is_taken else End.REJECTED, error
-    return None
-
-
-def cycle_of(reader: Reader, reservation: Reservation) -> Cycle:
-    """Start a cycle for a reserved item.
-
-    A lasting reservation ignores nominees, as a running item does. A preemptor that needs its place ends it. Any other
-    would be counted twice, because its victims are still there.
-    """
-    state = reader.state
-    cycle = reader.new_cycle(state.items[reservation.item.uid], reservation.profile)
-    if cycle.view.nominees and (reservation.is_callers or reservation.pre_bound):
-        return Cycle(cycle.profile, cycle.item, state.view(cycle.item, state.holds.nominees()))
-    return cycle
-
-
-def _waived(cycle: Cycle, reservation: Reservation) -> tuple[int, ...]:
-    if not reservation.is_callers:
-        return reservation.waived
-    reasons = enumerate(cycle.profile.reasons, 1)
-    return *reservation.waived, *(code for code, reason in reasons if reason in _ONLY_WHEN_PLACED)
 
 
 def row_of(cycle: Cycle, candidate: CandidateRef, kind: Kind) -> int:
@@ -196,18 +147,8 @@ def row_of(cycle: Cycle, candidate: CandidateRef, kind: Kind) -> int:
     return row
 
 
-def stale_target(item: Item, candidate: CandidateRef, uid: str, kind: Kind) -> PlacementError:
-    """Return the STALE_TARGET error. `uid` is the recreated candidate's UID, or "" if the candidate left the pool."""
-    now = f"has uid {uid} now" if uid else f"is not {kind.messages.describe(item.pool)} any more"
-    return PlacementError(
-        Reason.STALE_TARGET,
-        f"{candidate.name} {now}, it was {candidate.uid}: filter again.",
-        metadata={"candidate": candidate.name, "asked_uid": candidate.uid, "uid": uid},
-        retry_after=0.0,
-    )
-
-
-def _in_progress(reservation: Reservation) -> PlacementError:
+def in_progress(reservation: Reservation) -> PlacementError:
+    """Return the error for a call that needs a HELD reservation."""
     item = reservation.item
     return PlacementError(
         Reason.BIND_IN_PROGRESS,

@@ -51,7 +51,10 @@ def has_extender(state: ClusterState, kind: str) -> bool:
 
 
 class Rivals:
-    """Not thread-safe."""
+    """Postpones a placement while another scheduler may be binding to the same freed capacity.
+
+    A key gives way for at most MAX_YIELD_SECONDS in a row, so a stream of rivals cannot starve it.
+    """
 
     def __init__(self, reader: Reader, ingest: Ingest) -> None:
         ingest.subscribe(self._updated)
@@ -155,9 +158,10 @@ class Sharing:
         self._own, self._foreign = set[tuple[str, str]](), set[tuple[str, str]]()
 
     def add(self, item: Item) -> None:
-        """Note an item's candidate."""
-        if _competes(item):
-            is_ours = self._reader.kind(item).eligibility.is_ours(item)
+        """Note an item's candidate. An item from before routing counts as Berth's, because it is bound already."""
+        eligibility = self._reader.kind(item).eligibility
+        if _competes(item) and not eligibility.is_exempt(item):
+            is_ours = eligibility.is_replacement_ours(item)
             (self._own if is_ours else self._foreign).add((item.kind, item.assigned_name))
 
     def unguarded(self) -> int:

@@ -2,7 +2,6 @@
 
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
@@ -12,6 +11,7 @@ from berth_server.api.ports.extender import MAX_PRIORITY
 from berth_server.framework.contracts import MAX_NODE_SCORE, CustomPluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.profile import Profile
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
@@ -24,8 +24,7 @@ SIGNATURE: Final = "Berth"
 UNKNOWN: Final = "node(s) were not yet known to Berth"
 
 
-@dataclass(frozen=True, slots=True)
-class Checks:
+class Checks(Frozen):
     """Evaluates an item on the candidates that its scheduler offers. `custom` has only the custom plugins."""
 
     _reader: Reader

@@ -5,7 +5,7 @@ guard runs the filters through which a hold can reject, and keeps only the rejec
 """
 
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
@@ -13,6 +13,7 @@ import numpy as np
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.profile import Profile
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
@@ -26,8 +27,7 @@ CLAIMED: Final = "node(s) had devices or volumes reserved through Berth"
 CONFLICTS: Final = "node(s) had a host port or affinity conflict with a Pod reserved through Berth"
 
 
-@dataclass(frozen=True, slots=True)
-class GuardFilters:
+class GuardFilters(Frozen):
     """The built-in filters through which a hold rejects, by what they compare."""
 
     capacity: Profile

@@ -7,13 +7,13 @@ cannot change the Pod's spec.
 
 import asyncio
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from functools import lru_cache, partial
 from typing import Final
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.objects.changes import FREEING, ChangeKind
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.resources import Identity
 from berth_server.objects.steps import ShortSteps
@@ -35,8 +35,7 @@ MIN_SAMPLE: Final = 100
 """kube-scheduler offers every feasible Node if there are fewer than this. Otherwise it may offer only a sample."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Waiting:
+class _Waiting(Frozen):
     """A rejected item."""
 
     item: Item

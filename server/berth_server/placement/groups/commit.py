@@ -17,20 +17,20 @@ from berth_server.groups.algorithm.recheck import is_same, placed_leaves, still_
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Outcome, Placed, Region
 from berth_server.groups.model.tree import leaves
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context import decision_results
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.quota import check_quota
+from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import End, MemberAssignment, Reservation, Reservations, Terms
 
 _Member = tuple[Region, Placed]
 
 
-@dataclass(frozen=True, slots=True)
-class GroupDecision:
+class GroupDecision(Frozen):
     """An evaluated tree."""
 
     request: ReserveGroupRequest
@@ -51,6 +51,7 @@ class GroupCommitter:
     _attempts: Attempts
     _decisions: DecisionRing
     _trees: Trees
+    _quota: Quota
     _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def record(self, decision: GroupDecision) -> str:
@@ -72,9 +73,8 @@ class GroupCommitter:
         held: list[Reservation] = []
         async with self._lock:
             if not request.attempt_id:
-                check_quota(
-                    self._reader, self._reservations, [member.item for member in decision.outcome.placed], request.owner
-                )
+                members = [member.item for member in decision.outcome.placed]
+                self._quota.check(members, request.owner, replaced=decision.ready.tree.uid)
             # A replay needs the state from before the reservations, so record the decision now. If the state has
             # changed since the evaluation started, a replay cannot repeat the decision, so record it after a successful
             # commit.
@@ -104,6 +104,7 @@ class GroupCommitter:
             self._reader.clock.monotonic() + request.hold,
             self._reader.clock.wall(),
             profile,
+            term=0.0 if request.attempt_id else request.hold,
         )
         # Keep the order of the decision, in which a member follows its affinity target even across PodGroups.
         regions = {member.item.uid: leaf.region for leaf in placed_leaves(outcome) for member in leaf.placed}

@@ -156,7 +156,7 @@ class GroupDescriber:
         why = self._reader.member_ineligibility(item)
         if why is not None:
             return not_eligible(item, why).message
-        return "another run of its workload goes first" if item.owners else "its retry delay has just ended"
+        return "it belongs to another run of its workload" if item.owners else "its retry delay has just ended"
 
     def _scheduled(self, uid: str) -> MemberResult | None:
         item = self._reader.state.items.get(uid)

@@ -18,7 +18,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.cycle.reserve import invalidity
+from berth_server.placement.cycle.validity import invalidity
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import End, Reservation, Reservations, State
 
@@ -26,7 +26,7 @@ from berth_server.state.reservations import End, Reservation, Reservations, Stat
 class _OutdatedError(Exception):
     """A hold is no longer valid. The message gives the reason."""
 
-    def __init__(self, message: str, end: End = End.REJECTED) -> None:
+    def __init__(self, message: str, end: End = End.ITEM_CHANGED) -> None:
         super().__init__(message)
         self.end = end
 
@@ -45,6 +45,13 @@ class GroupHolds:
         state = self._reader.state
         return [state.items[uid] for group in self._trees.below(root) for uid in state.groups.members(group)]
 
+    def unbound(self, root: Group) -> list[Reservation]:
+        """Return the members' reservations whose write is not sent, or may have to be sent again."""
+        reserved = filter(None, map(self._reservations.of_item, members_below(self._reader.state, root)))
+        return [
+            held for held in reserved if held.state.is_unsent or (held.outlasts_bind and held.state is not State.BOUND)
+        ]
+
     def own(self, root: Group, owner: str | None) -> list[Reservation]:
         """Return the tree's reservations, if any. Unless `owner` is None, they must belong to `owner`.
 
@@ -52,10 +59,10 @@ class GroupHolds:
         bound.
         """
         hold = self._reservations.of_group(root.uid)
-        some = hold or filter(None, map(self._reservations.of_item, members_below(self._reader.state, root)))
-        first = next((reservation for reservation in some if reservation.state.is_unsent), None)
-        if first is not None and owner not in (None, first.owner):
+        unbound = hold or self.unbound(root)
+        if unbound and owner not in (None, unbound[0].owner):
             raise reserved_by_other(root)
+        first = next((reservation for reservation in unbound if reservation.state.is_unsent), None)
         if first is not None and (not hold or first.state is State.PRE_BINDING):
             message = f"{root.title} is being bound: call BindGroup to wait for the result."
             raise PlacementError(Reason.BIND_IN_PROGRESS, message, metadata=about(root))
@@ -84,17 +91,19 @@ class GroupHolds:
             self._check_tree(await self._trees.assembled_in_steps(root, pause), held)
         except _OutdatedError as error:
             self._telemetry.metrics.reservation_conflicts[stage].inc()
-            if self._is_whole(held[0]):
-                self._reservations.drop_all(held, error.end)
+            if self._is_whole(held):
+                self._reservations.drop_group(root.uid, error.end)
             message = f"the hold of {root.title} is no longer valid: {error}. Reserve the group again."
             raise PlacementError(Reason.RESERVATION_CONFLICT, message, metadata=about(root), retry_after=0.0) from None
 
     def _check_member(self, held: Reservation) -> None:
-        if (invalid := invalidity(self._reader, held)) is not None:
-            raise _OutdatedError(_why_invalid(held, *invalid), invalid[0])
+        if self._reservations.get(held.id) is None or not held.state.is_unsent:
+            return  # `_check_tree` finds out whether the others have ended, or are being bound, with it
+        if (invalid := invalidity(self._reader, self._reservations, held)) is not None:
+            raise _OutdatedError(_why_invalid(held, invalid.end, invalid.error), invalid.end)
 
     def _check_tree(self, ready: ReadyTree | IncompleteTree | InvalidTree, held: Sequence[Reservation]) -> None:
-        if not self._is_whole(held[0]):
+        if not self._is_whole(held):
             raise _OutdatedError("it ended during the check")
         if not isinstance(ready, ReadyTree):
             raise _OutdatedError(ready.message)
@@ -120,11 +129,12 @@ class GroupHolds:
         try:
             context.placements(tree, ())
         except PinnedError:
-            raise _OutdatedError(f"{group.title} is no longer within one domain of {group.key}") from None
+            raise _OutdatedError(f"{group.title} is no longer within one domain of {group.key}", End.REJECTED) from None
         return count
 
-    def _is_whole(self, member: Reservation) -> bool:
-        return member in self._reservations.of_group(member.group)
+    def _is_whole(self, held: Sequence[Reservation]) -> bool:
+        """Whether the hold has neither ended nor been committed. A member that was bound late has only left it."""
+        return not set(held).isdisjoint(self._reservations.of_group(held[0].group))
 
 
 def _why_invalid(held: Reservation, end: End, error: PlacementError) -> str:

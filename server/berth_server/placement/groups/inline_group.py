@@ -7,7 +7,7 @@ or pending member of the same name. A member that is already assigned or reserve
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from copy import copy
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import chain, count, islice
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -20,6 +20,7 @@ from berth_server.groups.model.objects import GroupResource, group_of
 from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.objects.admission import SMALLEST_OBJECT, Admitted
 from berth_server.objects.declarations import FOREIGN_KINDS, Declaration, ForeignGroup, declaration_of_group
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.steps import ShortSteps
@@ -43,8 +44,7 @@ _Name = tuple[str, str]
 T = TypeVar("T", Group, Item)
 
 
-@dataclass(frozen=True, slots=True)
-class Draft:
+class Draft(Frozen):
     """The result of overlaying manifests on the cluster."""
 
     state: ClusterState
@@ -267,8 +267,9 @@ def _items(real: ClusterState, groups: Groups, given: Mapping[_Name, Item]) -> d
                 # Its quotas count the stored member already.
                 admitted = new.admitted and replace(new.admitted, charges=())
                 by_key[there.kind, there.name] = replace(new, uid=uid, arrival=there.arrival, admitted=admitted)
-    for name, item in by_key.items() if any(other.claims for other in groups) else ():
-        by_key[name] = replace(item, draft_group=groups.named(POD_GROUP, item.namespace, item.group or ""))
+    if any(other.claims for other in groups):
+        for name, item in by_key.items():
+            by_key[name] = replace(item, draft_group=groups.named(POD_GROUP, item.namespace, item.group or ""))
     if real.holds:
         # To decide whether a nominated Pod outranks a member, the state uses the priority of the member's group, or the
         # member's own priority if that group is not in the cluster. So copy the group's priority to each member.

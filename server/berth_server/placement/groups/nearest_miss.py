@@ -4,7 +4,7 @@ It uses only what the evaluation recorded, because a second evaluation could rea
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import numpy as np
 
@@ -16,14 +16,14 @@ from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.outcome import Outcome, OutcomeCode, Refused, Tried
 from berth_server.groups.model.tree import Leaf, Tree
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.placement.cycle.diagnosis import diagnose_rows, summarize
 from berth_server.placement.cycle.nearest_miss import group_miss_text
 from berth_server.state.view import Rows
 
 
-@dataclass(frozen=True, slots=True)
-class MemberRefusal:
+class MemberRefusal(Frozen):
     """Why no candidate was feasible for a member."""
 
     diagnosis: Diagnosis

@@ -8,6 +8,7 @@ the decision is no longer valid, the tree is evaluated again, up to TRIES times 
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import InitVar, dataclass, field, replace
+from functools import partial
 from typing import Final
 from weakref import WeakValueDictionary
 
@@ -30,7 +31,16 @@ from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.cycle_result import CycleResult, Done
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.descriptions import not_eligible, reservation_info
-from berth_server.placement.cycle.left_to_callers import caller_wait, is_left_to_caller, left_alone
+from berth_server.placement.cycle.left_to_callers import (
+    PARTLY_BOUND,
+    RESERVED_RETRY_SECONDS,
+    caller_wait,
+    handed_to,
+    is_left_to_caller,
+    kept_for_expected,
+    left_alone,
+    refused_to,
+)
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.groups.commit import GroupCommitter, GroupDecision
@@ -38,20 +48,19 @@ from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.rejections import Rejections
 from berth_server.placement.groups.trees import Trees
+from berth_server.placement.groups.turns import try_each_run
 from berth_server.placement.groups.verdict import if_any_unjudged, if_unjudged
 from berth_server.queue.wait import Wait, WaitReason
-from berth_server.state.reservations import Reservation
+from berth_server.state.reservations import End, Reservation
 
 _Result = CycleResult[ReserveGroupResult]
-RESERVED_RETRY_SECONDS: Final = 1.0
-"""When another owner binds its reservations, no event wakes the remaining members of the tree."""
 TRIES: Final = 4
 """How many times a tree is evaluated before the call fails with RESERVATION_CONFLICT."""
 
 
 @dataclass(eq=False)
 class GroupPlacer:
-    """Implements ReserveGroup."""
+    """Implements ReserveGroup. One tree reserves at a time, so two gangs never keep a part of the capacity each."""
 
     context: InitVar[ContextParts]
     cycle: InitVar[CycleParts]
@@ -67,11 +76,12 @@ class GroupPlacer:
 
     def __post_init__(self, context: ContextParts, cycle: CycleParts) -> None:
         self._reader, self._reservations, self._attempts = context.reader, context.reservations, context.attempts
+        self._context = context
         self._tracer = context.telemetry.tracer
         self._warm_ups, self._rivals = cycle.warm_ups, cycle.rivals
         self._trees = Trees(self._reader)
         self._committer = GroupCommitter(
-            self._reader, self._reservations, self._attempts, context.decisions, self._trees
+            self._reader, self._reservations, self._attempts, context.decisions, self._trees, cycle.quota
         )
 
     async def reserve(self, request: ReserveGroupRequest) -> ReserveGroupResult:
@@ -80,11 +90,12 @@ class GroupPlacer:
         self._attempts.of(request.attempt_id)
         top = await self._trees.find(request.what, request.read)
         root = self._trees.root(top)
+        member = "" if request.attempt_id else self._trees.member_uid(request.what)
         async with self._locks.setdefault("" if root is None else root.uid, asyncio.Lock()):
             with self._tracer.span("group_cycle"):
                 size = 0
                 for _ in range(TRIES):
-                    result = await self._cycle(top, request)
+                    result = await self._cycle(top, request, member)
                     wait = result.outcome
                     if not isinstance(wait, Wait) or wait.reason is not WaitReason.CONFLICT:
                         break
@@ -114,12 +125,15 @@ class GroupPlacer:
         """Whether an attempt on the tree would reserve capacity now. Changes nothing."""
         pause = ShortSteps(self._reader.clock)
         ready = await self._trees.assembled_in_steps(root, pause)
-        if not isinstance(ready, ReadyTree) or self._foreign_member(ready) or _caller_wait(ready):
+        if isinstance(ready, ReadyTree):
+            ready = await self._planner.next_run(ready, "", pause)
+        if not isinstance(ready, ReadyTree) or self._foreign_member(ready) or self._left_alone(ready):
             return False
         outcome = await evaluate(self._trees.context("", pause), ready.tree, skip=True)
         return outcome.fits and not await if_unjudged(self._reader, outcome.placed, "", pause)
 
-    async def _cycle(self, top: Group | IncompleteTree, request: ReserveGroupRequest) -> _Result:
+    async def _cycle(self, top: Group | IncompleteTree, request: ReserveGroupRequest, member: str) -> _Result:
+        """Place the run of the `member` with this UID, or else any run of the tree."""
         reader, pause = self._reader, self._attempts.steps(request.attempt_id)
         began, generation = (reader.clock.wall(), reader.clock.monotonic()), reader.state.generation
 
@@ -130,15 +144,17 @@ class GroupPlacer:
             return renewed
 
         # 2. Assemble the tree. Stop if it is incomplete or invalid, or if it is not ours to place.
-        ready = await self._trees.assembled_in_steps(top, pause)
+        ready = await self._trees.assembled_in_steps(top, pause, member)
         if not isinstance(ready, ReadyTree):
             plan = self._planner.not_evaluated(ready)
             wait = Wait(WaitReason.NOT_ELIGIBLE, plan.message, reasons=(plan.reason,))
             return CycleResult(wait, ReserveGroupResult(plan))
+        if ready.runs and not member:
+            return await try_each_run(ready.runs, partial(self._cycle, top, request))
         if error := self._foreign_member(ready):
             return CycleResult(Wait(WaitReason.NOT_ELIGIBLE, error.message, reasons=(error.metadata["why"],)), error)
-        if attempt and (left := _caller_wait(ready)):
-            return left_alone(ready.objects[ready.tree.uid].title, left)
+        if attempt and (left := self._left_alone(ready)):
+            return left
 
         # 3. Filter and Score the members, on a trial.
         profile, planner, members = request.read.profile, self._planner, _pending(ready)
@@ -167,12 +183,36 @@ class GroupPlacer:
             return postponed
 
         # 6. Reserve all placed members, or none if the cluster changed meanwhile.
+        if attempt and (for_caller := await self._for_caller(decision, plan, pause)):
+            return for_caller
         held = await self._commit(decision, pause)
         if held is None:
             return CycleResult(Wait(WaitReason.CONFLICT, size=_size(ready)), ReserveGroupResult(plan))
         self._decided(ready, outcome)
         answer = self._held_by(plan, held, request)
         return CycleResult(Done.RESERVED, answer, decision_id=held[0].decision_id)
+
+    def _left_alone(self, ready: ReadyTree) -> _Result | None:
+        wait = caller_wait(self._reader, [*ready.objects.values(), *_pending(ready)])
+        return None if wait is None else left_alone(ready.objects[ready.tree.uid].title, wait)
+
+    async def _for_caller(self, decision: GroupDecision, plan: PlanGroupResult, pause: Pause) -> _Result | None:
+        """End an attempt whose tree fits, unless the tree is the driver's. A caller can come or go at every pause."""
+        ready, request = decision.ready, decision.request
+        root, present = ready.objects[ready.tree.uid], self._reader.waiters.present
+        waiter = present.get(root.uid)
+        if waiter is None:
+            return self._left_alone(ready) or kept_for_expected(self._context, root.uid, decision.outcome.placed)
+        own = replace(request, owner=waiter.owner, hold=waiter.hold, attempt_id="")
+        try:
+            held = await self._commit(replace(decision, request=own), pause)
+        except PlacementError as error:
+            return refused_to(waiter, error, root)
+        if held is None or present.get(root.uid) is not waiter:
+            self._reservations.drop_all(held or (), End.RELEASED)
+            return CycleResult(Wait(WaitReason.CONFLICT, size=_size(ready)), ReserveGroupResult(plan))
+        self._decided(ready, decision.outcome)
+        return handed_to(self._context, waiter, request.attempt_id, root)
 
     async def _commit(self, decision: GroupDecision, pause: Pause) -> list[Reservation] | None:
         """Commit the decision, and record on each reservation which rejections the check before its bind must ignore.
@@ -203,7 +243,7 @@ class GroupPlacer:
             return None
         await self._holds.confirm(root, held, "reserve")
         for reservation in held:
-            self._reservations.renew(reservation, self._reader.clock.monotonic() + request.hold)
+            self._reservations.start_term(reservation, request.hold, self._reader.clock.monotonic())
         snapshot, message = self._reader.snapshot_of_all(), f"{root.title} is reserved"
         plan = PlanGroupResult(snapshot, GroupOutcome.FITS, message=message, verdict=PLACED)
         return CycleResult(Done.NOTHING, replace(self._held_by(plan, held, request), renewed=True))
@@ -266,16 +306,14 @@ def _why_not_evaluated(outcome: Done | Wait) -> tuple[str, str]:
             return GroupOutcome.SCHEDULER_ERROR.value, outcome.message
         case Wait(reason=WaitReason.NOT_ELIGIBLE | WaitReason.NOT_JUDGED) if not is_left_to_caller(outcome):
             return outcome.reasons[0], outcome.message
+        case Wait(reasons=reasons) if PARTLY_BOUND in reasons:
+            return reasons[0], f"it {outcome.message}"
         case _:
             return "", ""
 
 
 def _pending(ready: ReadyTree) -> list[Item]:
     return [item for leaf in leaves(ready.tree) for item in leaf.pending]
-
-
-def _caller_wait(ready: ReadyTree) -> Wait | None:
-    return caller_wait([*ready.objects.values(), *_pending(ready)])
 
 
 def _size(ready: ReadyTree) -> int:

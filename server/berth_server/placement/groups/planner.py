@@ -45,6 +45,8 @@ class GroupPlanner:
         if not isinstance(ready, ReadyTree):
             plan = self.not_evaluated(ready)
             return replace(plan, verdict=refusal or plan.verdict)
+        if isinstance(what, GroupRef):
+            ready = await self.next_run(ready, read.profile, pause)
         context = self._trees.context(read.profile, pause)
         if isinstance(what, InlineGroup):
             await check_size(context, ready.tree, "inline_group")
@@ -53,6 +55,13 @@ class GroupPlanner:
         plan = replace(plan, verdict=refusal or await self.verdict(ready, outcome, read.profile, pause))
         member = _named_member(what, draft)
         return plan if member is None else replace(plan, left_out=left_out(plan).get(member))
+
+    async def next_run(self, ready: ReadyTree, profile: str, pause: Pause) -> ReadyTree:
+        """Return the tree with the first of its overlapping runs that fits, or else as it is."""
+        async for run in self._trees.each_run(ready, pause):
+            if (await evaluate(self._trees.context(profile, pause), run.tree, skip=True)).fits:
+                return run
+        return ready
 
     async def verdict(self, ready: ReadyTree, outcome: Outcome, profile: str, pause: Pause) -> Verdict:
         """Return the verdict on an evaluated tree that the API server would admit."""

@@ -1,6 +1,6 @@
 """Looks up the group that a request refers to, and assembles its tree from the current state."""
 
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 
 from berth_server.api.errors import PlacementError, Reason, invalid_field, not_watched
 from berth_server.api.requests import ExistingItem, GroupRef, InlineGroup, ReadOptions
@@ -58,30 +58,46 @@ class Trees:
         """Assemble the tree that a request names or gives as manifests. Raises the same PlacementErrors as `find`."""
         if not isinstance(what, InlineGroup):
             root = await self.find(what, read)
-            return await self.assembled_in_steps(root, pause), Draft(self._reader.state, root)
+            return await self.assembled_in_steps(root, pause, self.member_uid(what)), Draft(self._reader.state, root)
         self.check_followed()
         await self._reader.require_view(read)
         draft = await draft_of(self._reader, what)
         return self._assembled(draft.state, draft.root), draft
+
+    def member_uid(self, what: GroupRef | ExistingItem) -> str:
+        """Return the UID of the member that a request names, or "" if it names a group."""
+        return self._reader.state.item_uids.get((what.kind, what.namespace, what.name), "")
 
     def assembled(self, found: Group | IncompleteTree) -> ReadyTree | IncompleteTree | InvalidTree:
         """Assemble the current tree that a group belongs to."""
         return self._assembled(self._reader.state, self._root_now(found))
 
     async def assembled_in_steps(
-        self, found: Group | IncompleteTree, pause: Pause
+        self, found: Group | IncompleteTree, pause: Pause, member: str = ""
     ) -> ReadyTree | IncompleteTree | InvalidTree:
         """Like `assembled`, but yields to the event loop at intervals.
 
-        Members that are added meanwhile are left out, and the returned members may be outdated.
+        Members that are added meanwhile are left out, and the returned members may be outdated. See Roster for
+        `member`.
         """
         state, root = self._reader.state, self._root_now(found)
-        roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated)
-        for some in chunks(members_below(state, root) if isinstance(root, Group) else ()):
+        roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated, member=member)
+        if not isinstance(root, Group):
+            return root
+        for some in chunks(members_below(state, root)):
             roster.add(some)
             await pause()
-        root = self._root_now(root) if isinstance(root, Group) else root
-        return assemble_from(state, root, roster) if isinstance(root, Group) else root
+        now = self._root_now(root)
+        if isinstance(now, Group) and now.name != root.name:
+            return await self.assembled_in_steps(now, pause, member)  # the roster has the members under the old name
+        return assemble_from(state, now, roster) if isinstance(now, Group) else now
+
+    async def each_run(self, ready: ReadyTree, pause: Pause = never) -> AsyncIterator[ReadyTree]:
+        """Yield the tree once for each of `ready.runs` that is complete."""
+        for members in ready.runs:
+            run = await self.assembled_in_steps(ready.objects[ready.tree.uid], pause, members[0])
+            if isinstance(run, ReadyTree):
+                yield run
 
     def _root_now(self, root: Group | IncompleteTree) -> Group | IncompleteTree | InvalidTree:
         if isinstance(root, Group):
@@ -107,6 +123,11 @@ class Trees:
         root = self._root_now(found)
         return root if isinstance(root, Group) else None
 
+    def root_of_member(self, item: Item) -> Group | None:
+        """Like `root`, for the tree that an item belongs to, if any."""
+        group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
+        return group and self.root(group)
+
     def below(self, group: Group) -> Iterator[Group]:
         """Yield a group and its descendants, down to the maximum depth of a tree."""
         return below(self._reader.state, group)
@@ -125,6 +146,8 @@ class Trees:
     # --- by name --------------------------------------------------------------------------------------------------
 
     def _named(self, ref: GroupRef) -> Group:
+        if ref.kind == POD_GROUP and ref.uid and (run := self._reader.gang_run(ref.namespace, ref.name, ref.uid)):
+            return run
         group = self._reader.state.groups.named(ref.kind, ref.namespace, ref.name)
         metadata = {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
         if group is None:

@@ -15,11 +15,14 @@ from functools import partial
 from math import inf
 from typing import Final
 
+import msgspec
+
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import SECOND
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.steps import ShortSteps
@@ -47,6 +50,8 @@ RETRY_SECONDS: Final = (0.2, 1.0, 3.0)
 """The pauses after a failed write. After the last, the preemptor gets a new plan instead."""
 HOLD_SECONDS: Final = 60.0
 """How long capacity stays held after the last victim has gone, if the preemptor is not tried."""
+GIVE_WAY_SECONDS: Final = 15.0
+"""Longer than the backoff of the higher priority that must plan first."""
 DID_NOT_FIT: Final = "the freed capacity did not make it fit"
 _REVIEW_SHARE: Final = 0.02
 """The share of the time that reviews may take. In a busy cluster, nearly every event asks for one."""
@@ -73,8 +78,7 @@ def eviction_of(
     return Eviction({item.uid: item for item in unit.items}, writes, cause, charge, is_unit)
 
 
-@dataclass(eq=False, slots=True)
-class Ongoing:
+class Ongoing(Mutable, eq=False):
     """A preemption, from its decision until its members are scheduled or it is given up. The sets hold UIDs."""
 
     preemptor: Item | ReadyTree
@@ -87,12 +91,12 @@ class Ongoing:
     had_to_wait: bool
     tainted: frozenset[str] = frozenset()
     """The candidates that must have a taint before a victim is touched."""
-    evictions: list[Eviction] = field(default_factory=list)
-    intruders: dict[str, set[str]] = field(default_factory=dict)
+    evictions: list[Eviction] = msgspec.field(default_factory=list)
+    intruders: dict[str, set[str]] = msgspec.field(default_factory=dict)
     """The items of no higher priority that another scheduler has bound to its candidates, by candidate."""
     is_writing: bool = False
     """Whether the writes are under way, or will be retried."""
-    has_tried: asyncio.Event = field(default_factory=asyncio.Event)
+    has_tried: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
     """Set when the first try of its writes has ended."""
     failures: int = 0
     has_victims: bool = False
@@ -112,7 +116,10 @@ class Ongoing:
 
 @dataclass(eq=False)
 class Actuator:
-    """Subscribe `updated` to `Ingest`. Not thread-safe."""
+    """Owns each preemption from its plan until the preemptor is placed or gives up. A key has at most one.
+
+    Subscribe `updated` to `Ingest`.
+    """
 
     context: InitVar[ContextParts]
     _tasks: Tasks
@@ -135,6 +142,8 @@ class Actuator:
         self._departures = self._validator.departures
         self._timers = context.timers.deadlines(self._retry_or_end)
         """When each preemption retries its writes, or else stops holding capacity."""
+        self.giving_way = context.timers.deadlines(self._wake)
+        """The keys that must not preempt for the moment, because a higher priority has taken over their victims."""
         self._reviews = context.timers.deadlines(self._start_review)
         self._next_review = -inf
 
@@ -150,7 +159,9 @@ class Actuator:
         for other in dict.fromkeys(filter(None, earlier)):
             is_own = other.uid == subject_of(preemptor).uid
             if is_own and not plan.victims:
-                has_victims, other.has_victims = other.has_victims, False
+                # This plan continues the earlier one, so the metric counts the two once.
+                has_victims = other.has_victims
+                other.has_victims = False
             self.end(other, DID_NOT_FIT if is_own else "its group has changed")
         for item in pending:
             if item.uid in names:
@@ -162,7 +173,9 @@ class Actuator:
             self._evictor.begin(eviction)
         self._limits.take(len(plan.items), self._reader.clock.monotonic())
         ongoing = self._track(preemptor, plan, profile)
-        ongoing.evictions, ongoing.is_writing, ongoing.has_victims = evictions, True, has_victims
+        ongoing.evictions = evictions
+        ongoing.is_writing = True
+        ongoing.has_victims = has_victims
         dry_run = asyncio.create_task(self._bind_check.dry_run(ongoing.uid, plan))
         self._tasks.add(dry_run)
         self._tasks.start(self._write(ongoing, [dry_run, *self._dry_runs]), f"preempt for {ongoing.uid}")
@@ -301,6 +314,7 @@ class Actuator:
         )
 
     def _written(self, ongoing: Ongoing, why: str | None) -> None:
+        """Retry, call off or await a preemption. `why` is the result of `_try_writes`."""
         is_refused = any(eviction.is_refused for eviction in ongoing.evictions)
         has_evicted = any(eviction.is_committed for eviction in ongoing.evictions)
         if (is_refused or has_evicted) and not (ongoing.is_counted or ongoing.has_progress):
@@ -311,6 +325,8 @@ class Actuator:
             self._set_timer(ongoing, RETRY_SECONDS[ongoing.failures])
             ongoing.failures += 1
             return
+        if why and not has_evicted and self._is_ahead_of_heir(ongoing):
+            self.giving_way.set(ongoing.uid, self._reader.clock.monotonic() + GIVE_WAY_SECONDS)
         self._conclude(ongoing)
         if not self._is_current(ongoing):
             return
@@ -327,6 +343,16 @@ class Actuator:
             self._telemetry.metrics.preemption_budget_violations.inc(ongoing.plan.cost.violations)
         self._displace(ongoing)
         self._wake_if_drained(ongoing)
+
+    def _is_ahead_of_heir(self, ongoing: Ongoing) -> bool:
+        """Whether a higher priority counts on its victims, but is behind it in the queue.
+
+        A partly bound gang goes first. Both are now called off, and in that order would repeat their plans for ever.
+        """
+        sharing = (other for item in ongoing.plan.items for other in self._awaiting.get(item.uid, ()))
+        heirs = (self._queue.key(other.uid) for other in sharing if other.plan.priority > ongoing.plan.priority)
+        own = self._queue.key(ongoing.uid)
+        return own is not None and any(heir is not None and own.order < heir.order for heir in heirs)
 
     def _conclude(self, ongoing: Ongoing) -> None:
         evictions, ongoing.evictions = ongoing.evictions, []
@@ -405,7 +431,9 @@ class Actuator:
         if self.ongoing and (is_resized or any(event.change not in _HARMLESS for event in change.events)):
             self._review_soon()
         removed = {event.subject for event in change.events if event.change is ChangeKind.CANDIDATE_REMOVED}
-        for ongoing in list(self.ongoing.values()) if removed else ():
+        if not removed:
+            return
+        for ongoing in list(self.ongoing.values()):
             if any(
                 member.candidate in removed and member.item.uid in ongoing.waiting for member in ongoing.plan.placed
             ):

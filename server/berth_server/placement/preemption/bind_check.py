@@ -25,7 +25,7 @@ HOLD_SECONDS: Final = 2.0
 
 @dataclass(eq=False)
 class BindCheck:
-    """Tries the binding of one member of each plan. Not thread-safe."""
+    """Tries the binding of one member of each plan."""
 
     _reader: Reader
     _dispatcher: Dispatcher

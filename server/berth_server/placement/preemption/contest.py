@@ -194,7 +194,7 @@ class Contest:
 
     def _is_replaced(self, victim: Item) -> bool:
         """Whether a controller will hand another scheduler a copy of the victim that no guard keeps away."""
-        is_theirs = bool(victim.owners) and not self._reader.kind(victim).eligibility.is_ours(victim)
+        is_theirs = bool(victim.owners) and not self._reader.kind(victim).eligibility.is_replacement_ours(victim)
         return is_theirs and self._is_unguarded(victim)
 
     def _is_unguarded(self, rival: Item) -> bool:

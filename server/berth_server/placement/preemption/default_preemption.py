@@ -6,7 +6,6 @@ The rules of eligibility and the messages are those of kube-scheduler 1.38. `pla
 
 import asyncio
 from collections.abc import Hashable
-from dataclasses import dataclass
 from typing import Final
 
 from typing_extensions import override
@@ -19,10 +18,12 @@ from berth_server.framework.recheck import Rejected, refilter
 from berth_server.groups.model.assembly import MAX_DEPTH, ReadyTree, members_below
 from berth_server.groups.model.declared import is_unreadable
 from berth_server.groups.model.outcome import Placed
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.cycle.left_to_callers import caller_wait
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.preemption.actuator import DID_NOT_FIT, Actuator, Ongoing, subject_of
 from berth_server.placement.preemption.bind_check import BindCheck
@@ -50,8 +51,7 @@ LATER_SECONDS: Final = 300.0
 _NEVER: Final = "not eligible due to preemptionPolicy=Never."
 
 
-@dataclass(frozen=True, slots=True)
-class _Ending:
+class _Ending(Frozen):
     """What preemption adds to a wait. With `own`, it applies to this preemptor alone."""
 
     text: str
@@ -62,7 +62,7 @@ class _Ending:
 
 
 class DefaultPreemption(PostFilter):
-    """Implements `PostFilter`, and builds the parts that evict. Not thread-safe."""
+    """Implements `PostFilter`. Preemptors plan one at a time, so that each plan sees the earlier victims."""
 
     def __init__(
         self,
@@ -141,6 +141,8 @@ class DefaultPreemption(PostFilter):
     async def run(self, request: PostFilterRequest) -> PostFilterResult:
         async with self._lock:
             self.resume()
+            if not self._is_wanted(request.preemptor):
+                return PostFilterResult(shared=False)
             verdict = await self._waits(request) or await self._plan_again(request)
         if verdict is None:
             return PostFilterResult()
@@ -148,6 +150,11 @@ class DefaultPreemption(PostFilter):
         return PostFilterResult(_suffix(request, verdict.text), not verdict.own, verdict.reason, until)
 
     # --- eligibility ----------------------------------------------------------------------------------------------
+
+    def _is_wanted(self, preemptor: Item | ReadyTree) -> bool:
+        """Nothing is evicted for what is left to a caller, unless that caller waits for it now."""
+        groups = () if isinstance(preemptor, Item) else preemptor.objects.values()
+        return not caller_wait(self._reader, [*groups, *pending_of(preemptor)], only_present=True)
 
     async def _waits(self, request: PostFilterRequest) -> _Ending | None:
         """Return a verdict if the preemptor must wait for earlier victims. Otherwise it must plan."""
@@ -254,7 +261,7 @@ class DefaultPreemption(PostFilter):
             return _Ending(refusal, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, own=True)
         generation = self._reader.state.generation
         why = await self._validator.objection(preemptor, plan, profile, pause)
-        if why or not self._reader.replica.leader or not self._is_available(plan):
+        if why or not self._reader.replica.leader or not self._is_available(plan) or not self._is_wanted(preemptor):
             return _Ending(why or "the cluster has changed", WaitReason.PREEMPTION_BLOCKED, SOON_SECONDS, own=True)
         return self._start(request, plan, is_exact=generation == self._reader.state.generation)
 
@@ -291,6 +298,9 @@ class DefaultPreemption(PostFilter):
 
     def _limited(self, request: PostFilterRequest) -> _Ending | None:
         uid, now = subject_of(request.preemptor).uid, self._reader.clock.monotonic()
+        if uid in self.actuator.giving_way:
+            text = "a higher priority has taken over its victims, and plans first"
+            return _Ending(text, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, own=True)
         if (at := self._limits.repeat_allowed_at(uid)) > now:
             self._telemetry.metrics.preemptions_limited["repeats"].inc()
             text = f"paused, because it has preempted {self._limits.repeats(uid)} times and was not scheduled"

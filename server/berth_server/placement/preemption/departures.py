@@ -7,11 +7,11 @@ monotonic seconds.
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
 from math import inf
 from typing import Final
 
 from berth_server.objects.clock import SECOND
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.related import RelatedKey
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
@@ -23,8 +23,7 @@ BUDGET_MEMORY_SECONDS: Final = 120.0
 """For this long after an eviction, it counts against a budget whose status has not changed."""
 
 
-@dataclass(eq=False, slots=True)
-class BudgetCharge:
+class BudgetCharge(Mutable, eq=False):
     """The evictions of one victim unit, which the status of its budgets may not show yet."""
 
     budgets: Mapping[RelatedKey, tuple[int, int]]
@@ -33,7 +32,7 @@ class BudgetCharge:
 
 
 class Departures:
-    """Subscribe `updated` to `Ingest`. Not thread-safe."""
+    """Follows victims until they are gone, so that no plan evicts one twice. Subscribe `updated` to `Ingest`."""
 
     def __init__(self, reader: Reader, timeout: float, timers: Timers, left: Callable[[str], None]) -> None:
         self._reader = reader

@@ -5,13 +5,15 @@ members of a unit of mode `all` follow, whatever happens to the preemptor. `mark
 """
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
 from math import inf
 from typing import Final
 
+import msgspec
+
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ObjectRef, OutcomeUnknownError
+from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.item import Item
 from berth_server.objects.writes import EvictionWrites, Write
 from berth_server.placement.context.reader import Reader
@@ -29,8 +31,7 @@ PROTECTION_SECONDS: Final = 600.0
 _LATE_SECONDS: Final = 10.0
 
 
-@dataclass(frozen=True, slots=True)
-class EvictionCause:
+class EvictionCause(Frozen):
     """The content of the victims' Events."""
 
     note: str
@@ -38,8 +39,7 @@ class EvictionCause:
     decision_id: str = ""
 
 
-@dataclass(eq=False, slots=True)
-class Eviction:
+class Eviction(Mutable, eq=False):
     """The eviction of one victim unit. The sets hold UIDs."""
 
     left: dict[str, Item]
@@ -49,17 +49,17 @@ class Eviction:
     charge: BudgetCharge
     is_unit: bool
     """Whether the items must all go once one has gone."""
-    announced: set[str] = field(default_factory=set)
-    touched: set[str] = field(default_factory=set)
+    announced: set[str] = msgspec.field(default_factory=set)
+    touched: set[str] = msgspec.field(default_factory=set)
     """The items on which the announcement may have been written."""
-    unsure: set[str] = field(default_factory=set)
+    unsure: set[str] = msgspec.field(default_factory=set)
     """The items whose removal had an unknown outcome."""
     is_committed: bool = False
     is_refused: bool = False
 
 
 class Evictor:
-    """Sends the writes of evictions. Not thread-safe."""
+    """Sends the writes of evictions. A unit that has lost one member is evicted whole."""
 
     def __init__(
         self,

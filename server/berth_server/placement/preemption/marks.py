@@ -6,12 +6,12 @@ members that are left have another digest, the unit has lost one, and the others
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from hashlib import sha256
 from typing import Final
 
 from berth_server.groups.model.assembly import members_below
 from berth_server.objects.clock import SECOND
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.units import disruption_root
@@ -21,8 +21,7 @@ LIFETIME_SECONDS: Final = 3600
 """After this time, an interrupted eviction is no longer completed: the group has probably recovered."""
 
 
-@dataclass(frozen=True, slots=True)
-class Interrupted:
+class Interrupted(Frozen):
     """The items to evict if `is_split`, and otherwise the items whose mark must be withdrawn."""
 
     items: list[Item]

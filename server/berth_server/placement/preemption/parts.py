@@ -35,6 +35,11 @@ class PreemptionParts:
         if self.post_filter is not None:
             self.post_filter.resume()
 
+    def end(self, uid: str, why: str, result: str) -> None:
+        """End the preemption of a queue key, if it has one. `result` is the label of the metric."""
+        if self.post_filter is not None and (ongoing := self.post_filter.actuator.ongoing.get(uid)):
+            self.post_filter.actuator.end(ongoing, why, result)
+
     def _in_flight(self) -> InFlight:
         flight, reservations = self.post_filter.in_flight() if self.post_filter else InFlight(), self._reservations
         return replace(flight, pre_binding=reservations.pre_binding(), revocable=reservations.of_callers())

@@ -21,6 +21,7 @@ from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.preemption import BLOCKING_FILTERS, blocking_keys, blocking_nodes, is_doomed
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.clock import SECOND
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import FORBIDDEN
@@ -44,8 +45,7 @@ LONG_WAIT_SECONDS: Final = 300
 """A plan that may take longer gives way to a quicker one. Ordinary grace periods are well below this."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Request:
+class _Request(Frozen):
     """The members to place. With `alone`, the tree only wraps an item without a group."""
 
     tree: Tree
@@ -59,8 +59,7 @@ class _Request:
     """The one member, if it is assigned already and wants to grow."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Limits:
+class _Limits(Frozen):
     """What a search must avoid, because an earlier result was not good enough."""
 
     seconds: float = inf

@@ -29,7 +29,7 @@ RECHECK_SECONDS: Final = 10.0
 
 @dataclass(eq=False)
 class Resizes:
-    """Subscribe `updated` to `Ingest`. Not thread-safe."""
+    """Preempts for the items whose resize is deferred. Subscribe `updated` to `Ingest`."""
 
     _planner: PreemptionPlanner
     _telemetry: Telemetry

@@ -38,7 +38,7 @@ _MAY_TAINT: Final = (ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_CHANGED)
 
 
 class Tainter:
-    """Candidates are named by UID. Not thread-safe."""
+    """Keeps the taint on exactly the candidates that preemptions need. It names them by UID."""
 
     def __init__(self, reader: Reader, ingest: Ingest, reconciler: Reconciler) -> None:
         self._reader = reader
@@ -88,7 +88,9 @@ class Tainter:
     async def remove_all(self) -> None:
         """Remove every taint before the process ends, because there may be no next leader."""
         self._is_stopping = True
-        for seconds in _LAST_PAUSES if self._reader.replica.leader else ():
+        if not self._reader.replica.leader:
+            return
+        for seconds in _LAST_PAUSES:
             if seconds:
                 await sleep(self._reader.clock, seconds)
             if await for_each({*self._tainted(), *self._written, *self._wanted}, self._confirm):

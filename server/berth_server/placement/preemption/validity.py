@@ -5,7 +5,7 @@ The check runs when the plan is adopted, and again just before the victims are r
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from berth_server.framework.contracts import Lifted, PluginError
 from berth_server.framework.eligibility import Ineligible
@@ -15,6 +15,7 @@ from berth_server.groups.model.assembly import ReadyTree, seat_of
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import leaves
 from berth_server.kinds.pod.preemption import is_doomed, released_soon
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
@@ -80,8 +81,7 @@ async def misfit(
     return ""
 
 
-@dataclass(frozen=True, slots=True)
-class Validator:
+class Validator(Frozen):
     """Compares plans with the current state. Changes nothing."""
 
     reader: Reader
@@ -171,10 +171,11 @@ class Validator:
 
     async def _has_same_needs(self, then: ReadyTree, plan: Preemption, pause: Pause) -> bool:
         """Whether the plan's members still bring each group as close to its minimum as they did."""
-        now = await Trees(self.reader).assembled_in_steps(then.objects[then.tree.uid], pause)
+        placed = {member.item.uid for member in plan.placed}
+        of_run = next((uid for run in then.runs for uid in run if uid in placed), "")
+        now = await Trees(self.reader).assembled_in_steps(then.objects[then.tree.uid], pause, of_run)
         if not isinstance(now, ReadyTree) or _specs(now) != _specs(then):
             return False
-        placed = {member.item.uid for member in plan.placed}
 
         def lacking(ready: ReadyTree) -> Counter[str]:
             return Counter(

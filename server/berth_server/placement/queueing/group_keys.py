@@ -174,10 +174,10 @@ class GroupKeys:
             return None
         seat = held or seat_of(self._reader.state, item)
         if seat is not None:
-            return item.group, seat, item.terminating or item.cancelled
+            return item.group, item.owner_uid, seat, item.terminating or item.cancelled
         if item.stage is Stage.TERMINAL:
             return item.group, None, has_succeeded(item)
-        return item.group, item.retried_by, item.spec, item.stage, item.terminating, item.cancelled
+        return item.group, item.owner_uid, item.retried_by, item.spec, item.stage, item.terminating, item.cancelled
 
     def _touch(self, leaf: Group | None) -> None:
         if leaf is not None:
@@ -200,7 +200,9 @@ class GroupKeys:
 
     def _released(self, uid: str) -> None:
         top = self._reader.state.groups.get(uid)
-        for leaf in () if top is None else self._leaves(top):
+        if top is None:
+            return
+        for leaf in self._leaves(top):
             self._touch(leaf)
 
     def _report(self, uid: str) -> None:
@@ -230,7 +232,9 @@ class GroupKeys:
     def _leaving_now(self, uid: str) -> frozenset[str]:
         state, top = self._reader.state, self._reader.state.groups.get(uid)
         uids: list[str] = []
-        for leaf in () if top is None else self._leaves(top):
+        if top is None:
+            return frozenset()
+        for leaf in self._leaves(top):
             waiting = self._waiting.get((leaf.namespace, leaf.name), ())
             if state.groups.size(leaf) > len(waiting):
                 uids += [member for member in state.groups.linked(leaf) if is_leaving(state, state.items[member])]
@@ -287,7 +291,7 @@ class GroupKeys:
         top, waiting = self._reader.state.groups.get(uid), self.waiting(uid)
         if top is None or fault_of(self._reader.state, top) or any(item.uid in self._delays for item in waiting):
             return None
-        is_left = caller_wait([*below(self._reader.state, top), *waiting])
+        is_left = caller_wait(self._reader, [*below(self._reader.state, top), *waiting])
         return None if is_left else signature(self._reader, top, waiting)
 
     def retry_now(self, uid: str) -> None:

@@ -6,9 +6,9 @@ from berth_server.framework.engine import Engines
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import merged_hints
 from berth_server.objects.changes import ChangeKind
-from berth_server.objects.item import PLACED_BY
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.cycle.left_to_callers import caller_wait
 from berth_server.placement.groups.rejections import HINTS
 from berth_server.placement.queueing.event_handlers import EventHandlers
 from berth_server.placement.queueing.group_keys import GroupKeys
@@ -52,7 +52,7 @@ class QueueingParts:
                 return self.keys.signature(uid)
             if item.group is not None or item.nominated or self._reader.kind(item).eligibility.settled(item):
                 return None
-            return None if PLACED_BY in item.labels else self._reader.signature(item)
+            return None if caller_wait(self._reader, [item]) else self._reader.signature(item)
         except PluginError:
             return None  # its attempt reports the error
 

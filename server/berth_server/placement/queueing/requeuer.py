@@ -98,7 +98,8 @@ class Requeuer:
             self._queue.rekey(key, self._reader.clock.monotonic())
         outcome, members = attempt.result.outcome, attempt.parts.values()
         if isinstance(outcome, Wait):
-            return outcome
+            has_nothing_left = key is None and outcome.reason is WaitReason.RESERVED_FOR_OTHER
+            return None if has_nothing_left else outcome
         if outcome is not Done.RESERVED or any(member.result.outcome is Done.RESERVED for member in members):
             return self._unfinished(attempt)
         if key is None:
@@ -190,6 +191,9 @@ class Requeuer:
             self._reporter.waits(item, wait.message, result.detail, reason=reason, decision_id=result.decision_id)
         elif reason is not None and attempt.is_group:
             self._reporter.group_waits(attempt.uid, wait.message, result.decision_id, reason)
+            for uid, own in (result.by_member or {}).items():
+                if own.message != wait.message:
+                    self._reporter.member_waits(uid, own.message, _status_reason(own, is_group=False) or "")
 
 
 def _status_reason(wait: Wait, *, is_group: bool) -> str | None:

@@ -41,6 +41,8 @@ class WorkQueue:
     popped: int = 0
     ended: int = 0
     """`popped` and `ended` count attempts since the server started."""
+    has_driver: bool = False
+    """Whether anybody has ever asked for keys."""
 
     async def pop(self, *, max_items: int, wait: float, lease: float) -> Sequence[results.PoppedItem]:
         """Pop the next keys, each for `lease` seconds. If there are none, wait up to `wait` seconds."""
@@ -56,6 +58,7 @@ class WorkQueue:
 
     def take(self, max_items: int, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
         """Pop up to `max_items` keys without waiting."""
+        self.has_driver = True
         now = self._reader.clock.monotonic()
         brake = None if self._health.is_well else self._brake
         keys = self._queue.pop(now, max_items, brake, ShortSteps(self._reader.clock).is_used_up)

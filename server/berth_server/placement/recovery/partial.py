@@ -28,7 +28,7 @@ REASON: Final = "GroupBelowMinCount"
 
 
 class PartialGroups:
-    """Finds partly bound groups when `check` is called, every few seconds. Only the leader writes. Not thread-safe."""
+    """Finds partly bound groups when `check` is called, every few seconds. Only the leader writes."""
 
     def __init__(
         self, reader: Reader, dispatcher: Dispatcher, telemetry: Telemetry, groups: GroupKeys, *, timeout: float

@@ -48,7 +48,7 @@ def lost(reader: Reader) -> Iterator[Item]:
 
 
 class Rescuer:
-    """Finds lost assignments when `check` is called, every few seconds. Only the leader writes. Not thread-safe."""
+    """Finds lost assignments when `check` is called, every few seconds. Only the leader writes."""
 
     def __init__(self, reader: Reader, reconciler: Reconciler, telemetry: Telemetry) -> None:
         self._reader = reader

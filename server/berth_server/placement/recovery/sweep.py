@@ -57,7 +57,7 @@ class Sweeper:
     def _fits(self, item: Item) -> bool:
         if item.uid in self._reader.state.reserved or not self._warm_ups.try_now(item.namespace, [item]):
             return False
-        if self._reader.ineligibility(item) is not None or caller_wait([item]):
+        if self._reader.ineligibility(item) is not None or caller_wait(self._reader, [item]):
             return False
         evaluation = Evaluation(self._reader, self._reader.new_cycle(item), engine=self._reader.engine("", item.kind))
         try:

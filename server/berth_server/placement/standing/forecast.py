@@ -6,7 +6,6 @@ about as long again as it has so far. A guess only chooses where to reserve; bac
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from math import inf
 
 import numpy as np
@@ -16,6 +15,7 @@ from typing_extensions import override
 from berth_server.groups.algorithm.context import Pause
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Requests
 from berth_server.state.cluster import ClusterState
 from berth_server.state.pool import Columns, Int64s
@@ -27,8 +27,7 @@ class OutdatedError(Exception):
     """A candidate was added or removed after the forecast was made."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Ends:
+class _Ends(Frozen):
     """The items of one pool that will end. The last four fields have one entry for each item."""
 
     columns: Columns

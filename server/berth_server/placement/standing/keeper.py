@@ -6,7 +6,7 @@ one member. Nothing is stored in the cluster: a new leader derives the reservati
 
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from math import inf
 from typing import Final
 
@@ -22,9 +22,10 @@ from berth_server.groups.algorithm.recheck import place_again, placed_leaves
 from berth_server.groups.model.assembly import ReadyTree, seat_of
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Leaf, Tree, leaves
-from berth_server.kinds.pod.model.neighbours import CLUSTER_AUTOSCALER, is_autoscaled, runs_program
+from berth_server.kinds.pod.model.neighbours import is_autoscaled, is_of_karpenter, runs_autoscaler
 from berth_server.kinds.pod.preemption import may_block
 from berth_server.objects.clock import SECOND
+from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
@@ -50,8 +51,7 @@ TRIES_A_CHECK: Final = 8
 _BISECTIONS: Final = 10
 
 
-@dataclass(frozen=True, slots=True)
-class _Plan:
+class _Plan(Frozen):
     """Where an owner is to go."""
 
     placed: list[tuple[Region, Placed]]
@@ -59,8 +59,7 @@ class _Plan:
     """Set if the owner waits for more than capacity: whether a placed item may be in its way."""
 
 
-@dataclass(slots=True)
-class _Progress:
+class _Progress(Mutable):
     """The history of one reservation. Times are monotonic seconds."""
 
     plan: _Plan
@@ -74,16 +73,14 @@ class _Progress:
     """The earliest expected start so far. Until then, waiting counts as progress."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Owner:
+class _Owner(Frozen):
     key: QueueKey
     subject: Item | Group
     tree: Tree
     members: list[Item]
 
 
-@dataclass(frozen=True, slots=True)
-class _Check:
+class _Check(Frozen):
     """What the steps of one check share."""
 
     config: QueueConfig
@@ -155,9 +152,10 @@ class StandingKeeper:
 
     async def _autoscaled(self, pause: ShortSteps) -> frozenset[str]:
         items = list(self._state.items.values())
-        is_running = bool(await pause.filtered(items, lambda item: runs_program(item, CLUSTER_AUTOSCALER)))
+        is_running = bool(await pause.filtered(items, runs_autoscaler))
         candidates = self._state.candidates.values()
-        return frozenset(node.uid for node in candidates if is_autoscaled(node, has_cluster_autoscaler=is_running))
+        has_autoscaler = is_running or any(map(is_of_karpenter, candidates))
+        return frozenset(node.uid for node in candidates if is_autoscaled(node, has_autoscaler=has_autoscaler))
 
     def _forget_past(self, config: QueueConfig) -> None:
         """Account for the reservations that the state has ended, and drop what has expired."""
@@ -297,7 +295,12 @@ class StandingKeeper:
             await pause()
             if reader.kind(item).eligibility.blockers(item, self._state.view(item), reader.profile_of(item)):
                 return None
-        return _Owner(key, subject, tree, members) if members and not caller_wait([subject, *members]) else None
+        owner = _Owner(key, subject, tree, members)
+        return owner if members and self._is_wanted(owner) else None
+
+    def _is_wanted(self, owner: _Owner) -> bool:
+        groups = self._trees.below(owner.subject) if isinstance(owner.subject, Group) else ()
+        return not caller_wait(self._reader, [*groups, *owner.members])
 
     async def _soonest(self, owner: _Owner, check: _Check) -> _Plan | None:
         """Return the placement that the forecast allows first, or None if the owner never fits on open candidates."""
@@ -349,7 +352,8 @@ class StandingKeeper:
         """Whether the members still wait and the candidates still exist, after the pauses of an evaluation."""
         items = (self._state.items.get(item.uid) for item in owner.members)
         waits = all(item is not None and not item.assigned and item.uid not in self._state.reserved for item in items)
-        return waits and all(member.candidate in self._state.candidates for _, member in plan.placed)
+        has_candidates = all(member.candidate in self._state.candidates for _, member in plan.placed)
+        return waits and has_candidates and self._is_wanted(owner)
 
     async def _context(
         self, check: _Check, seconds: float, blockers: Blockers, closed: frozenset[str] = frozenset()

@@ -5,11 +5,11 @@ have its own, so that a low one cannot use up the time of a high one. Times are 
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+
+from berth_server.objects.frozen import Mutable
 
 
-@dataclass(slots=True)
-class _InVain:
+class _InVain(Mutable):
     seconds: float
     last_kept: float
 

@@ -13,6 +13,7 @@ from typing import Final
 from berth_server.groups.model.succeeded import MEMBERS_SUCCEEDED
 from berth_server.groups.status.conditions import EVENTS, INVALID
 from berth_server.objects.conditions import SCHEDULER_ERROR, TRUE, OwnCondition, read_conditions
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.group import Group
 from berth_server.objects.timestamps import instant
 from berth_server.objects.writes import StatusPatch
@@ -34,8 +35,7 @@ Again = Callable[[str, float], None]
 """Schedules another reconcile of the group with this UID, after the given number of seconds."""
 
 
-@dataclass(slots=True)
-class _Sent:
+class _Sent(Mutable):
     """The state of a group's last status write."""
 
     at: float = -inf
@@ -46,7 +46,10 @@ class _Sent:
 
 @dataclass(eq=False)
 class GroupConditions:
-    """Not thread-safe."""
+    """Writes the conditions that were last offered for each group.
+
+    It never writes for an outdated version of the group, and never changes a `final` condition that is True.
+    """
 
     _reader: Reader
     _reconciler: Reconciler

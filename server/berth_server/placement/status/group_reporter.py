@@ -41,7 +41,7 @@ ELSEWHERE_SECONDS: Final = 5.0
 
 
 class GroupReporter:
-    """Reconciles the conditions of a whole tree at a time. Not thread-safe.
+    """Reconciles the conditions of a whole tree at a time.
 
     A group whose tree has no valid root is reconciled separately.
     """

@@ -12,7 +12,7 @@ item at a time, as the rate of messages allows, so the cost does not grow with t
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from math import inf
 from typing import Final
@@ -20,8 +20,9 @@ from typing import Final
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.recheck import recheck
 from berth_server.kinds.pod.eligibility import why_declined
-from berth_server.kinds.pod.writes import shows_reason
+from berth_server.kinds.pod.writes import RESERVED_BY_CALLER, shows_reason
 from berth_server.objects.conditions import SCHEDULER_ERROR, without_counts
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Stage, is_waiting
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
@@ -37,14 +38,12 @@ from berth_server.state.trial import Trial
 
 _WHAT: Final = "a status message"
 WAITING_FOR_CLAIMS: Final = "WaitingForClaims"
-RESERVED_BY_CALLER: Final = "Reserved"
 _WITHDRAWN: Final = Hold("", HoldCause.WITHDRAWN)
 NOTE_PAUSE_SECONDS: Final = 60.0
 _URGENT_PAUSE_SECONDS: Final = 1.0
 
 
-@dataclass(frozen=True, slots=True)
-class _Waiting:
+class _Waiting(Frozen):
     """Why an item waits. `reason` is as in `KindWrites.waiting`."""
 
     message: str
@@ -57,7 +56,7 @@ class _Waiting:
 
 
 class Reporter:
-    """Writes the status messages of pending items. Not thread-safe."""
+    """Shows in the status of each pending item why it waits. No decision waits for these writes."""
 
     def __init__(
         self,
@@ -95,6 +94,11 @@ class Reporter:
         waiting = _Waiting(message, reason, decision_id, awaits_termination(self._reader.state, members))
         self._unreported.update((item.uid, waiting) for item in members)
         self.schedule_messages()
+
+    def member_waits(self, uid: str, message: str, reason: str) -> None:
+        """Replace the message that `group_waits` has just queued for a member."""
+        if queued := self._unreported.get(uid):
+            self._unreported[uid] = replace(queued, message=message, reason=reason, decision_id="")
 
     def paused(self, items: Iterable[Item], message: str) -> None:
         """Queue a message for items that are not tried, because the binds of their workload are failing."""

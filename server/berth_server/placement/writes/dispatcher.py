@@ -41,7 +41,10 @@ STATUS_SLOTS: Final = 8
 
 
 class Dispatcher:
-    """Not thread-safe."""
+    """Sends each write once, in a slot of its lane and tenant, so that slow writes of one sort do not block others.
+
+    It never retries: only the sender knows whether a write is still right. The `Reconciler` retries status.
+    """
 
     def __init__(self, store: Store, writer: Writer, ingest: Ingest, clock: Clock, log: Log) -> None:
         self._store = store

@@ -7,7 +7,6 @@ called again before every try, so a retry never writes what has become outdated.
 import asyncio
 from collections.abc import Callable
 from contextvars import Context
-from dataclasses import dataclass
 from itertools import count
 from math import inf
 from typing import Any, Final
@@ -16,6 +15,7 @@ from typing_extensions import override
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ObjectRef, ThrottledError
 from berth_server.objects.clock import Clock, ScheduleWakeup
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.steps import STEP_SECONDS, ShortSteps
 from berth_server.observability.logging import Log
@@ -36,8 +36,7 @@ Key = tuple[str, str]
 Desired = Callable[[], WriteRequest[Any] | None]
 
 
-@dataclass(slots=True)
-class _Work:
+class _Work(Mutable):
     """Times are monotonic seconds."""
 
     desired: Desired
@@ -56,7 +55,10 @@ class _Work:
 
 
 class Reconciler(Timed):
-    """Not thread-safe."""
+    """Retries the write of each key until it succeeds, is no longer needed, or the key is forgotten.
+
+    A key waits in one line or is in flight, never both. Of the keys that are due, the most urgent lane goes first.
+    """
 
     def __init__(self, dispatcher: Dispatcher, clock: Clock, log: Log, schedule_wakeup: ScheduleWakeup) -> None:
         self._dispatcher = dispatcher

@@ -1,11 +1,12 @@
 """The writes that the scheduler sends, as values. Nothing is sent until a request gets to the `Dispatcher`."""
 
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from http import HTTPStatus
 from typing import Generic, TypeVar
 
 from berth_server.api.ports import KubeError, NotFoundError, ObjectRef, Outgoing, RefusedError, Store, Writer
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.resources import Identity
@@ -14,8 +15,7 @@ from berth_server.objects.writes import ObjectWrite, PatchObject, StatusPatch, W
 T = TypeVar("T")
 
 
-@dataclass(slots=True)
-class WriteRequest(Generic[T]):
+class WriteRequest(Mutable, Generic[T]):
     """One write to the object `ref`."""
 
     ref: ObjectRef

@@ -3,25 +3,24 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable, Hashable
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
 from typing import Final
 
 from berth_server.api.ports import STALL_SECONDS
 from berth_server.objects.clock import Clock
+from berth_server.objects.frozen import Mutable
 
 STALLED_TENANTS: Final = 8
 """How many tenants can stall with all their writes before other tenants wait."""
 
 
-@dataclass(slots=True)
-class _Tenant:
+class _Tenant(Mutable):
     slots: asyncio.Semaphore
     writes: int = 0
     """The number of writes that are in flight or waiting."""
 
 
 class WriteSlots:
-    """Allows `size` writes that have not stalled. Not thread-safe."""
+    """Allows `size` writes that have not stalled."""
 
     def __init__(self, size: int, clock: Clock) -> None:
         self._of_a_tenant = 2 * size

@@ -13,11 +13,18 @@ from berth_server.api.errors import PlacementError
 from berth_server.api.requests import (
     BindRequest,
     FilterRequest,
+    GroupRef,
+    ItemRef,
     PlanRequest,
+    ReadOptions,
     ReleaseRequest,
+    Renewal,
+    RenewBatchRequest,
     RenewRequest,
     ReserveRequest,
     ScoreRequest,
+    TransferRequest,
+    WaitRequest,
     existing,
 )
 from berth_server.api.results import Failure
@@ -27,6 +34,7 @@ from berth_server.rpc.codec.violations import Violations
 
 DEFAULT_ROWS: Final = 10
 MAX_BATCH: Final = 1000
+DEFAULT_WAIT: Final = 30.0
 
 
 def filter_question(request: pb.FilterRequest, *, deadline: float | None) -> FilterRequest:
@@ -84,7 +92,7 @@ async def plan_batch(
         try:
             batch.append(plan_question(plan, identity=identity, deadline=deadline))
         except PlacementError as error:
-            batch.append(Failure(error.reason, error.message, error.metadata))
+            batch.append(Failure.of(error))
         await pause()
     return batch
 
@@ -110,6 +118,55 @@ def renew_question(request: pb.RenewReservationRequest | pb.GetReservationReques
         hold=parts.hold_seconds(request.hold, check) if isinstance(request, pb.RenewReservationRequest) else 0.0,
     )
     return check.passed(question)
+
+
+def renew_batch(request: pb.RenewReservationsRequest, *, identity: str) -> RenewBatchRequest:
+    """Decode a RenewReservations from the caller `identity`."""
+    check = Violations()
+    if len(request.renewals) > MAX_BATCH or sum(len(some.reservation_ids) for some in request.renewals) > MAX_BATCH:
+        check.add("renewals", f"must name at most {MAX_BATCH} reservations: send the rest in another call")
+        check.passed(None)
+    renewals = [
+        Renewal(
+            reservation_ids=parts.names(some.reservation_ids[:], f"renewals[{index}].reservation_ids", check),
+            owner=parts.owner_of(identity, some.owner_token, check),
+            hold=parts.hold_seconds(some.hold, check),
+        )
+        for index, some in enumerate(request.renewals)
+    ]
+    return check.passed(RenewBatchRequest(renewals))
+
+
+def wait_request(request: pb.WaitForReservationRequest, *, identity: str, deadline: float | None) -> WaitRequest:
+    """Decode a WaitForReservation from the caller `identity`."""
+    check = Violations()
+    what: GroupRef | ItemRef
+    match request.WhichOneof("what"):
+        case "pod_group" as field:
+            what = parts.group_ref("PodGroup", request.pod_group, field, check, uid_required=True)
+        case "composite_pod_group" as field:
+            what = parts.group_ref("CompositePodGroup", request.composite_pod_group, field, check, uid_required=True)
+        case _:
+            what = parts.item_ref(request.item, "item", check, uid_required=True)
+    owner = parts.owner_of(identity, request.owner_token, check)
+    wait = fields.seconds(request.wait, "wait", check) or DEFAULT_WAIT
+    hold = parts.hold_seconds(request.hold, check)
+    check.passed(None)
+    subject = what if isinstance(what, GroupRef) else existing(what)
+    return WaitRequest(subject, owner, wait, hold, ReadOptions(deadline=deadline))
+
+
+def transfer_request(
+    request: pb.TransferReservationRequest, *, identity: str, deadline: float | None
+) -> TransferRequest:
+    """Decode a TransferReservation from the caller `identity`."""
+    check = Violations()
+    reservation_id = fields.required(request.reservation_id, "reservation_id", check)
+    item = parts.item_ref(request.item, "item", check, uid_required=True)
+    owner = parts.owner_of(identity, request.owner_token, check)
+    hold = parts.hold_seconds(request.hold, check)
+    check.passed(None)
+    return TransferRequest(reservation_id, existing(item), owner, hold, ReadOptions(deadline=deadline))
 
 
 def release_question(request: pb.ReleaseRequest, *, identity: str) -> ReleaseRequest:

@@ -123,6 +123,8 @@ def put_reservation(into: pb.Reservation, reservation: results.ReservationInfo) 
     into.owner = reservation.owner
     into.decision_id = reservation.decision_id
     into.waiting_for = reservation.waiting_for
+    for device in reservation.devices:
+        into.devices.add(claim=device.claim, driver=device.driver, pool=device.pool, name=device.name)
     put_instant(into.created_at, reservation.created_at)
 
 

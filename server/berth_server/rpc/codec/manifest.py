@@ -29,12 +29,14 @@ DEFAULT_NAME: Final = "hypothetical"
 DEFAULT_NAMESPACE: Final = "default"
 _API_VERSION: Final = {RUN: "kruntimes.io/v1alpha1", POD: "v1", **{kind: at[0] for kind, at in TEMPLATES.items()}}
 _EXACT: Final = 2.0**53  # from here up neighbouring integers share a double
-_MAX_PATH: Final = 512  # a path is copied for every value below it
+_MAX_PATH: Final = 512  # each error repeats its path
 MAX_KEY: Final = 512
 """A result can repeat a key or a name for every candidate. Those of Kubernetes have up to 317 characters."""
 _FREE_TEXT: Final = re.compile(r"\.(annotations|volumeAttributes|options|parameters|data)\b")
 """Users choose the keys below these fields, so a key such as `ssh-key` does not make its value a name."""
 _PLAIN_KEY: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_Path = str | tuple["_Path", str | int]
+"""A field, or a parent with a key or an index. Only an error needs it as text."""
 
 
 def hypothetical(manifest: Struct, field: str, check: Violations) -> HypotheticalItem:
@@ -47,7 +49,7 @@ def hypothetical(manifest: Struct, field: str, check: Violations) -> Hypothetica
 
 def as_json(manifest: Struct, field: str, check: Violations) -> dict[str, Any]:
     """Return a manifest of any kind as JSON values, with a name and a namespace. Raises if it is too large."""
-    whole = _Converter(field, check).members(manifest, field)
+    whole = _Converter(check).members(manifest, field)
     whole["metadata"] = _metadata(whole.get("metadata"), f"{field}.metadata", check)
     return whole
 
@@ -108,58 +110,74 @@ def _metadata(metadata: Any, field: str, check: Violations) -> dict[str, Any]:
 class _Converter:
     """Converts the values of one manifest. Raises PlacementError INVALID_FIELD before it exceeds MAX_VALUES."""
 
-    def __init__(self, field: str, check: Violations) -> None:
+    def __init__(self, check: Violations) -> None:
         self._check = check
         self._values = 0
-        self._longest = 0, field
-        """The length and the path of the longest list or object so far, which is the one to shorten."""
+        self._texts: dict[_Path, str] = {}
+        self._lengths: list[tuple[int, _Path]] = []
+        """The length of each list and object so far. The longest is the one to shorten."""
 
-    def members(self, struct: Struct, path: str) -> dict[str, Any]:
+    def members(self, struct: Struct, path: _Path) -> dict[str, Any]:
         fields = struct.fields
         self._count(len(fields), path)
-        members = {key: self._plain(fields[key], _member_path(path, key)) for key in fields}
-        for key, value in members.items():
-            is_long_name = isinstance(value, str) and len(value) > MAX_KEY and key.lower().endswith(("name", "key"))
-            if (is_long_name and not _FREE_TEXT.search(path)) or len(key) > MAX_KEY:
-                self._check.add(_member_path(path, key), f"a key or a name must have at most {MAX_KEY} characters")
+        members, long_members = {}, []
+        for key in fields:
+            value = fields[key]
+            text = value.string_value  # most values are strings, and asking for the kind first would double their cost
+            members[key] = text or self._plain(value, (path, key))
+            if len(text) > MAX_KEY or len(key) > MAX_KEY:
+                long_members.append(key)
+        for key in long_members:
+            is_name = key.lower().endswith(("name", "key")) and not _FREE_TEXT.search(self._spelled(path))
+            if is_name or len(key) > MAX_KEY:
+                self._check.add(self._spelled((path, key)), f"a key or a name must have at most {MAX_KEY} characters")
         return members
 
-    def _plain(self, value: Value, path: str) -> Any:
+    def _plain(self, value: Value, path: _Path) -> Any:
         # The parser's own limit on nesting (100 messages) bounds this recursion.
         match value.WhichOneof("kind"):
+            case "struct_value":
+                return self.members(value.struct_value, path)
             case "string_value":
                 return value.string_value
             case "number_value":
-                return _number(value.number_value, path, self._check)
+                return self._number(value.number_value, path)
             case "bool_value":
                 return value.bool_value
-            case "struct_value":
-                return self.members(value.struct_value, path)
             case "list_value":
                 elements = value.list_value.values
                 self._count(len(elements), path)
-                return [self._plain(element, f"{path}[{index}]") for index, element in enumerate(elements)]
+                return [self._plain(element, (path, index)) for index, element in enumerate(elements)]
             case _:
                 return None
 
-    def _count(self, entries: int, path: str) -> None:
+    def _count(self, entries: int, path: _Path) -> None:
         self._values += entries
-        self._longest = max(self._longest, (entries, path))
+        self._lengths.append((entries, path))
         if self._values > MAX_VALUES:
-            length, field = self._longest
+            length = max(count for count, _ in self._lengths)
+            field = max(self._spelled(place) for count, place in self._lengths if count == length)
             problem = f"has {length:,} entries, and the whole manifest may have at most {MAX_VALUES:,} values"
             raise invalid_field(field, f"{problem}: leave out what does not affect placement")
+
+    def _number(self, number: float, path: _Path) -> int | float:
+        if not math.isfinite(number):
+            self._check.add(self._spelled(path), "must be a finite number")
+        elif abs(number) >= _EXACT:
+            self._check.add(self._spelled(path), "is too large for an exact number; write it as a string")
+        elif number.is_integer():
+            return int(number)
+        return number
+
+    def _spelled(self, path: _Path) -> str:
+        if isinstance(path, str):
+            return path
+        if path not in self._texts:  # thousands of errors may share a long parent
+            parent, step = path
+            above = self._spelled(parent)
+            self._texts[path] = f"{above}[{step}]" if isinstance(step, int) else _member_path(above, step)
+        return self._texts[path]
 
 
 def _member_path(path: str, key: str) -> str:
     return (f"{path}.{key}" if _PLAIN_KEY.fullmatch(key) else f"{path}[{key}]")[:_MAX_PATH]
-
-
-def _number(number: float, path: str, check: Violations) -> int | float:
-    if not math.isfinite(number):
-        check.add(path, "must be a finite number")
-    elif abs(number) >= _EXACT:
-        check.add(path, "is too large for an exact number; write it as a string")
-    elif number.is_integer():
-        return int(number)
-    return number

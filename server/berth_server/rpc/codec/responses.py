@@ -72,6 +72,8 @@ _GROUPS: Final[dict[str, dict[str, Source]]] = {
     },
 }
 _ANSWERS: Final[dict[str, dict[str, Source]]] = {
+    "RenewReservationsResponse": {"failures": _itself},
+    "TransferReservationResponse": {"reservation": _itself},
     "PlanBatchResponse": {"results": _itself},
     "PlanBatchResult": {
         "response": lambda result: None if isinstance(result, Failure) else result,

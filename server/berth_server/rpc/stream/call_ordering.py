@@ -7,13 +7,13 @@ resolves to its item if the service knows the reservation.
 
 import asyncio
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Final
 
 from berth.v1 import queue_service_pb2 as pb
 from berth.v1 import resources_pb2
 from berth_server.api.ports import Service
 from berth_server.api.results import PoppedItem
+from berth_server.objects.frozen import Frozen
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN
 from berth_server.rpc.codec.queue import MAX_LEASE
 
@@ -21,8 +21,7 @@ QUEUE_ORDER: Final = "queue order"
 """A subject shared by all plans with an attempt ID, so that they run in the order in which the client popped them."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Attempt:
+class _Attempt(Frozen):
     """The UID of an attempt's item (empty for a group), and when it was popped, in monotonic seconds."""
 
     uid: str

@@ -4,7 +4,6 @@ Each verb has the same validation and results as the unary RPC with the same nam
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, Final, Generic, TypeVar
 
 from berth.v1 import queue_service_pb2 as pb
@@ -12,6 +11,7 @@ from berth.v1.placement_service_pb2 import ReleaseResponse
 from berth_server.api.ports import Service
 from berth_server.api.results import PoppedItem
 from berth_server.objects.clock import Clock
+from berth_server.objects.frozen import Frozen
 from berth_server.rpc.codec import decode, encode, queue
 
 Question = TypeVar("Question")
@@ -25,8 +25,7 @@ If the response came too late, the popped items would not be scheduled until the
 """
 
 
-@dataclass(frozen=True, slots=True)
-class Verb(Generic[Question, Result]):
+class Verb(Frozen, Generic[Question, Result]):
     """The three steps of a call. `decode` gets the deadline in monotonic seconds. Any step may raise PlacementError."""
 
     decode: Callable[[pb.DriveCall, float], Question]

@@ -23,13 +23,13 @@ from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.item import Item
 from berth_server.state.reservations import State
-from testkit.builders import avoids, decoded, pod, run, term
+from testkit.builders import avoids, decoded, run, runtime_pod, term
 from testkit.errors import reason_of
 from testkit.harness import Harness
 from testkit.invariants import Bounds, check_nothing_left, check_one, check_same
 from testkit.pods import node_json, pod_json, stage
 
-P1 = pod("p1", capacity={"runs": 1})
+P1 = runtime_pod("p1", capacity={"runs": 1})
 FORBIDDEN = RefusedError("runs.kruntimes.io is forbidden", code=403, reason="Forbidden")
 THROTTLED = ThrottledError("too many requests", retry_after=7.0)
 
@@ -62,10 +62,9 @@ class TestRoomComesBack:
     async def test_after_a_refusal(self, failure: Exception, want_reason: Reason) -> None:
         """A definite refusal drops the reservation in the step that reports it."""
         harness = await world()
-        reservation = await harness.reserve("a")
         before = harness.item("a")
         harness.store.failures = [failure]
-        assert await reason_of(harness.bind(reservation.id)) is want_reason
+        assert await reason_of(harness.bind_target("a")) is want_reason
         assert not harness.reservations
         assert harness.item("a") is before
         await self.b_takes_the_slot(harness)
@@ -233,7 +232,7 @@ Event = Callable[[Harness], Awaitable[object]]
 
 async def _replace_pod(harness: Harness) -> None:
     await harness.delete("Pod", "p1")
-    harness.put(pod("p1", uid="another", capacity={"runs": 1}))
+    harness.put(runtime_pod("p1", uid="another", capacity={"runs": 1}))
 
 
 async def _recreate_run(harness: Harness) -> None:
@@ -330,7 +329,7 @@ class TestEcho:
     )
     async def test_never_confirmed(self, after_the_gap: Event, want_free: bool) -> None:  # noqa: FBT001
         """A BOUND reservation never expires, even if the watch misses the assignment. A relist ends it immediately."""
-        harness = await world(pod("p2", runtime="js"))
+        harness = await world(runtime_pod("p2", runtime="js"))
         reservation = await harness.reserve("a")
         await harness.bind(reservation.id)
         harness.skip("Run")
@@ -444,13 +443,13 @@ async def test_lost_connection_answers_bind_in_progress() -> None:
     harness.store.failures = [OutcomeUnknownError("connection reset")]
     with pytest.raises(PlacementError, match="call Bind again to get the result") as caught:
         await harness.bind(reservation.id)
-    assert caught.value.metadata == {"state": "UNCONFIRMED"}
+    assert caught.value.metadata == {"state": "UNCONFIRMED", "kept": "true"}
 
 
 async def test_the_second_look_uses_the_profile_that_reserved() -> None:
     """Bind does not apply a filter that the default profile has but the reserving profile disables."""
     lenient = build("lenient", [PluginConfig("ExistingRunAntiAffinity", enabled=False)], PLUGINS)
-    first = pod()
+    first = runtime_pod()
     shy = run("shy", on=first, affinity=avoids(term(app="web")))
     harness = await Harness(first, shy, run("web", labels={"app": "web"})).start()
     harness.service.reader.engines["lenient"] = {"Run": Engine(lenient)}  # type: ignore[index]  # a dict behind a Mapping

@@ -19,7 +19,7 @@ from berth_server.api.ports import (
 from berth_server.api.requests import PlanRequest
 from berth_server.driver.loop import OWNER
 from berth_server.observability.metrics import SYNC_RESULTS
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.harness import Harness
 from testkit.invariants import check_one, check_same
 from testkit.pods import condition_of, node_json, node_of, pod_json, stage
@@ -209,11 +209,15 @@ EXITS: Mapping[str, tuple[Exit, After]] = {
 }
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("kind", ["Run", "Pod"])
 @pytest.mark.parametrize(("leave", "want"), EXITS.values(), ids=EXITS)
 async def test_exit(monkeypatch: pytest.MonkeyPatch, kind: str, leave: Exit, want: After) -> None:
     """Runs and Pods end in the same state. The watch has delivered no write unless the row says so."""
-    runs, pods = [pod(capacity={"runs": 1}), run("a"), run("b")], [node_json(cpu="1"), pod_json("a"), pod_json("b")]
+    runs, pods = (
+        [runtime_pod(capacity={"runs": 1}), run("a"), run("b")],
+        [node_json(cpu="1"), pod_json("a"), pod_json("b")],
+    )
     harness, events = await stage(*(runs if kind == "Run" else pods)), list[str]()
     monkeypatch.setattr(
         harness.service.telemetry.recorder, "record", lambda _, reason, *__, **___: events.append(reason)

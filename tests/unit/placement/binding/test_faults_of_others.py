@@ -8,12 +8,12 @@ import pytest
 from berth_server.api.errors import PlacementError
 from berth_server.api.requests import PlanRequest
 from berth_server.api.results import Reserved, Unschedulable
-from testkit.builders import ago, pod, run
+from testkit.builders import ago, run, runtime_pod
 from testkit.harness import Harness
 from testkit.invariants import Bounds, check_nothing_left, check_one, check_same
 
-P1 = pod("p1", capacity={"runs": 1})
-P2 = pod("p2", capacity={"runs": 1})
+P1 = runtime_pod("p1", capacity={"runs": 1})
+P2 = runtime_pod("p2", capacity={"runs": 1})
 
 
 class TestDeletedAndCreatedAsOneChange:
@@ -65,6 +65,7 @@ async def test_ghost_while_binding_makes_room_once() -> None:
     assert harness.placements() == {"u2": "ns/p1"}
 
 
+@pytest.mark.costly
 async def test_in_flight_log_is_bounded() -> None:
     """While an attempt stays open, thousands of events are logged only once per event type and location."""
     harness = await Harness(run("a"), run("b"), P1, P2).start()
@@ -91,6 +92,7 @@ async def test_attempt_that_fails_by_a_bug_leaves_no_key(monkeypatch: pytest.Mon
     assert harness.placements() == {"ns/a": "ns/p1"}
 
 
+@pytest.mark.costly
 async def test_churn() -> None:
     """After 1000 Runs pass through one slot, usage is zero and no state leaks."""
     harness = await Harness(P1).start()
@@ -136,7 +138,7 @@ async def test_restart_while_bound_elsewhere() -> None:
 async def test_shrunk_capacity_is_never_made_worse() -> None:
     """An overcommitted Pod is reported and accepts no more Runs. Nothing is evicted."""
     holders = [run(f"h{number}", on=P1) for number in range(3)]
-    harness = await Harness(*holders, run("a"), pod("p1", capacity={"runs": 4})).start()
+    harness = await Harness(*holders, run("a"), runtime_pod("p1", capacity={"runs": 4})).start()
     held = await harness.reserve("a")
     await harness.set_capacity("p1", "ns", runs=2)
     harness.pump()

@@ -12,7 +12,7 @@ from berth_server.api.results import PoppedItem, Reserved
 from berth_server.objects.resources import Resource
 from berth_server.placement.binding import health
 from berth_server.queue.wait import WaitReason
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.harness import Harness
 from testkit.pods import node_json, node_of, pod_json, stage
 
@@ -43,7 +43,9 @@ class Policy:
 
 async def refused_by_turns(*failures: KubeError, runs: int = 25) -> Harness:
     """Return a harness in which consecutive attempts were refused, one for each of `failures`."""
-    harness = await Harness(pod(capacity={"runs": 100}), *(run(f"r{number:02}") for number in range(runs))).start()
+    harness = await Harness(
+        runtime_pod(capacity={"runs": 100}), *(run(f"r{number:02}") for number in range(runs))
+    ).start()
     policy = Policy(harness, failures=failures)
     while policy.failures:
         (taken,) = await attempts(harness, 1)
@@ -62,6 +64,7 @@ async def attempts(harness: Harness, count: int) -> Sequence[PoppedItem]:
     return taken
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("failures", "runs", "want_braked"),
     [
@@ -90,7 +93,9 @@ async def test_refusals_of_different_items_stop_the_taking(
 
 async def test_an_outside_callers_refusals_do_not_count() -> None:
     """Refusals of an external caller's binds are no evidence that the driver has lost its permissions."""
-    harness = await Harness(pod(capacity={"runs": 100}), *(run(f"r{number:02}") for number in range(25))).start()
+    harness = await Harness(
+        runtime_pod(capacity={"runs": 100}), *(run(f"r{number:02}") for number in range(25))
+    ).start()
     Policy(harness, failures=[FORBIDDEN] * 25)
     for number in range(25):
         reserved = await harness.reserve(f"r{number:02}", owner="client")
@@ -105,9 +110,10 @@ async def drive_for(harness: Harness, seconds: int) -> None:
         await harness.advance(1.0)
 
 
+@pytest.mark.costly
 async def test_one_item_that_is_refused_for_ever_holds_up_nobody() -> None:
     """The refused Run is the oldest in its pool. It backs off and reports why, while younger Runs are bound."""
-    harness = await Harness(pod(capacity={"runs": 100}), *(run(name) for name in ("bad", "b", "c"))).start()
+    harness = await Harness(runtime_pod(capacity={"runs": 100}), *(run(name) for name in ("bad", "b", "c"))).start()
     policy = Policy(harness, "bad")
     await drive_for(harness, 1)
     assert harness.placements() == {"ns/b": "ns/p1", "ns/c": "ns/p1"}
@@ -124,7 +130,7 @@ async def test_one_item_that_is_refused_for_ever_holds_up_nobody() -> None:
 
 async def test_items_that_are_refused_alike_back_off_no_longer_than_others() -> None:
     """If no bind succeeds, permissions may be the cause, so backoff stays short and recovery takes seconds."""
-    harness = await Harness(pod(capacity={"runs": 100}), run("a"), run("b")).start()
+    harness = await Harness(runtime_pod(capacity={"runs": 100}), run("a"), run("b")).start()
     policy = Policy(harness, "a", "b")
     await drive_for(harness, 200)
     policy.denied = frozenset()
@@ -135,7 +141,7 @@ async def test_items_that_are_refused_alike_back_off_no_longer_than_others() -> 
 async def test_probes_go_to_other_items() -> None:
     """Five permanently refused items at the head of the queue do not keep the brake on for the others."""
     bad = [f"bad{number}" for number in range(5)]
-    harness = await Harness(pod(capacity={"runs": 100}), *(run(name) for name in bad)).start()
+    harness = await Harness(runtime_pod(capacity={"runs": 100}), *(run(name) for name in bad)).start()
     Policy(harness, *bad)
     await drive_for(harness, 30)
     assert harness.service.binding.health.reason()
@@ -152,7 +158,7 @@ async def test_probes_go_to_other_items() -> None:
 async def test_rights_that_are_given_back_are_used_within_a_probe() -> None:
     """After the probe succeeds, the remaining Runs are bound immediately."""
     names = [f"r{number}" for number in range(12)]
-    harness = await Harness(pod(capacity={"runs": 100}), *(run(name) for name in names)).start()
+    harness = await Harness(runtime_pod(capacity={"runs": 100}), *(run(name) for name in names)).start()
     policy = Policy(harness, *names)
     await drive_for(harness, 100)
     assert harness.service.binding.health.reason()
@@ -161,11 +167,12 @@ async def test_rights_that_are_given_back_are_used_within_a_probe() -> None:
     assert len(harness.placements()) == 12
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("priority", [pytest.param(0, id="equal priority"), pytest.param(-5, id="Pods rank lower")])
 async def test_each_kind_has_its_own_brake(priority: int) -> None:
     """Successful Pod binds do not hide that all Runs are refused, and the refused Runs do not delay Pods."""
     names = [f"r{number}" for number in range(12)]
-    harness = await stage(pod(capacity={"runs": 100}), node_json(cpu="100"), *(run(name) for name in names))
+    harness = await stage(runtime_pod(capacity={"runs": 100}), node_json(cpu="100"), *(run(name) for name in names))
     policy = Policy(harness, *names)
     for number in range(80):
         harness.put(pod_json(f"web{number}", priority=priority))
@@ -196,7 +203,7 @@ async def test_no_connection_is_no_matter_of_rights() -> None:
 
 
 async def test_an_unreachable_api_server_has_not_refused() -> None:
-    harness = await Harness(run("a"), pod("p1")).start()
+    harness = await Harness(run("a"), runtime_pod("p1")).start()
     harness.store.failures = [RefusedError("no connection", code=0, reason="Unreachable")]
     await harness.drive()
     await harness.advance(0.0)
@@ -232,7 +239,7 @@ async def test_a_probe_that_is_refused_leaves_the_brake_on() -> None:
 async def test_writes_that_cannot_be_settled_stop_the_taking(monkeypatch: pytest.MonkeyPatch) -> None:
     """At the limit of unknown outcomes, no key of their tenant is popped until some of them are settled."""
     monkeypatch.setattr(health, "MOST_STALLED", (32, 128, 2))
-    harness = await Harness(pod(capacity={"runs": 9}), *(run(f"r{number}") for number in range(4))).start()
+    harness = await Harness(runtime_pod(capacity={"runs": 9}), *(run(f"r{number}") for number in range(4))).start()
     harness.store.failures = [OutcomeUnknownError("reset"), OutcomeUnknownError("reset")]
     for name in ("r0", "r1"):
         reserved = await harness.reserve(name)
@@ -262,6 +269,7 @@ def refuse_unless_good(harness):
     return refused
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seconds", [12, 17], ids=["one workload has the probe", "the other has it"])
 async def test_a_brake_opens_for_all_priorities_at_once(seconds, monkeypatch):
     monkeypatch.setattr(health, "_KEYS_A_ROUND", 10)
@@ -275,6 +283,7 @@ async def test_a_brake_opens_for_all_priorities_at_once(seconds, monkeypatch):
     assert sum(bool(node_of(harness, f"high{n}")) for n in range(60)) >= 59
 
 
+@pytest.mark.costly
 async def test_many_refused_tenants_share_their_probes_beside_a_healthy_one():
     harness = await stage(node_json(cpu="200"), *(pod_json("bad", namespace=f"t{n}") for n in range(60)))
     refused = refuse_unless_good(harness)
@@ -299,6 +308,7 @@ async def test_a_tenant_is_not_braked_for_the_cause_of_another():
     assert harness.service.queue.waits_for("ns/a", WaitReason.BIND_REFUSED)
 
 
+@pytest.mark.costly
 async def test_a_brake_forgets_deleted_items():
     harness = await stage(node_json(cpu="99"), *(pod_json(f"bad{n}") for n in range(25)))
     refuse_unless_good(harness)

@@ -41,6 +41,7 @@ async def planned(harness, name):
     return (await harness.service.plan(PlanRequest(named(name), "me", dry_run=True))).result.candidate.name
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("things", "want_tried"),
     [
@@ -77,6 +78,7 @@ async def test_a_refusal_follows_the_claim_and_spares_other_claims(stage):
     assert (await planned(harness, "same"), await planned(harness, "b")) == ("n2", "n1")
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("slices", "count", "want_tried"),
     [

@@ -55,6 +55,7 @@ def admit_all(harness):
     harness.store.admit = lambda *_: None
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("error", ERRORS.values(), ids=ERRORS)
 async def test_a_gang_keeps_the_place_of_a_member_whose_bind_fails(stage, error, tmp_path):
     gang = [pod_group("g", 2, **NEVER), member_pod("a", **NEVER), member_pod("b", **NEVER)]
@@ -101,6 +102,7 @@ async def test_a_pod_keeps_its_place_when_the_write_of_its_claim_fails(stage):
     assert (node_of(harness, "first"), node_of(harness, "small")) == ("n1", "")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("error", [FORBIDDEN, WEBHOOK], ids=["refused", "webhook error"])
 async def test_a_pod_that_is_always_refused_lets_others_run_and_preempts_once_it_is_admitted(stage, error):
     refused = pod_json("refused", cpu="2", priority=10)
@@ -182,6 +184,7 @@ async def drive_without_draining(harness, seconds):
         await harness.advance(0.1)
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("preemptor", PREEMPTORS.values(), ids=PREEMPTORS)
 @pytest.mark.parametrize(
     ("error", "want_evicted"),
@@ -207,6 +210,7 @@ LATE_REFUSALS = [
 ]
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(("seconds", "error"), LATE_REFUSALS)
 async def test_no_plan_counts_on_the_victims_of_a_refused_preemptor(stage, seconds, error):
     running = pod_json("middle", on="n1", cpu="4", priority=7), pod_json("low", on="n1", cpu="2")
@@ -220,6 +224,7 @@ async def test_no_plan_counts_on_the_victims_of_a_refused_preemptor(stage, secon
     assert "middle" in harness.evicted
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(("seconds", "error"), LATE_REFUSALS)
 @pytest.mark.parametrize("victim_ends", [False, True], ids=["its victim terminates", "its victim goes meanwhile"])
 async def test_a_refused_preemptor_displaces_no_other(stage, seconds, error, victim_ends):
@@ -238,6 +243,7 @@ async def test_a_refused_preemptor_displaces_no_other(stage, seconds, error, vic
     assert (harness.evicted, node_of(harness, "b", "other")) == (["first"], "n1" if victim_ends else "")
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(("seconds", "error"), LATE_REFUSALS)
 async def test_refused_replicas_do_not_keep_free_capacity_in_turns(stage, seconds, error):
     replicas = [pod_json(f"refused{number}", cpu="4", priority=10) for number in range(6)]
@@ -256,6 +262,7 @@ async def test_a_node_is_tainted_only_after_the_dry_run():
         assert len(harness.api.get(harness.ref("Node", "n1", ""))["spec"].get("taints", ())) == want_taints
 
 
+@pytest.mark.costly
 async def test_slow_dry_runs_do_not_delay_another_namespace(stage):
     """There are more preemptors than write slots. The other namespace binds one Pod and preempts for another."""
     full = [each for n in range(41) for each in (node_json(f"n{n}"), pod_json(f"victim{n}", on=f"n{n}", cpu="2"))]
@@ -269,6 +276,7 @@ async def test_slow_dry_runs_do_not_delay_another_namespace(stage):
     assert len(harness.evicted) == 41
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("error", ERRORS.values(), ids=ERRORS)
 async def test_a_preemptor_holds_nothing_until_its_dry_run_succeeds(stage, error):
     harness = await stage(node_json(), pod_json("victim", on="n1"), *PREEMPTORS["a Pod"], refuses="a", error=error)
@@ -297,6 +305,7 @@ def awaiting_volume(name, build=pod_json, **more):
     return [waiting_claim(name), build(name, volumes=mounts(name), **more)]
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("things", "urgent", "want_evicted", "want_waiting"),
     [

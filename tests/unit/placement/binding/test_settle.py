@@ -9,7 +9,7 @@ import pytest
 from berth_server.api.errors import PlacementError
 from berth_server.api.ports import KubeError, NotFoundError, OutcomeUnknownError, RefusedError, ThrottledError
 from berth_server.state.reservations import State
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.harness import Harness
 from testkit.invariants import check_one, check_same
 
@@ -38,10 +38,12 @@ class Sleeper:
 @asynccontextmanager
 async def lost_bind(*, landed: bool) -> AsyncIterator[tuple[Harness, Sleeper]]:
     """A bind of Run a to the only slot on p1 has timed out, and the settler is about to handle it."""
-    harness, sleeper = await Harness(run("a"), run("b"), pod("p1", capacity={"runs": 1}), held=True).start(), Sleeper()
+    harness, sleeper = (
+        await Harness(run("a"), run("b"), runtime_pod("p1", capacity={"runs": 1}), held=True).start(),
+        Sleeper(),
+    )
     harness.service.binding.settler._sleep = sleeper.sleep
-    reservation = await harness.reserve("a")
-    task = asyncio.create_task(harness.bind(reservation.id))
+    task = asyncio.create_task(harness.bind_target("a"))
     await harness.rest()
     (write,) = harness.store.writes
     if landed:
@@ -183,7 +185,7 @@ async def test_a_fence_is_never_what_is_there_already() -> None:
     async with lost_bind(landed=False) as (harness, _):
         await harness.rest()
         harness.store.held = True
-        task = asyncio.create_task(harness.bind((await harness.reserve("a")).id))
+        task = asyncio.create_task(harness.bind_target("a"))
         await harness.rest()
         (write,) = harness.store.writes
         before = harness.api.version

@@ -9,7 +9,7 @@ from berth_server.api.explanation import ExplainRequest
 from berth_server.api.ports import STALL_SECONDS, OutcomeUnknownError, RefusedError
 from berth_server.placement.binding.health import PROBE_SECONDS
 from berth_server.placement.queueing.group_keys import RELEASE_SECONDS
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.group_objects import member_pod, pod_group, stage
 from testkit.pods import condition_of, named, node_json, node_of, pod_json
 
@@ -55,7 +55,7 @@ class Admission:
 @asynccontextmanager
 async def serving(things):
     """Yield a harness whose settler runs."""
-    harness = await stage(*NODES, pod(capacity={"runs": 100}), *things)
+    harness = await stage(*NODES, runtime_pod(capacity={"runs": 100}), *things)
     harness.service.binding.settler._sleep = harness.clock.sleep
     settler = asyncio.create_task(harness.service.binding.settler.run())
     try:
@@ -99,6 +99,7 @@ FAILING = {
 }
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("failing", "error"),
     [

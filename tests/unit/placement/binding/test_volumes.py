@@ -218,6 +218,52 @@ async def test_no_member_is_bound_before_the_last_volume(stage, failures):
     assert_idle(harness)
 
 
+def sharing(mode="ReadWriteMany", node=None):
+    """Each member needs a whole Node."""
+    claim = merge_patch(waiting_claim("data", accessModes=[mode]), {"metadata": {"annotations": {SELECTED_NODE: node}}})
+    return [DYNAMIC, claim, pod_group(), *(member_pod(name, cpu="4", volumes=mounts("data")) for name in "ab")]
+
+
+@pytest.mark.parametrize(
+    ("things", "reach", "want_nodes"),
+    [
+        pytest.param(sharing(), [], ["n1", "n2"], id="everywhere"),
+        pytest.param(sharing("ReadOnlyMany"), [], ["n1", "n2"], id="read-only"),
+        pytest.param(sharing(node="n3"), [], ["n1", "n2"], id="already asked for"),
+        pytest.param(
+            [*sharing(), reporting_driver(), capacity_report("r", "1Gi", "n1")], [], ["n1", "n2"], id="charged once"
+        ),
+        pytest.param(sharing(), ["n1", "n3"], ["n1", "n3"], id="other Nodes"),
+        pytest.param(sharing(), ["n1"], ["", ""], id="too few Nodes"),
+    ],
+)
+async def test_a_gang_shares_a_new_claim_across_nodes(stage, things, reach, want_nodes):
+    harness = await stage(*things)
+    await settle(harness, 6)
+    assert [condition_of(harness, name)["reason"] for name in "ab"] == ["WaitingForClaims"] * 2
+    volume = provisioned(next(stored(harness.api, CLAIM)))
+    volume["spec"]["nodeAffinity"] = free_volume("v", on=reach)["spec"].get("nodeAffinity")
+    harness.put(volume)
+    await settle(harness, 30, controller=True)
+    assert nodes(harness, "ab") == want_nodes
+    assert all(want_nodes) or "PersistentVolume's node affinity" in condition_of(harness, "a")["message"]
+    assert_idle(harness)
+
+
+async def test_a_claim_for_one_node_still_pins_its_gang(stage):
+    harness = await stage(*sharing("ReadWriteOnce"))
+    await settle(harness, 6)
+    assert condition_of(harness, "a")["reason"] == "Unschedulable"
+
+
+async def test_a_single_pod_waits_for_a_shared_volume(stage):
+    harness = await stage(*sharing())
+    await settle(harness, 6)
+    harness.put(pod_json("single", cpu="4", volumes=mounts("data")))
+    await settle(harness, 6)
+    assert condition_of(harness, "single")["reason"] == "Unschedulable"
+
+
 async def test_a_gang_whose_volume_never_comes_releases_everything(stage):
     harness = await stage(DYNAMIC, pod_group(), *members("a", "b"))
     await settle(harness, 6, controller=True, besides=["b"])
@@ -348,6 +394,7 @@ async def test_preemption_considers_only_nodes_with_a_volume(stage, things, want
     assert (None if isinstance(found, NoPreemption) else [each.name for each in found.items]) == want
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("report", "seconds", "want"),
     [

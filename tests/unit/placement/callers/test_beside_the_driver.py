@@ -6,7 +6,7 @@ from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import ExistingItem, PlanRequest, ReserveGroupRequest
 from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.objects.item import PLACED_BY
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.group_objects import composite, member_pod, pod_group
 from testkit.pods import named, node_json, node_of, pod_json
 from testkit.preempting import Preempting
@@ -29,7 +29,7 @@ MARKS = {
 @pytest.mark.parametrize("things", MARKS.values(), ids=MARKS)
 async def test_the_driver_waits_until_the_mark_is_removed(things):
     first, *rest = things
-    h = await Preempting(node_json(cpu="4"), pod(), marked(first), *rest, pod_json("plain")).start()
+    h = await Preempting(node_json(cpu="4"), runtime_pod(), marked(first), *rest, pod_json("plain")).start()
     await h.run_for(4)
     item = ExistingItem("Run" if first["kind"] == "Run" else "Pod", "ns", "a")
     answer = await h.inspector.explain(ExplainRequest(item))
@@ -45,7 +45,7 @@ async def test_the_driver_waits_until_the_mark_is_removed(things):
 @pytest.mark.parametrize("things", MARKS.values(), ids=MARKS)
 async def test_what_waits_for_a_caller_has_lost_no_wake_up(things):
     first, *rest = things
-    h = await Preempting(node_json(cpu="4"), pod(), marked(first), *rest).start()
+    h = await Preempting(node_json(cpu="4"), runtime_pod(), marked(first), *rest).start()
     await h.run_for(4)
     assert len(h.service.queue.unschedulable()) == 1
     assert (await h.service.recovery.sweeper.sweep(), await h.service.recovery.group_sweeper.sweep()) == (0, 0)
@@ -57,7 +57,7 @@ async def test_what_waits_for_a_caller_has_lost_no_wake_up(things):
     ids=["cancelled", "invalid"],
 )
 async def test_the_driver_still_ends_a_run(spec, phase):
-    h = await Preempting(pod(), marked(run("a"))).start()
+    h = await Preempting(runtime_pod(), marked(run("a"))).start()
     await h.drive()
     await h.change("Run", "a", {"spec": spec})
     await h.run_for(2)

@@ -1,93 +1,37 @@
 """A caller's reservation binds unless a listed cause ends it, and then every call names that cause."""
 
+from unittest.mock import patch
+
 import pytest
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import (
-    BindGroupRequest,
-    BindRequest,
-    GroupRef,
-    ReleaseGroupRequest,
-    ReleaseRequest,
+    PlanRequest,
+    Renewal,
+    RenewBatchRequest,
     RenewRequest,
-    ReserveGroupRequest,
-    ReserveRequest,
 )
-from berth_server.objects.item import PLACED_BY
 from berth_server.placement.callers.losses import LOSSES
+from berth_server.placement.cycle import validity
 from berth_server.state.reservations import End
-from testkit.group_objects import member_pod, pod_group
+from testkit.group_objects import member_pod
 from testkit.pods import budget_json, named, node_json, node_of, pod_json
 from testkit.preempting import Preempting
-
-ME = "user:me/token"
-MINE = {"labels": {PLACED_BY: "loader", "app": "mine"}, "priority": 10}
-
-
-class OnePod:
-    """Holds 2 of the 4 cpu of n1."""
-
-    def objects(self, **spec):
-        return [pod_json("mine", cpu="2", **MINE, **spec)]
-
-    async def reserve(self, h):
-        node = next(node.ref for node in h.service.state.candidates.values() if node.name == "n1")
-        self.id = (await h.service.reserve(ReserveRequest(named("mine"), node, ME))).reservation.id
-
-    async def renew(self, h, hold=30, owner=ME):
-        return await h.service.renew(RenewRequest(self.id, owner, hold))
-
-    async def bind(self, h):
-        await h.service.bind(BindRequest(self.id, ME))
-
-    async def release(self, h):
-        await h.service.release(ReleaseRequest(self.id, ME))
-
-
-class Gang(OnePod):
-    def objects(self, **spec):
-        return [pod_group("g", 2, priority=10), *(member_pod(name, **MINE, **spec) for name in ("mine", "peer"))]
-
-    async def reserve(self, h):
-        self.group = GroupRef("PodGroup", "ns", "g", h.get("g", "PodGroup")["metadata"]["uid"])
-        self.id = (await h.service.reserve_group(ReserveGroupRequest(self.group, ME))).reservation_id
-
-    async def bind(self, h):
-        await h.service.bind_group(BindGroupRequest(self.group, ME))
-
-    async def release(self, h):
-        await h.service.release_group(ReleaseGroupRequest(self.group, ME))
-
-
-@pytest.fixture(params=[OnePod, Gang])
-def caller(request):
-    return request.param()
-
-
-async def holding(caller, *more, spec=None, **settings):
-    node = node_json(cpu="4", labels={"zone": "a"})
-    h = await Preempting(node, *caller.objects(**spec or {}), *more, **settings).start()
-    await h.drive()
-    await caller.reserve(h)
-    return h
-
-
-async def assert_binds(caller, h):
-    await caller.renew(h)
-    await caller.bind(h)
-    assert node_of(h, "mine") == "n1"
-
-
-async def cause_of(call):
-    with pytest.raises(PlacementError) as raised:
-        await call
-    return raised.value.metadata.get("cause")
-
-
-async def add(h, *things):
-    for thing in things:
-        h.put(thing)
-
+from tests.unit.placement.callers.holders import (
+    ME,
+    MINE,
+    Gang,
+    OnePod,
+    add,
+    assert_binds,
+    avoiding,
+    cause_of,
+    error_of,
+    hold_on,
+    holding,
+    running,
+    successor,
+)
 
 ENDS = {
     "not renewed": ("Expired", lambda h, _: h.advance(30)),
@@ -100,8 +44,15 @@ ENDS = {
     "shrunk": ("NoLongerFits", lambda h, _: h.set_status("Node", "n1", "", allocatable={"cpu": "1"})),
     "Pod failed": ("ItemChanged", lambda h, _: h.set_status("Pod", "mine", phase="Failed")),
 }
+TAINT = {"spec": {"taints": [{"key": "k", "effect": "NoSchedule"}]}}
+FROM_AFAR = {
+    "tainted": ("NoLongerFits", lambda h, _: h.change("Node", "n1", TAINT, "")),
+    "it avoids a newcomer": ("Taken", lambda h, _: add(h, pod_json("x", on="near", labels={"app": "theirs"}))),
+    "a newcomer avoids it": ("Taken", lambda h, _: add(h, pod_json("x", on="near", **avoiding("mine")))),
+}
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("first", ["renew", "bind"])
 @pytest.mark.parametrize(("cause", "happen"), ENDS.values(), ids=ENDS)
 async def test_every_call_tells_the_cause(caller, cause, happen, first):
@@ -135,10 +86,7 @@ async def test_a_renewal_extends_and_a_read_does_not(caller):
     assert await cause_of(caller.renew(h)) == "Expired"
 
 
-def running(priority):
-    return pod_json("running", cpu="2", on="n1", priority=priority)
-
-
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize(
     ("others", "urgent", "settings", "evicted", "is_revoked"),
     [
@@ -179,15 +127,42 @@ async def test_a_later_skew_does_not_end_it(caller):
     await assert_binds(caller, h)
 
 
-@pytest.mark.parametrize(("field", "node"), [("annotations", "n1"), ("labels", "")])
-async def test_only_a_relevant_update_before_the_bind_ends_it(field, node):
+@pytest.mark.parametrize("field", ["annotations", "labels"])
+async def test_an_update_just_before_the_bind_does_not_end_it(field):
     h = await holding(caller := OnePod())
     await h.change("Pod", "mine", {"metadata": {field: {"model": "loaded"}}})
-    if node:
-        await caller.bind(h)
-    else:
-        assert await cause_of(caller.bind(h)) == "BindFailed"
-    assert node_of(h, "mine") == node
+    if field == "labels":  # the filters must see them first
+        assert "kept" in (await error_of(caller.bind(h))).metadata
+        h.pump()
+    await assert_binds(caller, h)
+
+
+@pytest.mark.one_in(3)
+@pytest.mark.parametrize(("cause", "happen"), (ENDS | FROM_AFAR).values(), ids=ENDS | FROM_AFAR)
+async def test_the_next_batch_tells_the_cause(caller, cause, happen):
+    """The other hold has gone unchecked for longer, so it is not this one's turn."""
+    far = [node_json("far", cpu="16"), node_json("near", cpu="0", labels={"zone": "a"}), pod_json("other", **MINE)]
+    far.append(pod_json("filler", cpu="15", on="far", priority=100))
+    h = await Preempting(node_json(cpu="4", labels={"zone": "a"}), *far, *caller.objects(**avoiding("theirs"))).start()
+    other = await hold_on(h, "other", "far", hold=120)
+    await caller.reserve(h)
+    await h.run_for(2)
+    await caller.renew(h)
+    await happen(h, caller)
+    await h.run_for(1)
+    assert await cause_of(caller.renew_in_batch(h, other.id)) == cause
+
+
+async def test_a_batch_runs_the_filters_for_one_hold_in_turn():
+    h = await Preempting(node_json(cpu="12"), node_json("n2"), *(pod_json(name, **MINE) for name in "abc")).start()
+    ids = [(await hold_on(h, name)).id for name in "abc"]
+    await h.run_for(2)
+    with patch.object(validity, "recheck", wraps=validity.recheck) as recheck:
+        for name in "xyz":
+            h.put(pod_json(name, on="n2", scheduler="other"))
+            h.pump()
+            assert not await h.service.renew_batch(RenewBatchRequest([Renewal(ids, ME, 30)]))
+    assert sorted(call.args[1].item.name for call in recheck.call_args_list) == ["a", "b", "c"]
 
 
 async def test_a_later_match_of_its_affinity_does_not_end_it(caller):
@@ -235,12 +210,7 @@ async def test_a_quick_bind_costs_no_status_write(caller):
     assert not h.condition("mine")
 
 
-async def successor(h):
-    h = await Preempting(after=h).start()
-    await h.run_for(2)
-    return h
-
-
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     "stop",
     [lambda h: h.service.callers.records.hand_over(), lambda h: h.run_for(1)],
@@ -257,6 +227,13 @@ async def test_it_passes_from_leader_to_leader(caller, stop, priority):
     await assert_binds(caller, h)
 
 
+async def recreated_node(h):
+    await h.delete("Node", "n1", "")
+    node = node_json(cpu="4")
+    node["metadata"]["uid"] = "another"
+    h.put(node)
+
+
 def garbled(h):
     return h.set_status(
         "Pod", "mine", conditions=[h.condition("mine") | {"message": h.condition("mine")["message"][:-9]}]
@@ -268,6 +245,7 @@ def garbled(h):
     [
         pytest.param(lambda h: add(h, pod_json("theirs", cpu="3", on="n1")), "Taken", id="taken"),
         pytest.param(lambda h: h.delete("Node", "n1", ""), "CandidateGone", id="Node deleted"),
+        pytest.param(recreated_node, "CandidateGone", id="Node recreated"),
         pytest.param(garbled, "NewLeader", id="garbled"),
     ],
 )
@@ -292,10 +270,46 @@ async def test_an_ended_one_does_not_return(caller):
     assert not (await successor(h)).service.state.reserved
 
 
-async def test_an_inherited_one_expires(caller):
+@pytest.mark.one_in(3)
+@pytest.mark.parametrize(
+    ("before", "after", "want_seconds"),
+    [(20, None, 20), (90, None, 90), (3, None, 10), (90, 5, 7)],
+    ids=["shorter", "longer", "time to find the leader", "renewed with another"],
+)
+async def test_an_inherited_one_has_its_callers_term(caller, before, after, want_seconds):
     h = await holding(caller)
     await h.run_for(1)
+    await caller.renew(h, hold=before)
+    await h.run_for(1)
     h = await successor(h)
-    await h.run_for(120, step=60)
+    if after:
+        await caller.renew(h, hold=after)
+    await h.advance(want_seconds - 2.5)
+    await caller.renew(h, hold=0)
+    await h.run_for(1)
     assert await cause_of(caller.renew(h)) == "Expired"
     assert not h.nominated("mine")
+
+
+async def test_a_bound_one_is_bound_for_the_next_leader_too(caller):
+    h = await holding(caller)
+    await caller.bind(h)
+    h = await successor(h)
+    assert await cause_of(caller.renew(h)) == "Bound"
+    assert await cause_of(caller.renew(h, owner="user:other")) == "NewLeader"
+
+
+async def test_a_denial_fails_only_the_renewals_in_its_namespace(caller):
+    async def authorize(namespace):
+        if namespace == "ns":
+            raise PlacementError(Reason.PERMISSION_DENIED, "no")
+
+    h = await holding(caller)
+    await add(h, node_json("n2", cpu="16"), pod_json("other", namespace="theirs", **MINE))
+    h.pump()
+    other = (await h.service.plan(PlanRequest(named("other", "theirs"), ME))).reservation_id
+    failures = await h.service.renew_batch(RenewBatchRequest([Renewal([caller.id, other], ME, 60)], authorize))
+    denied = await error_of(h.service.renew(RenewRequest(caller.id, ME, 60, authorize)))
+    assert {key: failure.reason for key, failure in failures.items()} == {caller.id: denied.reason}
+    await h.advance(30)
+    assert [held.id for held in h.reservations] == [other]

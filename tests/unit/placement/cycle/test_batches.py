@@ -8,7 +8,7 @@ import pytest
 from berth_server.api.errors import Reason
 from berth_server.api.requests import HypotheticalItem, ItemRef, PlanRequest
 from berth_server.api.results import Failure, Fits, PlanOutcome, PlanResult, Reserved, Unschedulable
-from testkit.builders import avoids, joins, pod, run, spec_json, term
+from testkit.builders import avoids, joins, run, runtime_pod, spec_json, term
 from testkit.harness import Harness
 from testkit.invariants import canonical
 
@@ -40,7 +40,7 @@ async def results(harness: Harness, *items: ItemRef, independent: bool = False, 
 async def test_ten_dry_runs_on_one_slot(*, independent: bool, want_fits: int, exist: bool) -> None:
     """Only one dry run gets the slot, unless the batch is independent. The state does not change."""
     names = [f"r{number}" for number in range(10)]
-    harness = await Harness(pod(capacity=ONE), *(run(name) for name in names)).start()
+    harness = await Harness(runtime_pod(capacity=ONE), *(run(name) for name in names)).start()
     before = canonical(harness.service.state)
     asked: list[ItemRef] = [harness.run(name) if exist else hypothetical() for name in names]
     found = await results(harness, *asked, independent=independent)
@@ -53,7 +53,7 @@ async def test_ten_dry_runs_on_one_slot(*, independent: bool, want_fits: int, ex
 
 async def test_dry_runs_meet_by_their_labels() -> None:
     """Affinity and anti-affinity apply between the hypothetical Runs of one batch."""
-    harness = await Harness(pod("p1"), pod("p2")).start()
+    harness = await Harness(runtime_pod("p1"), runtime_pod("p2")).start()
     web = {"app": "web"}
     together = [labelled(web, affinity=joins(term(app="web"))) for _ in range(2)]
     found = await results(harness, *together)
@@ -65,7 +65,7 @@ async def test_dry_runs_meet_by_their_labels() -> None:
 
 async def test_dry_runs_see_real_plans_of_the_batch_and_not_the_other_way_round() -> None:
     """A reservation affects later dry runs, but a dry run takes no capacity from a real plan."""
-    harness = await Harness(pod(capacity=ONE), run("a"), run("b")).start()
+    harness = await Harness(runtime_pod(capacity=ONE), run("a"), run("b")).start()
     batch = [
         PlanRequest(harness.run("a"), "me", dry_run=True),
         PlanRequest(harness.run("b"), "me"),
@@ -77,7 +77,7 @@ async def test_dry_runs_see_real_plans_of_the_batch_and_not_the_other_way_round(
 
 async def test_what_is_reserved_is_not_counted_twice() -> None:
     """A dry run of an already reserved Run leaves the remaining capacity to others."""
-    harness = await Harness(pod(capacity={"runs": 2}), run("a"), run("b")).start()
+    harness = await Harness(runtime_pod(capacity={"runs": 2}), run("a"), run("b")).start()
     await harness.reserve("a", owner="me")
     found = await results(harness, harness.run("a"), harness.run("b"))
     assert [type(each) for each in found] == [Fits, Fits]
@@ -85,13 +85,13 @@ async def test_what_is_reserved_is_not_counted_twice() -> None:
 
 async def test_the_same_run_twice_is_one_run() -> None:
     """The second dry run ignores the Run's own earlier placement in the batch."""
-    harness = await Harness(pod(capacity=ONE), run("a")).start()
+    harness = await Harness(runtime_pod(capacity=ONE), run("a")).start()
     found = await results(harness, harness.run("a"), harness.run("a"))
     assert [type(each) for each in found] == [Fits, Fits]
 
 
 async def test_a_failed_one_does_not_end_the_others() -> None:
-    harness = await Harness(pod(capacity=ONE), run("a")).start()
+    harness = await Harness(runtime_pod(capacity=ONE), run("a")).start()
     failed = Failure(Reason.UID_REQUIRED, "uid", {})
     found = await harness.service.plan_batch([failed, PlanRequest(harness.run("a"), "me", dry_run=True)])
     assert found[0] is failed

@@ -4,9 +4,10 @@ import pytest
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.auth.callers import LOCAL_IDENTITY, UNIX_IDENTITY
+from berth_server.config.reservations import ReservationsConfig
 from berth_server.driver.loop import OWNER
-from berth_server.placement.cycle.quota import MOST_HELD, TRUSTED
-from testkit.builders import pod, run
+from berth_server.placement.cycle.quota import TRUSTED
+from testkit.builders import run, runtime_pod
 from testkit.errors import error_of
 from testkit.harness import Harness
 
@@ -15,7 +16,7 @@ GREEDY = "user:greedy"
 
 async def world(runs: int, *, slots: int, pods: int = 1) -> Harness:
     """Start with `runs` Runs and `pods` Runtime Pods of `slots` slots each."""
-    there = [pod(f"p{number}", capacity={"runs": slots}) for number in range(pods)]
+    there = [runtime_pod(f"p{number}", capacity={"runs": slots}) for number in range(pods)]
     return await Harness(*(run(f"r{number}") for number in range(runs)), *there).start()
 
 
@@ -37,7 +38,7 @@ async def held(harness: Harness, owner: str, runs: range) -> int:
         pytest.param(40, 10, id="a-quarter"),
         pytest.param(43, 10, id="rounded-down"),
         pytest.param(3, 1, id="always-one"),
-        pytest.param(400, MOST_HELD, id="sixty-four"),
+        pytest.param(400, ReservationsConfig().max_per_caller, id="sixty-four"),
     ],
 )
 async def test_a_caller_that_never_binds(slots: int, want: int) -> None:

@@ -5,7 +5,7 @@ import pytest
 from berth_server.api.errors import Reason
 from berth_server.api.requests import ReleaseRequest
 from berth_server.api.results import AlreadyReserved, Reserved, Unschedulable
-from testkit.builders import avoids, joins, pod, run, term
+from testkit.builders import avoids, joins, run, runtime_pod, term
 from testkit.errors import error_of
 from testkit.harness import Harness
 from testkit.invariants import check_same
@@ -13,7 +13,7 @@ from testkit.invariants import check_same
 
 async def world(*more: dict[str, object]) -> Harness:
     """Start with Runs a and b, one slot on p1 and one on p2."""
-    slots = pod("p1", capacity={"runs": 1}), pod("p2", capacity={"runs": 1})
+    slots = runtime_pod("p1", capacity={"runs": 1}), runtime_pod("p2", capacity={"runs": 1})
     return await Harness(run("a"), run("b"), *slots, *more).start()
 
 
@@ -86,7 +86,7 @@ async def test_release() -> None:
 async def test_two_seeds() -> None:
     """Either Run could seed the affinity. Once the first is reserved, the second must join it."""
     seeds = [run(name, labels={"app": "x"}, affinity=joins(term(app="x"))) for name in ("s1", "s2")]
-    harness = await Harness(*seeds, pod("p1"), pod("p2")).start()
+    harness = await Harness(*seeds, runtime_pod("p1"), runtime_pod("p2")).start()
     first = await harness.reserve("s1", "p2")
     assert (await error_of(harness.reserve("s2", "p1"))).metadata["reason"] == "UnsatisfiedRunAffinity"
     second = await harness.plan("s2")
@@ -97,7 +97,11 @@ async def test_two_seeds() -> None:
 async def test_a_cycle_elsewhere_frees_nothing() -> None:
     """S01: a cycle in namespace B does not free a bind in namespace A that the watch has not shown yet."""
     harness = await Harness(
-        run("a"), run("a2"), pod("p1", capacity={"runs": 1}), run("c", namespace="other"), pod("p1", namespace="other")
+        run("a"),
+        run("a2"),
+        runtime_pod("p1", capacity={"runs": 1}),
+        run("c", namespace="other"),
+        runtime_pod("p1", namespace="other"),
     ).start()
     await harness.bind((await harness.reserve("a")).id)
     assert isinstance(await harness.plan("c", namespace="other"), Reserved)
@@ -110,7 +114,11 @@ async def test_same_name_elsewhere() -> None:
     target = run("a", labels={"app": "x"})
     one = {"runs": 1}
     harness = await Harness(
-        target, affine, run("d", namespace="other"), pod("p1", capacity=one), pod("p1", namespace="other", capacity=one)
+        target,
+        affine,
+        run("d", namespace="other"),
+        runtime_pod("p1", capacity=one),
+        runtime_pod("p1", namespace="other", capacity=one),
     ).start()
     await harness.reserve("a")
     assert isinstance(await harness.plan("c", namespace="other"), Unschedulable)

@@ -20,8 +20,8 @@ from berth_server.api.requests import (
     ReserveGroupRequest,
 )
 from berth_server.api.results import BindOutcome, Failure
+from berth_server.config.reservations import ReservationsConfig
 from berth_server.placement.binding.group_binder import AT_ONCE
-from berth_server.placement.cycle.quota import MOST_HELD
 from testkit.builders import run
 from testkit.errors import reason_of
 from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
@@ -217,7 +217,7 @@ async def test_a_failed_write_is_repaired_by_reserving_again() -> None:
 
 async def test_a_group_counts_once_against_the_quota_and_with_all_its_room() -> None:
     """The first hold may have any size; together with another one it must stay within a quarter of the pool."""
-    size = MOST_HELD + 1
+    size = ReservationsConfig().max_per_caller + 1
     things = [pod_group("g", size), *gang(size), pod_group("h", 2), *gang(2, "h"), run("single")]
     harness = await stage(*things, room(size + 3))
     assert (await reserve(harness)).held == size

@@ -140,6 +140,7 @@ async def test_bad_input(objects: list[Any], want_field: str) -> None:
     assert [each.field for each in caught.value.violations] == [f"inline_group.objects{want_field}"]
 
 
+@pytest.mark.costly
 async def test_mangled_manifests_get_an_answer_or_a_violation() -> None:
     """A value of any JSON type in any position never causes an internal error."""
     harness, fuzzer = await stage(node_json("n", labels={"zone": "a"})), Fuzzer(1)

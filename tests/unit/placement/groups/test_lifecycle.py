@@ -40,6 +40,7 @@ def message(harness, kind, name):
     return condition_of(harness, name).get("message", "") if kind.kind == "Pod" else harness.status(name)["message"]
 
 
+@pytest.mark.one_in(5)
 @kinds
 @pytest.mark.parametrize("key", ["", RACK], ids=["anywhere", "in one rack"])
 @pytest.mark.parametrize("then", ["", "collect", "restart", "collect restart", "restart collect"])

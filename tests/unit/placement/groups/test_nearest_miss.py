@@ -1,9 +1,13 @@
 """What PlanGroup reports that a group lacks, for each domain and for the domain closest to fitting."""
 
+import re
+
 import pytest
 
 from berth_server.api.group_results import GroupOutcome, NearestMiss
+from berth_server.api.results import ReasonCount
 from berth_server.framework.contracts import Lack
+from berth_server.placement.cycle.nearest_miss import group_miss_text
 from testkit.builders import Json
 from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
 from testkit.members import KINDS, Members
@@ -50,7 +54,7 @@ def rack(name: str, *cpus: int) -> list[Json]:
                 *rack("a", 2),
                 node_json("z", cpu="8") | {"spec": {"unschedulable": True}},
             ],
-            "lacks 1 member: needs 4 cpu, has 2 free; 1 NodeUnschedulable",
+            "lacks 1 member: needs 4 cpu, has 2 free; 1 other Node is cordoned",
             id="cordoned room is not free",
         ),
         pytest.param(
@@ -67,6 +71,12 @@ def rack(name: str, *cpus: int) -> list[Json]:
             "zone b, g: rack b2 lacks 1 member: needs 8 cpu, has 7 free",
             id="the nearest rack of the nearest zone, beside a sibling",
         ),
+        pytest.param(
+            [pod_group("g", 1), *pods(2), *(node | {"spec": {"unschedulable": True}} for node in rack("a", 2, 2))],
+            "lacks 1 member: 2 Nodes are cordoned",
+            id="no shortage",
+        ),
+        pytest.param([pod_group("g", 1), *pods(2)], "lacks 1 member: there are no Nodes", id="no Nodes"),
         pytest.param([pod_group("g", 1, key=RACK), *pods(2), *rack("a", 1), *rack("b", 2)], None, id="it fits"),
     ],
 )
@@ -94,3 +104,13 @@ async def test_adding_what_is_lacking_makes_it_fit(kind: Members, resource: str,
         assert (await asked(harness)).outcome is want
     await harness.drive()
     assert (await asked(harness)).outcome is GroupOutcome.SCHEDULED
+
+
+@pytest.mark.parametrize("members", KINDS, ids=["runs", "pods"])
+async def test_no_reason_is_shown_as_a_code(members: Members) -> None:
+    reader = (await stage(members.member("m"))).service.reader
+    [item] = reader.state.items.values()
+    for plugin, reason in reader.profile_of(item, "").reasons:
+        text = group_miss_text(reader.kind(item), 1, [], [ReasonCount(plugin, reason, 2)], exact=True)
+        assert re.fullmatch(r"lacks 1 member: 2 (Nodes|Runtime Pods) (are|have|do|cannot|would) [^{]+", text)
+        assert reason not in text

@@ -7,7 +7,7 @@ import pytest
 from berth_server.api.paging import ListQuery
 from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
 from berth_server.queue.key import KeyState
-from testkit.builders import Json, pod, run
+from testkit.builders import Json, run, runtime_pod
 from testkit.group_objects import composite, member_pod, member_run, pod_group, stage
 from testkit.harness import Harness
 from testkit.pods import node_json
@@ -22,7 +22,7 @@ def gang(count: int, group: str = "g", **more: Any) -> list[Json]:
 
 def room(count: int, name: str = "p1") -> Json:
     """Build a Runtime Pod with `count` slots."""
-    return pod(name, capacity={"runs": count})
+    return runtime_pod(name, capacity={"runs": count})
 
 
 def state(harness: Harness, uid: str = G) -> KeyState | None:
@@ -113,6 +113,7 @@ async def test_a_group_that_waits_holds_up_nobody() -> None:
     assert state(harness) is KeyState.UNSCHEDULABLE
 
 
+@pytest.mark.costly
 async def test_alike_gangs_cost_one_attempt_a_cure() -> None:
     """Each of a hundred waiting gangs is tried once. After that, new capacity retries them one at a time."""
     groups = [thing for number in range(100) for thing in (pod_group(f"g{number}", 2), *gang(2, f"g{number}"))]

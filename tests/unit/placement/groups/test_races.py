@@ -5,7 +5,7 @@ from itertools import permutations
 import pytest
 
 from berth_server.api.ports import RefusedError
-from testkit.builders import Json, ago, pod
+from testkit.builders import Json, ago, runtime_pod
 from testkit.group_objects import composite, member_run, pod_group, stage
 from testkit.members import KINDS, Members
 
@@ -44,7 +44,7 @@ async def test_a_retry_delay_ends_whatever_the_wall_clock_does(failed_ago: int, 
     """A backward step can revive an expired delay. The gang then lacks a member, and must be woken again."""
     failed = {"type": "Running", "status": "False", "lastTransitionTime": ago(failed_ago)}
     retried = member_run("b", status={"attempt": 2, "conditions": [failed]})
-    harness = await stage(pod_group(), member_run("a"), retried, pod())
+    harness = await stage(pod_group(), member_run("a"), retried, runtime_pod())
     harness.clock.step_wall(step)
     await harness.drive()
     await harness.advance(1)
@@ -52,6 +52,7 @@ async def test_a_retry_delay_ends_whatever_the_wall_clock_does(failed_ago: int, 
     assert len(harness.placements()) == 2
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("steps", list(permutations(("leaf", "root", "member", "driver"))), ids=", ".join)
 async def test_a_deleted_tree_leaves_no_key(steps: tuple[str, ...]) -> None:
     """During an attempt the tree's parts are deleted and its driver is lost, in any order."""

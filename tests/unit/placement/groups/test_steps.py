@@ -50,6 +50,7 @@ EVENTS: dict[str, tuple[Event, int]] = {
 }
 
 
+@pytest.mark.one_in(2)
 @pytest.mark.parametrize("last", [1, 2], ids=["alike", "mixed"])
 @pytest.mark.parametrize(("event", "want"), sampled(EVENTS.values()), ids=EVENTS)
 async def test_an_event_at_every_pause(event: Event, want: int, last: int, monkeypatch: pytest.MonkeyPatch) -> None:

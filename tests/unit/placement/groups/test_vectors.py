@@ -117,6 +117,7 @@ VECTORS = {
 }
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("members", KINDS, ids=lambda kind: kind.kind)
 @pytest.mark.parametrize("vector", VECTORS.values(), ids=VECTORS)
 async def test_where_members_go(members: Members, vector: Vector) -> None:

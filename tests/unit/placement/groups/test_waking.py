@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.pending import PendingQueue
-from testkit.builders import ago, node, pod, run
+from testkit.builders import ago, node, run, runtime_pod
 from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
 from testkit.harness import Harness
 from testkit.pods import condition_of, node_json, node_of, unsubmitted_claim
@@ -27,6 +27,7 @@ async def alike_gangs(count: int) -> Harness:
     return harness
 
 
+@pytest.mark.costly
 async def test_alike_gangs_share_one_backoff() -> None:
     """Fifty wake-up events in five seconds retry only the oldest gang, twice. It gets new capacity first."""
     harness = await alike_gangs(40)
@@ -90,7 +91,7 @@ async def test_each_retry_delay_wakes_the_group(soonest: int) -> None:
 async def test_a_runtime_pod_that_gets_its_node_joins_that_domain() -> None:
     """Runtime Pods are first seen before they are scheduled, when they are in no domain."""
     rack = node("n", labels={RACK: "r1"})
-    harness = await stage(pod_group(key=RACK), *gang(2), rack, pod("p1", capacity={"runs": 2}, node=""))
+    harness = await stage(pod_group(key=RACK), *gang(2), rack, runtime_pod("p1", capacity={"runs": 2}, node=""))
     await harness.drive()
     assert harness.placements() == {}
     await harness.change("Pod", "p1", {"spec": {"nodeName": "n"}})

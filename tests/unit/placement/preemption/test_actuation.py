@@ -6,7 +6,7 @@ from berth_server.api.requests import GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
-from testkit.builders import ago, pod, run
+from testkit.builders import ago, run, runtime_pod
 from testkit.group_objects import composite, member_pod, member_run, pod_group
 from testkit.pods import SCHEDULING, budget_json, named, node_json, node_of, pod_json
 from testkit.preempting import ALL, Preempting
@@ -247,7 +247,7 @@ async def test_a_hard_budget_that_allows_more_lets_the_preemptor_go_on():
 def runs(phase, **group):
     victim = (member_run if group else run)("low", **group)
     victim["status"] = {"phase": phase, "assignedPod": "p1", "assignedPodUID": "ns/p1"}
-    return [pod("p1", capacity={"runs": 1}), victim, pod_group("g", 1, priority=9), member_run("high")]
+    return [runtime_pod("p1", capacity={"runs": 1}), victim, pod_group("g", 1, priority=9), member_run("high")]
 
 
 @pytest.mark.parametrize(

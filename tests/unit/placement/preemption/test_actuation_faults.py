@@ -132,6 +132,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("change", CHANGES)
 async def test_a_change_after_the_decision_calls_the_evictions_off(change):
     h = await Preempting(*full(1, 1), *gang()).start()

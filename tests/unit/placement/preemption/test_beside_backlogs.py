@@ -34,6 +34,7 @@ async def test_a_nomination_overtakes_the_preemptors_own_first_message():
     await harness.service.stop()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seconds", [0.1, 0.6, 5], ids=["at once", "slowly", "after hanging"])
 async def test_refused_preemptors_do_not_stop_those_of_another_namespace(seconds):
     full = [thing for number in range(2, 7) for thing in (node_json(f"n{number}"), ours(f"v{number}", f"n{number}"))]
@@ -54,6 +55,7 @@ async def test_refused_preemptors_do_not_stop_those_of_another_namespace(seconds
     await harness.service.stop()
 
 
+@pytest.mark.costly
 async def test_a_withdrawal_goes_before_first_messages_and_then_overrides_nothing():
     harness = await started(N1, ours(), URGENT)
     harness.api.load([pod_json(f"p{number}", cpu=f"{3000 + number}m") for number in range(4 * MESSAGES_A_SECOND)])

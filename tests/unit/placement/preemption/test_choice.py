@@ -112,6 +112,7 @@ async def test_ties_between_equal_costs(running, nodes, kind):
     assert names(await World([*objects, *running(*nodes)]).choose(kind, "ns", "job")) == {"ns/evicted"}
 
 
+@pytest.mark.costly
 async def test_a_large_gang_finds_the_nodes_without_a_budget():
     """The index ranks the protected Nodes first, and there are more of them than one batch."""
     objects = [budget_json(app="safe"), pod_group("job", 12, priority=9)]

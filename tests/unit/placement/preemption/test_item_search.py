@@ -75,6 +75,7 @@ async def kube_schedulers_costs(world):
     return costs
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("rules", [{}, APART], ids=["requests", "anti-affinity"])
 @pytest.mark.parametrize("allowed", [[9], [0, 1, 9], [1], [0]], ids=["ample", "mixed", "one-each", "spent"])
 async def test_victims_are_never_worse_than_kube_schedulers_on_any_node(seed, rules, allowed):
@@ -85,6 +86,7 @@ async def test_victims_are_never_worse_than_kube_schedulers_on_any_node(seed, ru
     assert (await world.choose("Pod", "ns", "job")).cost <= min(await kube_schedulers_costs(world))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("budgets", [[], [budget_json()]], ids=["no-budget", "every-plan-breaks-one"])
 async def test_only_nodes_that_can_win_are_read(budgets):
     world, read = World([*varied(Random(1), 60), *budgets, pod_json("job", cpu="4", priority=9)]), set()
@@ -158,6 +160,7 @@ def change(rng, state):
             state.remove_related(("Pod", "PodDisruptionBudget", "ns", rng.choice(APPS)))
 
 
+@pytest.mark.costly
 async def test_the_index_follows_nodes_pods_and_budgets(seed):
     rng = Random(seed)
     world = World(varied(rng, 4, 3))

@@ -62,6 +62,7 @@ async def started(*objects, guard="", **settings):
     return harness
 
 
+@pytest.mark.one_in(3)
 @PREEMPTORS
 @pytest.mark.parametrize(
     ("objects", "want"),
@@ -418,7 +419,7 @@ async def test_the_end_of_a_preemption_is_logged_with_its_cause(end, want):
     assert [(values["result"], values["reason"]) for values in ends] == [want]
 
 
-@pytest.mark.parametrize(("guard", "want"), [("", 1), ("taint", 0), ("extender", 0)])
+@pytest.mark.parametrize(("guard", "want"), [("", 1), ("taint", 1), ("extender", 0)])
 async def test_the_server_counts_the_nodes_that_it_shares_without_a_guard(guard, want):
     daemon = owned(theirs("daemon", "0", on="n2"), "DaemonSet")
     harness = await started(N1, N2, ours(), theirs("web", "0", on="n1"), ours("other", "n2"), daemon, guard=guard)

@@ -9,7 +9,7 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle
 from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules
 from berth_server.state.trial import Trial
-from testkit.builders import ago, pod, run
+from testkit.builders import ago, run, runtime_pod
 from testkit.group_objects import member_pod, member_run, pod_group, stage
 from testkit.pods import budget_json, node_json, pod_json
 from testkit.preempting import ALL, Preempting
@@ -86,7 +86,7 @@ async def test_victims(objects, options, expected):
     ids=["unclaimed", "switched-off", "claimed"],
 )
 async def test_a_run_is_a_victim_only_while_it_is_unclaimed(phase, runs, expected):
-    runtime = pod("p1", capacity={"runs": 1})
+    runtime = runtime_pod("p1", capacity={"runs": 1})
     objects = [runtime, run("low", phase=phase, on=runtime), pod_group("job", 1, priority=9)]
     harness = await stage(*objects, member_run("m", "job"))
     assert outcome(await plan(harness, config=PreemptionConfig(runs=runs))) == expected

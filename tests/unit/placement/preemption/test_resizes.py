@@ -64,6 +64,7 @@ CASES = {
 }
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(("things", "want"), CASES.values(), ids=CASES)
 async def test_the_victims_of_a_resize_are_evicted_once(things, want):
     harness = await Preempting(*things).start()

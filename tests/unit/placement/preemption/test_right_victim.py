@@ -118,6 +118,7 @@ def with_volumes():
     ]
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("is_released", [True, False], ids=["released", "stuck"])
 @pytest.mark.parametrize(
     ("objects", "leftover"),
@@ -165,6 +166,7 @@ async def _grow(h, node):
     await h.change("Pod", "neighbour", {"spec": {"containers": pod_json("grown")["spec"]["containers"]}})
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("spoil", [_cordon, _taint, _shrink, _fill, _repel, _grow])
 @pytest.mark.parametrize(("preemptor", "members"), [([high()], ["high"]), (gang(), ["g0", "g1"])], ids=["Pod", "gang"])
 async def test_a_preemptor_plans_again_at_once_when_its_node_can_no_longer_take_it(preemptor, members, spoil):

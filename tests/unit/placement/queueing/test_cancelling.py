@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from berth_server.placement.context.timers import Timers
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.harness import Harness
 
 Wait = Callable[[Harness], Coroutine[Any, Any, object]]
@@ -23,7 +23,7 @@ Wait = Callable[[Harness], Coroutine[Any, Any, object]]
 )
 async def test_news_and_the_end_in_one_step(wait: Wait) -> None:
     """The notification must not swallow the cancellation, or server shutdown would hang."""
-    harness = await Harness(pod("p1")).start()
+    harness = await Harness(runtime_pod("p1")).start()
     task = asyncio.create_task(wait(harness))
     await harness.rest()
     await harness.api.create(run("a"))

@@ -7,11 +7,11 @@ import pytest
 from berth_server.api.ports import ConflictError, RefusedError
 from berth_server.api.requests import PlanRequest
 from berth_server.framework.engine import Engine
-from testkit.builders import ago, pod, run
+from testkit.builders import ago, run, runtime_pod
 from testkit.fakes.plugins import FakeScore, profile_of
 from testkit.harness import Harness
 
-P1 = pod("p1", capacity={"runs": 1})
+P1 = runtime_pod("p1", capacity={"runs": 1})
 FORBIDDEN = RefusedError("no", code=403, reason="Forbidden")
 FAILED = {"attempt": 2, "conditions": [{"type": "Running", "status": "False", "lastTransitionTime": ago(0)}]}
 RESULTS = ("scheduled", "no_pods", "selection_error", "invalid", "cancelled", "conflict", "error")

@@ -9,14 +9,14 @@ from berth_server.api.ports import RefusedError
 from berth_server.api.requests import ReleaseRequest
 from berth_server.queue.class_probe import TURN_SECONDS
 from berth_server.queue.key import KeyState
-from testkit.builders import ago, pod, run
+from testkit.builders import ago, run, runtime_pod
 from testkit.harness import Harness
 from testkit.sampling import sampled
 
 WAITING = 10_000
 SLOTS = 3
 LATER = 30.0
-FULL = pod("p1", capacity={"runs": SLOTS})
+FULL = runtime_pod("p1", capacity={"runs": SLOTS})
 NAMES = [f"w{number:05}" for number in range(WAITING)]
 Case = Callable[[Harness], Awaitable[list[str]]]
 
@@ -114,6 +114,7 @@ async def _driven_meanwhile(harness: Harness) -> list[str]:
     return NAMES[:SLOTS]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "free",
     sampled(
@@ -138,6 +139,7 @@ async def test_every_slot_is_used(free: Case) -> None:
     assert harness.metric("berth_queue_activations_total", cause="sweep") == 0
 
 
+@pytest.mark.costly
 async def test_the_head_waits_for_its_retry_delay() -> None:
     """The head waits out a one-minute retry delay after a failed execution, so three other Runs take the slots."""
     running = {"type": "Running", "status": "False", "lastTransitionTime": ago(0)}

@@ -1,9 +1,11 @@
 """Thousands of heartbeats wake no item. Availability that changes with time alone takes effect on time."""
 
+import pytest
+
 from berth_server.kinds.run.messages import Availability
 from berth_server.objects.candidate import PoolKey
 from berth_server.queue.key import KeyState
-from testkit.builders import ago, pod, run
+from testkit.builders import ago, run, runtime_pod
 from testkit.harness import Harness, activations
 
 PODS = 1_000
@@ -16,9 +18,10 @@ def available(harness: Harness) -> int:
     return int((columns.availability == Availability.AVAILABLE).sum())
 
 
+@pytest.mark.costly
 async def test_a_thousand_pods() -> None:
     """Heartbeats activate no key. When they stop, all Pods become unavailable within a second of the 15 s limit."""
-    full = [pod(f"p{number}", capacity={"runs": 0}, stamp=ago(0)) for number in range(PODS)]
+    full = [runtime_pod(f"p{number}", capacity={"runs": 0}, stamp=ago(0)) for number in range(PODS)]
     harness = await Harness(run("a"), *full, standing=False).start()
     await harness.drive()
     assert harness.service.queue.state_of("ns/a") is KeyState.UNSCHEDULABLE
@@ -38,7 +41,7 @@ async def test_a_thousand_pods() -> None:
 
 async def test_a_clock_that_is_ahead_is_caught_up_with() -> None:
     """The only Pod's last heartbeat is 40 s in the future. Ten seconds later it accepts the Run, without any event."""
-    harness = await Harness(pod("p1", stamp=ago(0)), standing=False).start()
+    harness = await Harness(runtime_pod("p1", stamp=ago(0)), standing=False).start()
     await harness.advance(1.0)
     await harness.set_ready("p1", stamp=ago(-41))
     harness.put(run("a"))

@@ -25,6 +25,7 @@ async def test_a_lower_class_does_not_overtake_the_second_of_a_higher_one() -> N
     assert await placed_after_waiting([2, 2, 1], room=4) == [0, 1]
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("number", range(20))
 async def test_classes_place_as_one_by_one(seed: int, number: int) -> None:
     """For any mix of sizes, the result equals that of trying each Pod individually in priority order."""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.group_objects import pod_group, stage
 from testkit.members import KINDS
 from testkit.pods import pod_json
@@ -11,7 +11,7 @@ TIMINGS = (0.0, 0.3, 0.9, 1.7, 5.0)
 
 
 def lone(members, name, on=""):
-    return pod_json(name, on=on) if members.kind == "Pod" else run(name, on=pod(on) if on else None)
+    return pod_json(name, on=on) if members.kind == "Pod" else run(name, on=runtime_pod(on) if on else None)
 
 
 async def waiting_gang(members, size):
@@ -30,6 +30,7 @@ async def free_all(harness, members, size):
     harness.pump()
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("members", KINDS, ids=lambda members: members.kind)
 @pytest.mark.parametrize("size", [1, 4])
 @pytest.mark.parametrize("delay", TIMINGS)

@@ -10,11 +10,11 @@ from berth_server.api.requests import BindRequest, PlanRequest, ReleaseRequest, 
 from berth_server.api.results import PoppedItem, Reserved
 from berth_server.queue.key import KeyState
 from berth_server.state.reservations import State
-from testkit.builders import ago, pod, run
+from testkit.builders import ago, run, runtime_pod
 from testkit.harness import Harness
 from testkit.invariants import check_nothing_left
 
-P1 = pod("p1", capacity={"runs": 1})
+P1 = runtime_pod("p1", capacity={"runs": 1})
 
 
 async def pop(harness: Harness) -> PoppedItem:
@@ -75,6 +75,7 @@ async def test_conflict_on_an_old_view_does_not_spin() -> None:
     assert harness.placements() == {"ns/a": "ns/p1"}
 
 
+@pytest.mark.costly
 async def test_conflict_on_a_view_that_never_moves() -> None:
     """If the view stays stale for an hour, Berth writes about every 10 s instead of in every cycle."""
     harness = await Harness(run("a"), P1).start()
@@ -359,7 +360,7 @@ async def test_deleted_in_flight() -> None:
 
 async def test_news_that_come_as_a_waiter_lies_down_wake_it() -> None:
     """A notification that arrives before the event loop's next iteration is not lost."""
-    harness = await Harness(pod()).start()
+    harness = await Harness(runtime_pod()).start()
     popping = asyncio.create_task(harness.service.pop(max_items=1, wait=3600))
     await asyncio.sleep(0)  # Pop has found the queue empty and is waiting
     harness.put(run("a"))

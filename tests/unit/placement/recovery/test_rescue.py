@@ -6,10 +6,10 @@ import pytest
 
 from berth_server.api.ports import RefusedError
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.harness import Harness
 
-GONE = pod("gone")
+GONE = runtime_pod("gone")
 
 
 async def looked(harness: Harness, seconds: float = 60.0) -> None:
@@ -23,7 +23,7 @@ async def looked(harness: Harness, seconds: float = 60.0) -> None:
 
 async def test_it_is_placed_anew() -> None:
     """The Run keeps its attempt number, its condition gives the reason, and it is placed on another Pod."""
-    harness = await Harness(pod("p1"), run("a", on=GONE, phase="Scheduled", status={"attempt": 3})).start()
+    harness = await Harness(runtime_pod("p1"), run("a", on=GONE, phase="Scheduled", status={"attempt": 3})).start()
     await looked(harness)
     status = harness.status("a")
     assert (status["phase"], status["attempt"]) == ("Pending", 3)
@@ -40,13 +40,13 @@ async def test_it_is_placed_anew() -> None:
     "lives",
     [
         pytest.param(run("a", on=GONE, phase="Running"), id="it runs: runtimed's reaper knows of it"),
-        pytest.param(run("a", on=pod("p1"), phase="Scheduled"), id="its Pod is there"),
+        pytest.param(run("a", on=runtime_pod("p1"), phase="Scheduled"), id="its Pod is there"),
         pytest.param(run("a", on=GONE, phase="Succeeded"), id="it has ended"),
     ],
 )
 async def test_others_are_left_alone(lives: dict[str, Any]) -> None:
     """The rescuer skips Runs that have started or can still start."""
-    harness = await Harness(pod("p1"), lives).start()
+    harness = await Harness(runtime_pod("p1"), lives).start()
     await looked(harness, 600.0)
     assert not harness.store.written
 
@@ -130,6 +130,6 @@ async def test_many_are_taken_back_a_few_at_a_time() -> None:
 )
 async def test_assigned_by_name_alone(name, want_phase):
     """The CRD of kruntimes v0.0.3 prunes status.assignedPodUID."""
-    harness = await Harness(pod("p1"), run("a", phase="Scheduled", status={"assignedPod": name})).start()
+    harness = await Harness(runtime_pod("p1"), run("a", phase="Scheduled", status={"assignedPod": name})).start()
     await looked(harness)
     assert harness.status("a")["phase"] == want_phase

@@ -6,7 +6,7 @@ from berth_server.framework.classes import ClassCache
 from berth_server.kinds.run.plugins.runtime_pod_availability import RuntimePodAvailability
 from berth_server.placement.recovery.sweep import Sweeper
 from berth_server.queue.key import KeyState
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.group_objects import member_run, pod_group, stage
 from testkit.harness import Harness
 
@@ -15,7 +15,7 @@ SWEPT = "berth_queue_activations_total"
 
 async def full_pod_and_one_waiting() -> Harness:
     """Return a harness in which `b` waits because `a` fills the only Pod."""
-    first = pod(capacity={"runs": 1})
+    first = runtime_pod(capacity={"runs": 1})
     harness = await Harness(first, run("a", on=first), run("b")).start()
     await harness.drive()
     assert harness.service.queue.state_of(harness.item("b").uid) is KeyState.UNSCHEDULABLE
@@ -44,7 +44,7 @@ async def test_a_lost_wake_up_is_rescued_counted_and_logged() -> None:
 
 async def test_a_sweep_goes_on_where_the_last_one_ended() -> None:
     """Each sweep checks only a few keys, but successive sweeps cover all of them."""
-    first = pod(capacity={"runs": 1})
+    first = runtime_pod(capacity={"runs": 1})
     names = [f"w{number}" for number in range(5)]
     harness = await Harness(first, run("a", on=first), *(run(name) for name in names)).start()
     await harness.drive()
@@ -59,7 +59,7 @@ async def test_a_sweep_goes_on_where_the_last_one_ended() -> None:
 @pytest.mark.parametrize("sweeper", ["sweeper", "group_sweeper"])
 async def test_a_failing_plugin_does_not_end_a_sweep(sweeper, method, monkeypatch):
     """An exception that escaped the sweep would stop the server."""
-    full = pod(capacity={"runs": 1})
+    full = runtime_pod(capacity={"runs": 1})
     harness = await stage(full, run("a", on=full), run("b"), pod_group(minimum=1), member_run("c"))
     await harness.drive()
     harness.service.reader.engine("", "Run").classes = ClassCache()

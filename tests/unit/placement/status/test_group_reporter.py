@@ -13,12 +13,12 @@ from berth_server.groups.model.assembly import ReadyTree, assemble
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND
 from berth_server.state.trial import Trial
-from testkit.builders import Json, pod
+from testkit.builders import Json, runtime_pod
 from testkit.group_objects import composite, member_pod, member_run, pod_group, stage
 from testkit.harness import Harness
 from testkit.pods import node_json
 
-POD = pod("p1", capacity={"runs": 1})
+POD = runtime_pod("p1", capacity={"runs": 1})
 LEAF = "PodGroupInitiallyScheduled"
 TOO_FEW = "scheduling policy's minimum threshold (2) cannot be satisfied: 1 scheduled, 1 unschedulable, 0 not-evaluated"
 
@@ -97,7 +97,7 @@ async def test_what_holds_is_written_once() -> None:
     await attempt(harness)
     await quiet(harness)
     assert harness.store.written == 1
-    harness.put(pod("p2", capacity={"runs": 1}))
+    harness.put(runtime_pod("p2", capacity={"runs": 1}))
     harness.pump()
     await attempt(harness)
     await harness.label("Run", "a", some="label")

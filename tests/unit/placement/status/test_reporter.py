@@ -9,11 +9,13 @@ import pytest
 from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError, ThrottledError
 from berth_server.placement.status.reporter import same_reasons
 from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.harness import Harness
 from testkit.pods import condition_of, node_json, pod_json, stage
 
-FULL = pod("p1", capacity={"runs": 0})
+FULL = runtime_pod("p1", capacity={"runs": 0})
+
+WAITING = "; waiting for available runtime pods"
 
 
 async def quiet(harness: Harness) -> None:
@@ -29,7 +31,7 @@ async def test_says_why() -> None:
     harness = await Harness(run("a"), FULL).start()
     await quiet(harness)
     want_message = "0/1 runtime pods: 1 InsufficientCapacity"
-    assert harness.status("a") == {"phase": "Pending", "message": want_message}
+    assert harness.status("a") == {"phase": "Pending", "message": want_message + WAITING}
 
 
 async def test_belongs_to_no_call(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -56,7 +58,7 @@ async def test_counts_alone_are_no_news() -> None:
     await quiet(harness)
     version = harness.item("a").version
     await harness.advance(3600.0)
-    harness.put(pod("p2", capacity={"runs": 0}))
+    harness.put(runtime_pod("p2", capacity={"runs": 0}))
     harness.pump()
     await quiet(harness)
     assert harness.item("a").version == version
@@ -99,6 +101,7 @@ async def test_no_message_over_an_assignment() -> None:
     assert harness.store.written == written
 
 
+@pytest.mark.costly
 async def test_many_that_wait_cost_no_more_than_the_budget() -> None:
     """A thousand Runs of one class each get the same message once, at fifty writes a second."""
     harness = await Harness(*(run(f"r{number:04}") for number in range(1000)), FULL).start()
@@ -111,7 +114,7 @@ async def test_many_that_wait_cost_no_more_than_the_budget() -> None:
     await harness.service.drain()
     assert harness.store.written == 1000
     assert {harness.status(f"r{number:04}")["message"] for number in range(1000)} == {
-        "0/1 runtime pods: 1 InsufficientCapacity"
+        "0/1 runtime pods: 1 InsufficientCapacity" + WAITING
     }
 
 
@@ -165,7 +168,7 @@ async def test_the_budget_does_not_grow_with_the_queue() -> None:
 
 async def test_bind_supersedes_a_message_that_waits() -> None:
     """With one write in flight, a bind replaces the queued message and uses the version that the write returns."""
-    harness = await Harness(run("a"), pod("p1"), held=True).start()
+    harness = await Harness(run("a"), runtime_pod("p1"), held=True).start()
     for message in ("0/1 runtime pods: 1 X", "0/1 runtime pods: 1 Y"):
         harness.service.status.reporter.waits(harness.item("a"), message)
         await harness.advance(60.0)
@@ -208,7 +211,7 @@ async def test_a_message_whose_write_failed_is_owed(failure: Exception) -> None:
     await harness.advance(0.5)
     assert harness.store.written == 0
     await harness.advance(getattr(failure, "retry_after", 1) - 0.5)
-    assert harness.status("a")["message"] == "0/1 runtime pods: 1 InsufficientCapacity"
+    assert harness.status("a")["message"] == "0/1 runtime pods: 1 InsufficientCapacity" + WAITING
 
 
 async def test_it_is_owed_for_as_long_as_it_fails() -> None:
@@ -255,7 +258,7 @@ async def test_what_is_owed_is_dropped_when_it_is_true_no_more(how: str) -> None
     harness.pump()
     await harness.drive()
     await harness.advance(60.0)
-    want_messages = {"deleted": None, "fits": "", "another": "0/1 runtime pods: 1 RuntimePodNotReady"}
+    want_messages = {"deleted": None, "fits": "", "another": "0/1 runtime pods: 1 RuntimePodNotReady" + WAITING}
     found = None if how == "deleted" else harness.status("a")["message"]
     assert found == want_messages[how]
     assert not harness.service.writes.reconciler._work

@@ -1,6 +1,7 @@
 """Conversion of a protobuf Struct back to the JSON manifest that it was built from."""
 
 import math
+from types import MappingProxyType
 from typing import Any
 
 import msgspec
@@ -33,6 +34,7 @@ def _decoded(content: dict[str, Any]) -> Any:
     return msgspec.json.decode(check.passed(hypothetical(struct, "item.manifest", check)).manifest)
 
 
+@pytest.mark.costly
 @given(spec=_values)
 def test_keeps_every_json_value(spec: Any) -> None:
     """Any JSON value with numbers below 2^53 survives the round trip, and whole numbers come back as integers."""
@@ -99,3 +101,30 @@ async def test_violations_take_bounded_memory() -> None:
     with pytest.raises(PlacementError, match="10000 fields are wrong") as caught:
         await plan_group_question(berth.inline_group(*[manifest] * 5), no_pause(), deadline=None)
     assert sum(len(each.field) for each in caught.value.violations) < 2**23
+
+
+@pytest.mark.costly
+@given(spec=_values)
+def test_the_sdk_fills_a_struct_as_protobuf_does(spec):
+    want = Struct()
+    want.update({"spec": spec})
+    assert berth.manifest({"spec": spec}).manifest == want
+
+
+def test_the_sdk_sends_no_managed_fields_and_leaves_its_argument_alone():
+    pod = {"kind": "Pod", "metadata": {"name": "a", "managedFields": [{"manager": "kubelet"}]}}
+    assert berth.manifest(pod) == berth.manifest({"kind": "Pod", "metadata": {"name": "a"}})
+    assert pod["metadata"]["managedFields"]
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        pytest.param(lambda struct: struct, id="a Struct"),
+        pytest.param(lambda struct: dict(struct.items()), id="a dict of Structs"),
+        pytest.param(lambda struct: MappingProxyType(dict(struct.items())), id="a read-only mapping"),
+    ],
+)
+def test_the_sdk_takes_any_mapping_as_a_manifest(form):
+    item = berth.manifest({"kind": "Pod", "metadata": {"name": "a"}, "spec": {"containers": [{"name": "main"}]}})
+    assert berth.manifest(form(item.manifest)) == item

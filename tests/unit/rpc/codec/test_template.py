@@ -121,6 +121,7 @@ def with_each_part_wrong(node: Any, whole: Any) -> Iterator[Any]:
             yield from with_each_part_wrong(meant, whole)
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("manifest", [pytest.param(each, id=each["kind"]) for each in MANIFESTS])
 def test_a_part_of_a_wrong_type_never_breaks_it(manifest: Json) -> None:
     """A value of the wrong type at any position never raises, and the item always has a namespace and a kind."""

@@ -31,10 +31,11 @@ def least_costs(slots: SlotTable, deficits: Floats, levels: Sequence[int]) -> In
 
     admitted, items = slots.priorities <= priorities[high], violations
     for amounts, deficit in zip(slots.amounts, deficits, strict=True):
-        usable = amounts * (admitted & ~slots.protected)
+        usable = _only(amounts, admitted & ~slots.protected)
         if violations.any():
-            protected = _descending(amounts * (admitted & slots.protected))
-            usable = np.vstack([usable, protected * (np.arange(len(protected))[:, None] < violations)])
+            protected = _descending(_only(amounts, admitted & slots.protected))
+            may_violate = np.arange(len(protected))[:, None] < violations
+            usable = np.vstack([usable, _only(protected, may_violate)])
         items = np.maximum(items, _fewest(usable, deficit))
     return np.array([violations, priorities[high], items])
 
@@ -43,9 +44,9 @@ def _violations(slots: SlotTable, deficits: Floats, admitted: Mask) -> Int64s:
     """Count the protected items that must go even if all other admitted ones do. See `_fewest` if that is too few."""
     violations = np.zeros(deficits.shape[1], np.int64)
     for amounts, deficit in zip(slots.amounts, deficits, strict=True):
-        rest = deficit - (amounts * (admitted & ~slots.protected)).sum(axis=0)
+        rest = deficit - _only(amounts, admitted & ~slots.protected).sum(axis=0)
         rows = np.flatnonzero(rest > 0)
-        protected = (amounts * (admitted & slots.protected))[:, rows]
+        protected = _only(amounts, admitted & slots.protected)[:, rows]
         violations[rows] = np.maximum(violations[rows], _fewest(protected, rest[rows]))
     return violations
 
@@ -54,6 +55,10 @@ def _fewest(amounts: Floats, deficit: Floats) -> Int64s:
     """Count the largest amounts that reach each row's deficit. The count exceeds S if all together do not."""
     counts: Int64s = (_descending(amounts).cumsum(axis=0) < deficit).sum(axis=0) + (deficit > 0)
     return counts
+
+
+def _only(amounts: Floats, kept: Mask) -> Floats:
+    return np.where(kept, amounts, 0.0)
 
 
 def _descending(amounts: Floats) -> Floats:

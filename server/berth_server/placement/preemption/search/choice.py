@@ -50,6 +50,8 @@ async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: 
 
 
 class _Chooser:
+    """One choice of victims, for one preemptor."""
+
     def __init__(
         self, scenario: Scenario, tree: Tree, members: list[Item], indexes: list[Occupants], *, alone: bool
     ) -> None:

@@ -2,10 +2,10 @@
 
 from collections import Counter
 from collections.abc import Collection
-from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from berth_server.groups.model.outcome import Placed
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP
 from berth_server.placement.preemption.search.units import Unit, Units, importance
 
@@ -23,8 +23,7 @@ class Cost(NamedTuple):
     items: int
 
 
-@dataclass(frozen=True, slots=True)
-class Solution:
+class Solution(Frozen):
     """A placement of the preemptor's members, and the victims that it needs."""
 
     placed: tuple[Placed, ...]
@@ -50,8 +49,7 @@ def broken_gangs(units: Units, victims: Collection[Unit]) -> int:
         group = state.groups.named(POD_GROUP, namespace, name)
         if group is not None and group.gang:
             members = (state.items[uid] for uid in state.groups.linked(group))
-            broken += (
-                sum(member.holds_capacity and not units.is_leaving(member) for member in members) - count
-                < group.minimum
-            )
+            running = sum(member.holds_capacity and not units.is_leaving(member) for member in members)
+            if running - count < group.minimum:
+                broken += 1
     return broken

@@ -61,9 +61,11 @@ class ItemSearch:
             if self.best is None:
                 # Likeness reads all items of a row. That would double the cost for an item that no eviction helps.
                 await self._search(row, bound)
-                alike.update([self._problem.likeness(row)] if self.best else ())
+                if self.best:
+                    alike[self._problem.likeness(row)] += 1
                 continue
-            alike[likeness := self._problem.likeness(row)] += 1
+            likeness = self._problem.likeness(row)
+            alike[likeness] += 1
             if self._is_cheaper(bound):
                 if self._searched >= MAX_SEARCHED and not self._may_save_budgets(bound):
                     await self._sample(rows[position:], bounds[:, position:])
@@ -81,8 +83,8 @@ class ItemSearch:
         stride, solved = len(left) // MAX_SAMPLE + 1, 0
         for position in np.argsort(np.arange(len(left)) % stride, kind="stable").tolist():
             row, bound = left[position]
-            if solved < MAX_SAMPLE and self._is_cheaper(bound):
-                solved += await self._reprieve(row)
+            if solved < MAX_SAMPLE and self._is_cheaper(bound) and await self._reprieve(row):
+                solved += 1
 
     async def _search(self, row: int, bound: Cost) -> None:
         """Try the covers of a row, one priority at a time."""
@@ -109,7 +111,8 @@ class ItemSearch:
                 self._tie_work += work
         if self._is_cheaper(bound):
             await self._reprieve(row)
-        self._searched += self.best is not None
+        if self.best is not None:
+            self._searched += 1
 
     async def _free_capacity(self, row: int, units: list[Unit], bound: Cost) -> int:
         """Try the covers among some units, on a row that lacks only capacity. Return the work that this took."""

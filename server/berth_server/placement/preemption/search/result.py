@@ -1,12 +1,13 @@
 """The result of planning for a preemptor: a `Preemption`, or why there is none."""
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import Enum
 from itertools import compress
 
 from msgspec import structs
 
 from berth_server.groups.model.outcome import Placed
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.placement.preemption.search.cost import Cost
@@ -14,8 +15,7 @@ from berth_server.placement.preemption.search.units import Unit
 from berth_server.state.view_sources import Departed
 
 
-@dataclass(frozen=True, slots=True)
-class BudgetUse:
+class BudgetUse(Frozen):
     """The evictions that count against one PodDisruptionBudget."""
 
     budget: Related
@@ -28,8 +28,7 @@ class BudgetUse:
         return self.evictions > self.allowed
 
 
-@dataclass(frozen=True, slots=True)
-class Preemption:
+class Preemption(Frozen):
     """Once `victims` and `awaited` are gone, the preemptor passes every filter as `placed`. Both may be empty."""
 
     priority: int
@@ -78,8 +77,7 @@ class Obstacle(Enum):
     ERROR = "SchedulerError"
 
 
-@dataclass(frozen=True, slots=True)
-class NoPreemption:
+class NoPreemption(Frozen):
     """No set of victims was found with which the preemptor fits."""
 
     reason: Obstacle

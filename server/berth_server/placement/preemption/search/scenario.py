@@ -229,8 +229,10 @@ class _Slack:
         for unit in units:
             for item, home in zip(unit.items, unit.candidates, strict=True):
                 left = self._left.get(home)
-                for resource, amount in item.requests if left else ():
-                    if left and resource in left:
+                if not left:
+                    continue
+                for resource, amount in item.requests:
+                    if resource in left:
                         left[resource] += sign * amount
                         enough = enough and left[resource] >= 0
         return enough

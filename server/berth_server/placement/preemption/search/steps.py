@@ -1,8 +1,9 @@
 """Turns a tree of groups into the steps of a search: choose a domain for a group, or a candidate for a member."""
 
 from collections.abc import Container, Hashable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
+import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
@@ -12,6 +13,7 @@ from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.outcome import Region
 from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.objects.changes import ChangeKind
+from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.item import Item
 from berth_server.state.pool import Columns
 
@@ -32,13 +34,12 @@ class MemberShape:
     """`Cycle.verdicts` before anything is evicted."""
 
 
-@dataclass(slots=True, eq=False)
-class SearchScope:
+class SearchScope(Mutable, eq=False):
     """The whole pool, or a group with a topology key, with the members that the search places in it."""
 
     group: Tree | None
     parent: "SearchScope | None"
-    members: list[Item] = field(default_factory=list)
+    members: list[Item] = msgspec.field(default_factory=list)
     region: Region = ()
     """The domain that is being tried."""
 
@@ -50,8 +51,7 @@ class SearchScope:
             scope = scope.parent
 
 
-@dataclass(frozen=True, slots=True)
-class MemberStep:
+class MemberStep(Frozen):
     """The step that places one member."""
 
     item: Item

@@ -6,13 +6,15 @@ are never part of a unit, because their capacity becomes free without an evictio
 
 from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from math import inf
 
+import msgspec
 from msgspec import Struct
 
 from berth_server.groups.model.assembly import MAX_DEPTH, members_below, seat_of
 from berth_server.objects.budget import BUDGET, Budget
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
@@ -23,19 +25,18 @@ from berth_server.state.view import View
 _ITEM, _POD_GROUP, _COMPOSITE = range(3)
 
 
-@dataclass(frozen=True, slots=True)
-class InFlight:
+class InFlight(Frozen):
     """What earlier preemptions have done and the watches do not show."""
 
     evicting: AbstractSet[str] = frozenset()
     """The UIDs of earlier victims that the watch does not show as terminating yet."""
-    spent: Mapping[tuple[str, int], int] = field(default_factory=dict)
+    spent: Mapping[tuple[str, int], int] = msgspec.field(default_factory=dict)
     """The evictions that a budget's status does not show yet, by the budget's UID and version."""
     protects: Callable[[Item], bool] = lambda _: False
     """Whether an item must not be chosen, for example because the API server has refused to evict it."""
     pre_binding: AbstractSet[str] = frozenset()
     """The UIDs of the reserved items that wait for their claims. Those of lower priority give way if needed."""
-    revocable: Mapping[str, Reservation] = field(default_factory=dict)
+    revocable: Mapping[str, Reservation] = msgspec.field(default_factory=dict)
     """The reservations of callers, by UID. Their items are chosen as if they ran, but only lose their place."""
     waited_in_vain: AbstractSet[str] = frozenset()
     """The UIDs of the preemptors for which the devices or volumes of ended items were not released in time."""
@@ -45,8 +46,7 @@ class InFlight:
     """The UIDs of the terminating items that the server has given up on, whatever the wall clock says."""
 
 
-@dataclass(frozen=True, slots=True)
-class VictimRules:
+class VictimRules(Frozen):
     """What limits the choice of victims, besides priority."""
 
     blocking_keys: Callable[[Item, Item], Iterable[str]] = lambda _placed, _pending: ()
@@ -60,7 +60,7 @@ class VictimRules:
     """Whether a plan may count on the capacity of an item that is leaving."""
     hard_budgets: bool = False
     """Whether no eviction may exceed a budget."""
-    in_flight: InFlight = field(default_factory=InFlight)
+    in_flight: InFlight = msgspec.field(default_factory=InFlight)
 
 
 class Unit(Struct, frozen=True, eq=False):

@@ -51,8 +51,9 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
     near = {unit for member in placed for unit in units.on(member.candidate)}
     await scenario.show(())
     simple = scenario.is_simple(placed)
-    for member in () if simple else placed:
-        near |= await scenario.blockers(member.item, member.candidate)
+    if not simple:
+        for member in placed:
+            near |= await scenario.blockers(member.item, member.candidate)
     is_enough = simple or await scenario.holds(near, placed)
     order = sorted((unit for unit in marks if unit in near or not is_enough), key=lambda u: (u in near, not marks[u]))
     victims = await scenario.spare(order, placed, simple=simple)

@@ -1,0 +1,104 @@
+"""Renews all holds of one client together, so that its calls do not grow with their number."""
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final
+
+import grpc
+
+from berth.client.placement import PlacementCalls
+from berth.client.transport import set_duration
+from berth.errors import BerthError
+from berth.v1 import placement_service_pb2 as placement_pb
+
+_MOST_IN_A_CALL: Final = 1000
+
+
+@dataclass(eq=False)
+class Term:
+    """What the renewer and one hold know of each other. Times are monotonic seconds."""
+
+    reservation_id: Callable[[], str]
+    seconds: float
+    owner_token: str
+    period: float
+    """The longest pause between two renewals."""
+    renewed_at: float = field(default_factory=time.monotonic)
+    error: BerthError | None = None
+    """Why the last renewal has failed, if it has."""
+    in_doubt: asyncio.Event = field(default_factory=asyncio.Event)
+    """Tells the hold to renew by itself, which gives it the cause of a loss, and works with an older server."""
+
+    def renewed(self) -> None:
+        """Start the term again."""
+        self.renewed_at, self.error = time.monotonic(), None
+
+
+class Renewer:
+    """Has a task for as long as it has terms."""
+
+    def __init__(self, client: PlacementCalls) -> None:
+        self._client = client
+        self._terms: dict[Term, None] = {}
+        self._task: asyncio.Task[None] | None = None
+        self._period = 0.0
+        self._hurry = asyncio.Event()
+
+    def add(self, term: Term) -> None:
+        """Start renewing a term."""
+        self._terms[term] = None
+        if self._task is None:
+            self._hurry = asyncio.Event()  # the client may have been opened on another event loop
+            self._task = asyncio.create_task(self._run(), name="renew reservations")
+        elif term.period < self._period:
+            self._hurry.set()
+
+    def discard(self, term: Term) -> None:
+        """Stop renewing a term."""
+        self._terms.pop(term, None)
+        if not self._terms and self._task is not None:
+            self._task.cancel()
+            self._task = None
+
+    async def _run(self) -> None:
+        while self._terms:
+            self._period = min(term.period for term in self._terms)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._period):
+                    await self._hurry.wait()
+            self._hurry.clear()
+            terms = list(self._terms)
+            for start in range(0, len(terms), _MOST_IN_A_CALL):
+                await self._renew(terms[start : start + _MOST_IN_A_CALL])
+
+    async def _renew(self, terms: Sequence[Term]) -> None:
+        ids = {term: term.reservation_id() for term in terms}
+        try:
+            failed = set((await self._client.renew_reservations(_renewals(ids))).failures)
+        except BerthError as error:
+            if error.code is not grpc.StatusCode.UNIMPLEMENTED:
+                for term in terms:
+                    term.error = error
+                return
+            failed = set(ids.values())
+        for term, reservation_id in ids.items():
+            if reservation_id in failed:
+                term.in_doubt.set()
+            else:
+                term.renewed()
+
+
+def _renewals(ids: dict[Term, str]) -> list[placement_pb.Renewal]:
+    alike: defaultdict[tuple[float, str], list[str]] = defaultdict(list)
+    for term, reservation_id in ids.items():
+        alike[term.seconds, term.owner_token].append(reservation_id)
+    renewals = []
+    for (seconds, owner_token), reservation_ids in alike.items():
+        renewal = placement_pb.Renewal(reservation_ids=reservation_ids, owner_token=owner_token)
+        set_duration(renewal, "hold", seconds)
+        renewals.append(renewal)
+    return renewals

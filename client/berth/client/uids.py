@@ -1,0 +1,58 @@
+"""Completes the name of an item or a group with its UID, which every call that reserves needs.
+
+A dry run with a wrong UID fails before it evaluates anything, and its error has the right one. That works with every
+released server, and needs no right to list.
+"""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from berth.client.groups import GroupCalls, named_group
+from berth.client.placement import PlacementCalls
+from berth.errors import AbortedError, NotFoundError
+from berth.items import GroupLike, ItemLike, to_group, to_item
+from berth.v1 import group_service_pb2 as group_pb
+from berth.v1 import resources_pb2 as pb
+
+_WATCH_LAG_SECONDS: Final = 1.0
+"""An object that was created a moment ago may not have reached the server yet."""
+
+
+async def item_with_uid(client: PlacementCalls, item: ItemLike) -> pb.Item:
+    """Return a reference to the item that has this name now, unless it has a UID or is a manifest."""
+    named = pb.Item()
+    named.CopyFrom(to_item(item))
+    await _complete(_key_of(named), lambda: client.plan(named, dry_run=True))
+    return named
+
+
+async def group_with_uid(client: GroupCalls, group: GroupLike) -> group_pb.PlanGroupRequest:
+    """Like `item_with_uid`, for a group or a member. Raises ValueError for an inline group."""
+    named = to_group(group)
+    for field in named_group(named):
+        key = _key_of(named.member) if field == "member" else getattr(named, field)
+        await _complete(key, lambda: client.plan_group(named))
+    return named
+
+
+def _key_of(item: pb.Item) -> pb.ObjectKey:
+    return item.pod if item.HasField("pod") else item.run
+
+
+async def _complete(key: pb.ObjectKey, dry_run: Callable[[], Awaitable[object]]) -> None:
+    if key.uid or not key.name:
+        return
+    key.uid, until = "unknown", time.monotonic() + _WATCH_LAG_SECONDS
+    while True:
+        try:
+            await dry_run()
+        except AbortedError as error:
+            key.uid = error.metadata["uid"]
+        except NotFoundError:
+            if time.monotonic() > until:
+                raise
+            await asyncio.sleep(_WATCH_LAG_SECONDS / 10)
+            continue
+        return

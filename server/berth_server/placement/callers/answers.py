@@ -1,0 +1,68 @@
+"""Completes the calls that callers share with the driver: adds the causes of losses, and writes their items' status."""
+
+from berth_server.api import results
+from berth_server.api.errors import PlacementError
+from berth_server.api.group_results import BindGroupResult, GroupOutcome, PlanGroupResult
+from berth_server.api.requests import (
+    BindGroupRequest,
+    ExistingItem,
+    GroupRef,
+    PlanRequest,
+    ReserveGroupRequest,
+    existing,
+)
+from berth_server.objects.item import is_waiting
+from berth_server.placement.binding.group_binder import nothing_held
+from berth_server.placement.callers.losses import Losses
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.groups.holds import GroupHolds
+from berth_server.placement.groups.trees import Trees
+from berth_server.placement.status.reporter import Reporter
+
+
+class CallerAnswers:
+    """Reports the outcome of a caller's own call. For a driver's attempt, the queue does that at Done."""
+
+    def __init__(self, context: ContextParts, reporter: Reporter, holds: GroupHolds, losses: Losses) -> None:
+        self._reader = context.reader
+        self._reporter = reporter
+        self._holds = holds
+        self._losses = losses
+        self._trees = Trees(context.reader)
+
+    def unless_lost(self, request: BindGroupRequest, result: BindGroupResult) -> BindGroupResult:
+        """A group that runs at its minimum looks bound, although the hold of its further members may have ended."""
+        root = "" if request.attempt_id else self._root_of(request.what)
+        state, outcomes = self._reader.state, (getattr(member.result, "outcome", None) for member in result.members)
+        if self._losses.was_lost(root, request.owner) and set(outcomes) == {results.BindOutcome.ALREADY_BOUND}:
+            group = state.groups.get(root)
+            if group and any(
+                is_waiting(item) and item.uid not in state.reserved for item in self._holds.members(group)
+            ):
+                raise nothing_held(request)
+        return result
+
+    def explained(self, error: PlacementError, request: BindGroupRequest) -> PlacementError:
+        """Return the error of a BindGroup, with the cause if the hold has ended."""
+        return self._losses.explained(error, self._root_of(request.what), request.owner)
+
+    def planned(self, request: PlanRequest, plan: results.PlanResult) -> None:
+        """Tell autoscalers that a caller's Plan has found no place. A driver's attempt does so at Done."""
+        if request.attempt_id or request.dry_run or not isinstance(plan.result, results.Unschedulable):
+            return
+        if item := self._reader.state.items.get(existing(request.item).uid):
+            self._reporter.waits(item, plan.diagnosis.message)
+
+    def planned_group(self, request: ReserveGroupRequest, plan: PlanGroupResult) -> None:
+        """Like `planned`, for ReserveGroup."""
+        if not request.attempt_id and plan.outcome is GroupOutcome.UNSCHEDULABLE:
+            self._reporter.group_waits(self._root_of(request.what), plan.message)
+
+    def _root_of(self, what: GroupRef | ExistingItem) -> str:
+        """Return the UID of the tree's root, or that of `what` if the tree is gone."""
+        state = self._reader.state
+        member = state.items.get(what.uid)
+        if member is not None:
+            return (self._trees.root_of_member(member) or what).uid
+        group = state.groups.get(what.uid) or state.groups.named(what.kind, what.namespace, what.name)
+        return ((group and self._trees.root(group)) or what).uid

@@ -1,0 +1,156 @@
+"""Restores the reservations that the previous leader has recorded.
+
+Any user who can update a Pod's status can forge a record. So Berth checks each record like any other
+reservation, with the priority and the group of its own Pod.
+"""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from berth_server.api.errors import PlacementError
+from berth_server.framework.contracts import PluginError
+from berth_server.kinds.pod.devices.reserved import devices_in, reserve_preferring
+from berth_server.kinds.pod.writes import RECORD_PREFIX
+from berth_server.objects.clock import SECOND
+from berth_server.objects.item import Item
+from berth_server.placement.callers.losses import LOSSES, NEW_LEADER, Losses
+from berth_server.placement.callers.records import ReservationRecords, StoredReservation, placed_members
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.cycle.validity import cycle_of, fingerprint_of, invalidity, strength
+from berth_server.placement.groups.trees import Trees
+from berth_server.state.reservations import EXTENDER, End, Reservation
+
+RETURN_SECONDS: Final = 10.0
+"""How long a caller may take to find a new leader."""
+_MOST_CLOCK_SKEW: Final = 3600 * SECOND
+_Members = Sequence[tuple[Item, StoredReservation]]
+
+
+class Inheritance:
+    """Takes over from the last leader. Afterwards each record has a reservation, or is being removed from its Pod."""
+
+    def __init__(self, context: ContextParts, records: ReservationRecords, losses: Losses) -> None:
+        self._reader, self._ingest, self._reservations = context.reader, context.ingest, context.reservations
+        self._log = context.telemetry.log
+        self._records = records
+        self._losses = losses
+
+    def restore(self) -> None:
+        """Restore all holds before any is checked, because one may be the affinity target of another."""
+        reader, reservations = self._reader, self._reservations
+        holds = [held for root, members in self._recorded() if (held := self._inherit(root, members))]
+        # The strongest goes first, because it also chooses its devices first.
+        holds.sort(key=lambda held: strength(reader, reservations, held), reverse=True)
+        for held in holds:
+            for reservation in held:
+                if reservations.get(reservation.id):
+                    self._check(reservation)
+        self._ingest.flush_events()
+
+    def _recorded(self) -> list[tuple[str, _Members]]:
+        """Return each hold with the UID of its root, or "". Of two with one ID or tree, only the first is restored."""
+        state, trees = self._reader.state, Trees(self._reader)
+        holds: defaultdict[tuple[str, str, str, int], list[tuple[Item, StoredReservation]]] = defaultdict(list)
+        for item in [state.items[uid] for uid in sorted(state.holds.nominees())]:
+            if record := self._record_of(item):
+                root = trees.root_of_member(item) if record.group_uid else None
+                root_uid = root.uid if root else ""
+                self._ingest.declared.add_alias(item, record.group_uid, root_uid)
+                holds[root_uid, root_uid or item.uid, record.owner, record.created_at].append((item, record))
+
+        def precedence(hold: tuple[str, _Members]) -> tuple[int, int]:
+            item, record = hold[1][0]
+            return state.groups.priority_of(item), record.created_at
+
+        return sorted(((root, members) for (root, *_), members in holds.items()), key=precedence, reverse=True)
+
+    def _record_of(self, item: Item) -> StoredReservation | None:
+        if RECORD_PREFIX not in item.message or not self._reader.kind(item).eligibility.is_ours(item):
+            return None
+        try:
+            record = msgspec.json.decode(item.message.partition(RECORD_PREFIX)[2], type=StoredReservation)
+        except (msgspec.DecodeError, RecursionError) as error:
+            fault = str(error)
+        else:
+            fault = _fault_of(record, self._reader.clock.wall())
+            if not fault:
+                return record
+        self._log.warning("refused a malformed record of a reservation", item=item.title, reason=fault)
+        self._records.withdraw(item, NEW_LEADER)
+        return None
+
+    def _inherit(self, root: str, members: _Members) -> list[Reservation]:
+        if not self._is_whole(root, [record for _, record in members]):
+            for item, _ in members:
+                self._records.withdraw(item, NEW_LEADER)
+            return []
+        held = [reservation for item, record in members if (reservation := self._reservation(item, record, root))]
+        if len(held) < len(members):
+            for item, record in members:
+                self._losses.ended(record.id, root, record.owner, End.CANDIDATE_GONE)
+                self._records.withdraw(item, LOSSES[End.CANDIDATE_GONE])
+            return []
+        self._reservations.inherit(held)
+        return held
+
+    def _is_whole(self, root: str, records: Sequence[StoredReservation]) -> bool:
+        """Whether these records are no copies, and each member of their hold has one or has been bound since."""
+        ids = {record.id for record in records}
+        if len(ids) < len(records) or any(map(self._reservations.get, ids)) or self._reservations.of_group(root):
+            return False
+        size = max(record.members for record in records)
+        placed_then = max(size, *(record.placed for record in records))
+        return len(records) == size or len(records) + placed_members(self._reader.state, root) >= placed_then
+
+    def _reservation(self, item: Item, record: StoredReservation, root: str) -> Reservation | None:
+        """Return None if the Node is gone, or was recreated under the same name."""
+        candidate = self._reader.state.candidate_named(item.pool, item.nominated)
+        if candidate is None or candidate.uid != record.node_uid:
+            return None
+        return Reservation(
+            record.id,
+            item,
+            candidate,
+            owner=record.owner,
+            attempt_id="",
+            held_until=self._reader.clock.monotonic() + max(record.term, RETURN_SECONDS),
+            created_at=record.created_at,
+            profile=record.profile,
+            group=root,
+            term=record.term,
+            fingerprint=fingerprint_of(item) if record.fingerprint is None else record.fingerprint,
+            is_inherited=True,
+            devices=record.devices,
+        )
+
+    def _check(self, reservation: Reservation) -> None:
+        try:
+            invalid = invalidity(self._reader, self._reservations, reservation)
+            end = invalid.end if invalid else self._assume_claims(reservation)
+        except (PluginError, PlacementError):  # the upgrade may have removed its profile
+            end = End.REJECTED
+        if end is None:
+            reservation.fingerprint = fingerprint_of(reservation.item)
+        else:
+            self._reservations.drop(reservation, end)
+
+    def _assume_claims(self, reservation: Reservation) -> End | None:
+        """Choose the volumes and devices again. The caller may have prepared its devices, so no others will do."""
+        cycle = cycle_of(self._reader, reservation)
+        row = cycle.view.columns.row_of_uid[reservation.candidate.uid]
+        assumed = reserve_preferring(cycle, row, reservation.devices)
+        devices = devices_in(assumed)
+        if not {device.id for device in reservation.devices} <= {device.id for device in devices}:
+            return End.TAKEN
+        reservation.devices = devices
+        self._reader.state.assume(reservation.item.uid, assumed)
+        return None
+
+
+def _fault_of(record: StoredReservation, wall: int) -> str:
+    if record.created_at > wall + _MOST_CLOCK_SKEW:
+        return "createdAt is in the future"
+    return "its owner is no caller" if record.owner == EXTENDER else ""

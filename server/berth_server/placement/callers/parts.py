@@ -1,0 +1,84 @@
+"""Builds what callers rely on, and passes the beginning and the end of each of their reservations to it."""
+
+from berth_server.kinds.pod.devices.reserved import devices_in
+from berth_server.placement.binding.parts import BindingParts
+from berth_server.placement.callers.answers import CallerAnswers
+from berth_server.placement.callers.inheritance import RETURN_SECONDS, Inheritance
+from berth_server.placement.callers.line import Line
+from berth_server.placement.callers.losses import Losses
+from berth_server.placement.callers.records import ReservationRecords
+from berth_server.placement.callers.renewal import Renewer
+from berth_server.placement.callers.suspects import Suspects
+from berth_server.placement.callers.transfer import Transfers
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.cycle.quota import Quota
+from berth_server.placement.cycle.validity import fingerprint_of
+from berth_server.placement.groups.holds import GroupHolds
+from berth_server.placement.preemption.parts import PreemptionParts
+from berth_server.placement.queueing.work_queue import WorkQueue
+from berth_server.placement.status.reporter import Reporter
+from berth_server.state.reservations import EXTENDER, End, Reservation
+
+
+class CallerParts:
+    """The objects that serve a caller, from its wait in the queue to the end of its reservation."""
+
+    def __init__(
+        self,
+        context: ContextParts,
+        quota: Quota,
+        holds: GroupHolds,
+        reporter: Reporter,
+        binding: BindingParts,
+        work: WorkQueue,
+        preemption: PreemptionParts,
+    ) -> None:
+        self._context = context
+        self._health = binding.health
+        self._has_taken_over = False
+        self.losses = losses = Losses(context.reader, context.reservations)
+        self.records = records = ReservationRecords(context, reporter)
+        self.answers = CallerAnswers(context, reporter, holds, losses)
+        self.renewer = Renewer(context, holds, losses)
+        self.line = Line(context, quota, holds, work, preemption)
+        self.transfers = Transfers(context, quota, losses, records)
+        self._suspects = Suspects(context, records.store_soon)
+
+        context.ingest.subscribe(self._suspects.updated)
+        context.ingest.subscribe(self.line.updated)
+        context.reservations.began = self._began
+        context.reservations.held_again = self._held_again
+        context.reservations.term_changed = records.store_soon
+        binding.group_binder.store = records.store_now
+
+    def take_over(self) -> None:
+        """Continue what the previous leader has promised, once, before this replica decides anything."""
+        if self._has_taken_over or not (self._context.reader.replica.leader and self._context.ingest.synced):
+            return
+        self._has_taken_over = True
+        Inheritance(self._context, self.records, self.losses).restore()
+        self.line.expect_callers(RETURN_SECONDS)
+
+    def _began(self, reservation: Reservation) -> None:
+        if reservation.owner == EXTENDER:
+            self._suspects.arrived(reservation.item)
+        if not reservation.is_callers:
+            return
+        if not reservation.is_inherited:
+            reservation.fingerprint = fingerprint_of(reservation.item)
+            reservation.devices = devices_in(self._context.state.assumed.of_holder(reservation.item.uid))
+            self.records.store_soon(reservation)
+        self.losses.began(reservation)
+        self._suspects.began(reservation)
+
+    def _held_again(self, reservation: Reservation) -> None:
+        self._context.reservations.renew(reservation, self._context.reader.clock.monotonic() + reservation.term)
+        self._health.answered(reservation.item)
+        self.records.store_soon(reservation)
+
+    def reservation_ended(self, reservation: Reservation, end: End) -> None:
+        """Follow the end of any reservation."""
+        self._suspects.ended(reservation)  # an attempt may have adopted it
+        if reservation.is_callers:
+            self.losses.ended(reservation.id, reservation.group, reservation.owner, end)
+            self.records.ended(reservation, end)

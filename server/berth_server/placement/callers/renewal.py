@@ -1,0 +1,137 @@
+"""Renews callers' reservations by their IDs, and ends those that are no longer valid."""
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from math import inf
+from operator import attrgetter
+from typing import Final
+
+from berth_server.api import results
+from berth_server.api.errors import PlacementError
+from berth_server.api.requests import RenewBatchRequest, RenewRequest
+from berth_server.framework.contracts import PluginError
+from berth_server.objects.steps import ShortSteps
+from berth_server.placement.callers.losses import Losses
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.cycle.descriptions import check_owner, reservation_info
+from berth_server.placement.cycle.validity import invalidity
+from berth_server.placement.groups.holds import GroupHolds
+from berth_server.state.reservations import UNCHECKED, End, Reservation, State
+
+_TURN_SHARE: Final = 0.02
+"""The share of the time that checks without a suspicion may take. Each costs more than a hundred renewals."""
+_LAST_CHECK: Final = attrgetter("checked_generation")
+
+
+class Renewer:
+    """Implements the renewal of one reservation and of a batch. Once a bind has begun, a renewal only reads.
+
+    The ID of any member stands for the hold of its tree.
+    """
+
+    def __init__(self, context: ContextParts, holds: GroupHolds, losses: Losses) -> None:
+        self._reader, self._reservations = context.reader, context.reservations
+        self._holds = holds
+        self._losses = losses
+        self._next_turn = -inf
+
+    async def renew(self, request: RenewRequest) -> results.ReservationInfo:
+        """Extend one hold, and run its filters."""
+        held = self._own(request.reservation_id, request.owner)
+        if request.authorize:
+            await request.authorize(held.item.namespace)
+        if request.hold:
+            self._extend(held, request.hold)
+        await self._check(held)
+        return reservation_info(self._reader.clock, self._own(request.reservation_id, request.owner))
+
+    async def renew_batch(self, request: RenewBatchRequest) -> Mapping[str, results.Failure]:
+        """Extend all holds. Then check those that `Suspects` has marked, and the least recently checked other."""
+        errors: dict[str, PlacementError] = {}
+        pause = ShortSteps(self._reader.clock)
+        renewed = await self._extend_all(request, errors, pause)
+        suspects = [held for held in renewed if held.checked_generation == UNCHECKED]
+        async for held in pause.each(suspects):
+            errors |= await self._errors_of_check(held, renewed.pop(held))
+        began = self._reader.clock.monotonic()
+        if renewed and began >= self._next_turn:
+            held = min(renewed, key=_LAST_CHECK)
+            errors |= await self._errors_of_check(held, renewed[held])
+            self._next_turn = began + (self._reader.clock.monotonic() - began) / _TURN_SHARE
+        return {key: results.Failure.of(error) for key, error in errors.items()}
+
+    async def _errors_of_check(self, held: Reservation, reservation_id: str) -> dict[str, PlacementError]:
+        try:
+            with suppress(PluginError):  # one broken plugin must not fail the other renewals; its bind reports it
+                await self._check(held)
+            self._own(reservation_id, held.owner)
+        except PlacementError as error:
+            return {reservation_id: error}
+        return {}
+
+    async def _extend_all(
+        self, request: RenewBatchRequest, errors: dict[str, PlacementError], pause: ShortSteps
+    ) -> dict[Reservation, str]:
+        """Return the least recently checked member of each hold, with the ID by which the request names that hold."""
+        renewed, allowed, clock = {}, set[str](), self._reader.clock
+        for renewal in request.renewals:
+            for reservation_id in renewal.reservation_ids:
+                try:
+                    held = self._own(reservation_id, renewal.owner)
+                    if request.authorize and held.item.namespace not in allowed:
+                        await request.authorize(held.item.namespace)
+                        allowed.add(held.item.namespace)
+                        held = self._own(reservation_id, renewal.owner)  # it may have ended during the review
+                except PlacementError as error:
+                    errors[reservation_id] = error
+                    continue
+                if not held.group and held.state is State.HELD:
+                    self._reservations.start_term(held, renewal.hold, clock.monotonic())
+                    renewed[held] = reservation_id
+                elif members := self._extend(held, renewal.hold):
+                    renewed[min(members, key=_LAST_CHECK)] = reservation_id
+                    await pause()
+        return renewed
+
+    def _find(self, reservation_id: str, owner: str) -> Reservation | None:
+        """Return the reservation of an ID. If that member is bound, return one of its tree that is not."""
+        if held := self._reservations.get(reservation_id):
+            return held
+        root = self._reader.state.groups.get(self._losses.root_of_bound(reservation_id, owner))
+        if root is None:
+            return None
+        return next((held for held in self._holds.unbound(root) if held.owner == owner), None)
+
+    def _own(self, reservation_id: str, owner: str) -> Reservation:
+        held = self._find(reservation_id, owner)
+        if held is None:
+            raise self._losses.unknown(reservation_id, owner)
+        check_owner(held, owner)
+        return held
+
+    def _hold_of(self, held: Reservation) -> Sequence[Reservation]:
+        """Return the reservations that are renewed with this one. There are none while they are being bound."""
+        members = self._reservations.of_key(held.key)
+        return members if members and members[0].state is State.HELD and members[0].owner == held.owner else ()
+
+    def _extend(self, held: Reservation, term: float) -> Sequence[Reservation]:
+        members, now = self._hold_of(held), self._reader.clock.monotonic()
+        for member in members:
+            self._reservations.start_term(member, term, now)
+        return members
+
+    async def _check(self, held: Reservation) -> None:
+        """End the hold if it could not be bound now."""
+        state, members = self._reader.state, self._hold_of(held)
+        if not members:
+            return
+        # Clear the marks first, so that one which is set during the check stays. The current generation would skip it.
+        for member in members:
+            member.checked_generation = max(member.checked_generation, state.generation - 1)
+        if root := state.groups.get(held.group):
+            with suppress(PlacementError):
+                await self._holds.confirm(root, members, "reserve")
+        elif held.group:
+            self._reservations.drop_all(members, End.ITEM_GONE)
+        elif invalid := invalidity(self._reader, self._reservations, held):
+            self._reservations.drop(held, invalid.end)

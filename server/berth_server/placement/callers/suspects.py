@@ -1,0 +1,139 @@
+"""Marks the callers' reservations that a change of the cluster may have made invalid.
+
+Running the filters for thousands of reservations each second would take a core, so a batch of renewals checks only the
+marked ones, and one other in turn. That turn finds what no rule here foresees, such as the verdict of a custom plugin.
+A missing mark only delays the news: every bind runs all filters.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from typing import Final
+
+from berth_server.framework.contracts import PluginError
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.volumes.choices import VolumeChoice
+from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.changes import ChangeKind
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
+from berth_server.placement.context.ingest import Update
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.cycle.validity import fingerprint_of, has_changed, may_repel, misfit
+from berth_server.placement.groups.trees import Trees
+from berth_server.state.reservations import UNCHECKED, Reservation
+
+_OF_CANDIDATE: Final = frozenset(
+    {ChangeKind.CANDIDATE_UNAVAILABLE, ChangeKind.CANDIDATE_CAPACITY, ChangeKind.CANDIDATE_CHANGED}
+)
+_Source = tuple[str, str]
+"""Related objects that filters read: a namespace, with one `Kind/name`, a whole kind, or all of a kind of item."""
+
+
+class Suspects:
+    """The reservations that the next renewal must check.
+
+    Berth's own placements mark nothing, because their filters have seen every reservation.
+    """
+
+    def __init__(self, context: ContextParts, item_changed: Callable[[Reservation], None]) -> None:
+        """`item_changed` is called with a reservation that has a new fingerprint."""
+        self._reader, self._state, self._reservations = context.reader, context.state, context.reservations
+        self._trees = Trees(context.reader)
+        self._item_changed = item_changed
+        self._all: dict[Reservation, set[_Source]] = {}
+        self._repelling: set[Reservation] = set()
+        self._readers: dict[_Source, set[Reservation]] = {}
+
+    def began(self, reservation: Reservation) -> None:
+        """Start watching a caller's reservation."""
+        self._all[reservation] = set(_sources(reservation, self._state.assumed.of_holder(reservation.item.uid)))
+        for source in self._all[reservation]:
+            self._readers.setdefault(source, set()).add(reservation)
+        if _repels(reservation.item):
+            self._repelling.add(reservation)
+
+    def ended(self, reservation: Reservation) -> None:
+        """Stop watching a reservation."""
+        self._repelling.discard(reservation)
+        for source in self._all.pop(reservation, ()):
+            self._readers[source].remove(reservation)
+            if not self._readers[source]:
+                del self._readers[source]
+
+    def updated(self, change: Update) -> None:
+        """Subscribe this to `Ingest`."""
+        if not self._all:
+            return
+        if item := change.after or change.before:
+            self._item_updated(item, change)
+        if group := self._state.groups.get(change.group):
+            self._mark_tree(self._trees.root(group))
+        elif change.group:
+            _mark(held for held in self._all if held.group)  # a deleted group no longer shows its tree
+        if change.related is not None:
+            item_kind, kind, namespace, name = change.related
+            self._mark_readers(namespace, [item_kind, kind, f"{kind}/{name}"])
+        for event in change.events:
+            if event.change in _OF_CANDIDATE:
+                self._mark_on(event.subject)
+
+    def arrived(self, item: Item) -> None:
+        """Mark the reservations that an item may be in the way of, now that it is placed, resized or relabelled."""
+        for candidate_uid in self._state.occupancy.where(item.uid):
+            self._mark_on(candidate_uid)
+        self._mark_readers(item.namespace, item.claim_names)
+        others = self._all if _repels(item) else self._repelling
+        _mark(held for held in others if may_repel(item, self._state.items.get(held.item.uid, held.item)))
+
+    def _item_updated(self, item: Item, change: Update) -> None:
+        held = self._reservations.of_item(item.uid)
+        if held is not None and held.state.is_unsent and has_changed(held, item):
+            self._accept_if_harmless(held, item)
+        elif held is None and item.group:
+            self._mark_tree(self._trees.root_of_member(item))
+        is_resized = change.before is not None and change.before.requests != item.requests
+        if is_resized or any(event.change is ChangeKind.TARGET_ADDED for event in change.events):
+            self.arrived(item)
+
+    def _accept_if_harmless(self, held: Reservation, item: Item) -> None:
+        """Check at once, so that a later conflict is not blamed on this change."""
+        held.checked_generation = UNCHECKED
+        with suppress(PluginError):  # its next renewal reports that
+            if misfit(self._reader, held) is None:
+                held.fingerprint = fingerprint_of(item)
+                self._item_changed(held)
+
+    def _mark_readers(self, namespace: str, names: Iterable[str]) -> None:
+        for name in names:
+            _mark(self._readers.get((namespace, name), ()))
+
+    def _mark_on(self, candidate_uid: str) -> None:
+        there = map(self._reservations.of_item, self._state.occupancy.ledger.items_on(candidate_uid))
+        _mark(self._all.keys() & there)
+
+    def _mark_tree(self, root: Group | None) -> None:
+        if root is not None:
+            _mark(self._all.keys() & self._reservations.of_group(root.uid)[:1])
+
+
+def _sources(reservation: Reservation, assumed: Assumptions) -> Iterator[_Source]:
+    item = reservation.item
+    if item.kind != POD:
+        yield item.namespace, item.kind
+    yield from ((item.namespace, name) for name in item.claim_names)
+    for choice in (assumption.value for assumption in assumed):
+        if isinstance(choice, VolumeChoice) and choice.volume:
+            yield "", f"PersistentVolume/{choice.volume}"
+    for device in reservation.devices:
+        yield item.namespace, f"ResourceClaim/{device.claim}"
+        yield from (("", kind) for kind in ("ResourceSlice", "DeviceClass", "DeviceTaintRule"))
+
+
+def _mark(reservations: Iterable[Reservation]) -> None:
+    for reservation in reservations:
+        reservation.checked_generation = UNCHECKED
+
+
+def _repels(item: Item) -> bool:
+    return bool(needs_of(item).affinities.repelled if item.kind == POD else item.terms)

@@ -1,0 +1,124 @@
+"""Passes a reservation to another item of its owner. No await lies between the end of one and the start of the next."""
+
+import asyncio
+from contextlib import suppress
+from dataclasses import replace
+
+from berth_server.api import results
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import TransferRequest
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.recheck import unjudged
+from berth_server.kinds.pod.devices.reserved import reserve_preferring
+from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.item import Item
+from berth_server.placement.callers.losses import LOSSES, NEW_LEADER, Losses
+from berth_server.placement.callers.records import ReservationRecords
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.cycle.descriptions import (
+    check_owner,
+    check_single,
+    conflict,
+    not_eligible,
+    reservation_info,
+)
+from berth_server.placement.cycle.quota import Quota
+from berth_server.placement.cycle.reserve import in_progress, row_of
+from berth_server.placement.cycle.rows import rejection_at
+from berth_server.state.holds import above_holds
+from berth_server.state.reservations import End, Reservation, State
+from berth_server.state.trial import Trial
+
+
+class Transfers:
+    """Implements TransferReservation. A call that fails changes nothing, and a repeated call has the same result."""
+
+    def __init__(self, context: ContextParts, quota: Quota, losses: Losses, records: ReservationRecords) -> None:
+        self._reader, self._reservations = context.reader, context.reservations
+        self._quota = quota
+        self._losses = losses
+        self._records = records
+
+    async def transfer(self, request: TransferRequest) -> results.ReservationInfo:
+        """Return the new reservation, once the next leader would find it in place of the old one."""
+        item = await self._reader.locate(request.item, request.read)
+        old = self._reservations.get(request.reservation_id)
+        if old is None:
+            return reservation_info(self._reader.clock, self._transferred_earlier(item, request))
+        new = self._replace(old, item, request)
+        with suppress(TimeoutError):  # the caller cannot renew before it has the ID
+            await asyncio.wait_for(asyncio.shield(self._records.store_now([new, old])), request.hold / 2)
+        return reservation_info(self._reader.clock, new)
+
+    def _transferred_earlier(self, item: Item, request: TransferRequest) -> Reservation:
+        error = self._losses.unknown(request.reservation_id, request.owner)
+        may_have_passed = error.metadata.get("cause") in {LOSSES[End.TRANSFERRED].cause, NEW_LEADER.cause}
+        held = self._reservations.of_item(item.uid)
+        if held is None or held.owner != request.owner or not may_have_passed:
+            raise error
+        return held
+
+    def _replace(self, old: Reservation, item: Item, request: TransferRequest) -> Reservation:
+        check_owner(old, request.owner)
+        check_single(old)
+        if old.state is not State.HELD:
+            raise in_progress(old)
+        if existing := self._reservations.of_item(item.uid):
+            return self._merge(old, existing)
+        assumed = self._fit(old, item)
+        self._quota.check([item], request.owner, replaced=old.item.uid)
+        self._reservations.drop(old, End.TRANSFERRED)
+        clock = self._reader.clock
+        new = self._reservations.hold(
+            item,
+            self._reader.state.candidates[old.candidate.uid],
+            owner=old.owner,
+            attempt_id="",
+            held_until=clock.monotonic() + request.hold,
+            wall=clock.wall(),
+            profile=self._profile(old, item),
+            assumed=assumed,
+            term=request.hold,
+        )
+        new.decision_id = old.decision_id
+        return new
+
+    def _merge(self, old: Reservation, existing: Reservation) -> Reservation:
+        """If a leader crashes during a transfer, the next one may inherit both reservations."""
+        check_owner(existing, old.owner)
+        if existing.candidate.uid != old.candidate.uid:
+            message = f"{existing.item.title} is reserved on {existing.candidate.name}: release that first."
+            raise PlacementError(Reason.RESERVATION_CONFLICT, message, metadata={"candidate": existing.candidate.name})
+        if existing is not old:
+            self._reservations.drop(old, End.TRANSFERRED)
+        return existing
+
+    def _profile(self, old: Reservation, item: Item) -> str:
+        """Return the profile that the caller has named, or else the item's own."""
+        is_named = old.profile != self._reader.profile_of(old.item).name
+        return old.profile if is_named else self._reader.profile_of(item).name
+
+    def _fit(self, old: Reservation, item: Item) -> Assumptions:
+        """Run the filters for the item without the old one, and choose its claims. Raises PlacementError."""
+        reader, profile = self._reader, self._profile(old, item)
+        trial = Trial(reader.state, without=[old.item.uid])
+        cycle = reader.new_cycle(item, profile, trial)
+        if why := reader.ineligibility(item) or unjudged(reader.kind(item), item, cycle.view, cycle.profile):
+            raise not_eligible(item, why)
+        row = row_of(cycle, old.candidate.ref, reader.kind(item))
+        code = cycle.filter_one(row)
+        if code and self._takes_no_more(old, cycle, row, trial):
+            cycle = Cycle(cycle.profile, item, trial.view(above_holds(item)))
+            code = cycle.filter_one(row)
+        if code:
+            raise conflict(item, old.candidate.name, rejection_at(cycle, row, code))
+        return reserve_preferring(cycle, row, old.devices)
+
+    def _takes_no_more(self, old: Reservation, cycle: Cycle, row: int, trial: Trial) -> bool:
+        """Whether the item is in the way of waiting items only as the old one is. Their holds then do not count."""
+        before = self._reader.state.items[old.item.uid]
+        requested = dict(before.requests)
+        if any(amount > requested.get(resource, 0) for resource, amount in cycle.item.requests):
+            return False
+        of_old = Cycle(cycle.profile, before, trial.view(replace(before, priority=cycle.item.priority)))
+        return set(cycle.filter_all(row)) <= set(of_old.filter_all(row))

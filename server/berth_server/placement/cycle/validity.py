@@ -1,0 +1,169 @@
+"""Decides whether a reservation is still valid, and which one ends when two no longer fit together.
+
+Each of two such reservations fails its filters because of the other, so the order of the checks must not decide. As in
+the search for victims, all contenders are taken out of a trial, and put back one by one, the strongest first. Whichever
+then fails its filters ends.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+from zlib import crc32
+
+from berth_server.api.errors import PlacementError
+from berth_server.framework.contracts import PluginError
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.eligibility import Ineligible
+from berth_server.framework.recheck import CandidateGone, Rejected, recheck
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.preemption import blocking_keys
+from berth_server.objects.item import Item
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.descriptions import conflict, not_eligible, stale_item, stale_target
+from berth_server.placement.cycle.rows import rejection_at
+from berth_server.state.reservations import End, Reservation, Reservations, State
+from berth_server.state.trial import Trial
+
+_ONLY_WHEN_PLACED: Final = {("PodTopologySpread", "TopologySpread"), ("InterPodAffinity", "PodAffinity")}
+"""Any Pod that comes or goes elsewhere can cause these. They end neither a running Pod nor a caller's reservation."""
+
+
+class Invalidity(NamedTuple):
+    """How a reservation must end, and the error for its owner."""
+
+    end: End
+    error: PlacementError
+    is_crowded: bool = False
+    """Whether it could fit if other items were gone."""
+
+
+class Strength(NamedTuple):
+    """Of two holds that cannot both be kept, the greater stays."""
+
+    is_unchanged: bool
+    is_being_bound: bool
+    priority: int
+    seniority: int
+
+
+def invalidity(reader: Reader, reservations: Reservations, reservation: Reservation) -> Invalidity | None:
+    """Return why a reservation must end, or None if it stays. This may end weaker reservations in its place."""
+    invalid = misfit(reader, reservation)
+    if invalid is None or not (invalid.is_crowded and reservation.is_callers):
+        return invalid
+    contenders = {reservation.key: [reservation], **_contenders(reader, reservations, reservation)}
+    uids = {key: {held.item.uid for held in (*some, *reservations.of_key(key))} for key, some in contenders.items()}
+    trial = Trial(reader.state, without=set(reader.state.holds.nominees()).union(*uids.values()))
+    for key in sorted(contenders, key=lambda key: strength(reader, reservations, contenders[key]), reverse=True):
+        checkpoint = trial.mark()
+        for uid in uids[key]:
+            trial.restore(uid)
+        invalid = next(filter(None, (misfit(reader, held, trial) for held in contenders[key])), None)
+        if invalid is not None:
+            if key == reservation.key:
+                return invalid
+            trial.undo(checkpoint)
+            reservations.drop_all(contenders[key], invalid.end)
+    return misfit(reader, reservation)
+
+
+def _contenders(reader: Reader, reservations: Reservations, own: Reservation) -> dict[str, list[Reservation]]:
+    """Return the lasting reservations that may be in the way of `own`, and are invalid too, by their keys."""
+    items = reader.state.items
+    found: dict[str, list[Reservation]] = {}
+    for other in reservations:
+        is_lasting = other.is_callers or other.state is State.PRE_BINDING
+        if other.key == own.key or not is_lasting or not reservations.is_revocable(other):
+            continue
+        if other.candidate.uid == own.candidate.uid or may_repel(items[other.item.uid], items[own.item.uid]):
+            with suppress(PluginError, PlacementError):  # its own check reports that
+                if misfit(reader, other):
+                    found.setdefault(other.key, []).append(other)
+    return found
+
+
+def may_repel(one: Item, other: Item) -> bool:
+    """Whether two items may be in each other's way although they are on different candidates."""
+    if one.kind != other.kind:
+        return False
+    is_neighbour = one.namespace == other.namespace
+    if one.kind != POD:
+        return is_neighbour and bool(one.terms or other.terms)
+    shares_claim = is_neighbour and not set(one.claim_names).isdisjoint(other.claim_names)
+    return shares_claim or bool(blocking_keys(one, other))
+
+
+def strength(reader: Reader, reservations: Reservations, members: Sequence[Reservation]) -> Strength:
+    """Rank a hold by some of its members."""
+    first = members[0]
+    return Strength(
+        is_unchanged=not any(has_changed(held, reader.state.items[held.item.uid]) for held in members),
+        is_being_bound=not reservations.is_revocable(first),
+        priority=reader.state.groups.priority_of(first.item),
+        # The older one was promised first. But if stored records overlap, the older one had already ended.
+        seniority=first.created_at if first.is_inherited else -first.created_at,
+    )
+
+
+def fingerprint_of(item: Item) -> int:
+    """Return a checksum of what can change in a waiting item and affect the filters. All replicas agree on it."""
+    return crc32(repr((item.generation, item.requests, sorted(item.labels.items()))).encode())
+
+
+def has_changed(reservation: Reservation, item: Item) -> bool:
+    """Whether the item of a caller's reservation has changed since it was last known to fit."""
+    return reservation.is_callers and reservation.fingerprint != fingerprint_of(item)
+
+
+def misfit(reader: Reader, reservation: Reservation, trial: Trial | None = None) -> Invalidity | None:
+    """Return why a reservation is not valid beside all the others, or None. Changes nothing."""
+    item, candidate = reader.state.items.get(reservation.item.uid), reservation.candidate
+    if item is None or item.attempt != reservation.item.attempt:
+        return Invalidity(End.ITEM_CHANGED, stale_item(reservation.item))
+    why = reader.member_ineligibility(item) if reservation.group else reader.ineligibility(item)
+    if why is not None:
+        return Invalidity(End.ITEM_CHANGED, not_eligible(item, why))
+    if reservation.checked_generation == reader.state.generation:
+        return None  # nothing has changed since the filters accepted it
+    kind = reader.kind(item)
+    cycle = cycle_of(reader, reservation) if trial is None else reader.new_cycle(item, reservation.profile, trial)
+    match recheck(kind, cycle, candidate.uid, _waived(cycle, reservation)):
+        case Ineligible() as why:
+            return Invalidity(End.REJECTED, not_eligible(item, why))
+        case CandidateGone():
+            namesake = reader.state.candidate_named(item.pool, candidate.name)
+            uid = namesake.uid if namesake is not None and namesake.uid != candidate.uid else ""
+            return Invalidity(End.CANDIDATE_GONE, stale_target(item, candidate.ref, uid, kind))
+        case Rejected(row, code):
+            error = conflict(item, candidate.name, rejection_at(cycle, row, code))
+            if code not in cycle.profile.resolvable:
+                return Invalidity(End.REJECTED, error)
+            return Invalidity(_why_crowded(reader, reservation, item), error, is_crowded=True)
+    return None
+
+
+def _why_crowded(reader: Reader, reservation: Reservation, item: Item) -> End:
+    if has_changed(reservation, item):
+        return End.ITEM_CHANGED
+    has_same_size = reader.state.candidates[reservation.candidate.uid].capacity == reservation.candidate.capacity
+    return End.TAKEN if has_same_size else End.REJECTED
+
+
+def cycle_of(reader: Reader, reservation: Reservation) -> Cycle:
+    """Start a cycle for a reserved item.
+
+    A lasting reservation ignores nominees, as a running item does. A preemptor that needs its place ends it. Any other
+    would be counted twice, because its victims are still there.
+    """
+    state = reader.state
+    cycle = reader.new_cycle(state.items[reservation.item.uid], reservation.profile)
+    if cycle.view.nominees and (reservation.is_callers or reservation.pre_bound):
+        return Cycle(cycle.profile, cycle.item, state.view(cycle.item, state.holds.nominees()))
+    return cycle
+
+
+def _waived(cycle: Cycle, reservation: Reservation) -> tuple[int, ...]:
+    if not reservation.is_callers:
+        return reservation.waived
+    reasons = enumerate(cycle.profile.reasons, 1)
+    return *reservation.waived, *(code for code, reason in reasons if reason in _ONLY_WHEN_PLACED)

@@ -1,0 +1,48 @@
+"""The leader changes between two tries of BindGroup, and the new one has not inherited the hold."""
+
+import pytest
+
+import berth
+from berth.client import groups
+from berth.testing import Cluster
+from berth_server.api.ports import FencedError
+from berth_server.kube.memory.store import EmbeddedStore
+from berth_server.placement.callers.losses import Losses
+from testkit.group_objects import member_pod, pod_group
+from testkit.pods import pod_json
+
+
+@pytest.mark.parametrize(
+    ("fenced", "is_free", "want"),
+    [
+        pytest.param("ab", True, {"a": "n1", "b": "n1"}, id="the places are free"),
+        pytest.param("b", True, {"a": "n1", "b": "n1"}, id="the place of the rest is free"),
+        pytest.param("ab", False, {"a": "NewLeader", "b": "NewLeader"}, id="the places are taken"),
+        pytest.param("b", False, {"a": "n1", "b": "NewLeader"}, id="the place of the rest is taken"),
+    ],
+)
+async def test_the_holder_gets_the_same_places_or_the_cause(fenced, is_free, want, monkeypatch):
+    bind = EmbeddedStore.bind
+
+    async def fenced_bind(store, ref, *args, **kwargs):
+        if ref.name in fenced:
+            raise FencedError("the Lease is about to expire")
+        await bind(store, ref, *args, **kwargs)
+
+    async def change_the_leader(*_):
+        monkeypatch.setattr(EmbeddedStore, "bind", bind)
+        monkeypatch.setattr(Losses, "_ending", lambda *_: None)
+        cluster.client.release_group(pod)
+        if not is_free:
+            cluster.create(pod_json("other", cpu="4", on="n1"))
+        return True
+
+    monkeypatch.setattr(EmbeddedStore, "bind", fenced_bind)
+    monkeypatch.setattr(groups, "pause_before_retry", change_the_leader)
+    with Cluster() as cluster:
+        cluster.add_node("n1")
+        pod = berth.ref([cluster.create(thing) for thing in (pod_group(), member_pod("b"), member_pod("a"))][-1])
+        async with berth.Client(cluster.target) as client, client.hold_group(pod) as held:
+            answer = await held.bind()
+    got = {one.item.name: one.bound.candidate.name or one.failure.metadata.get("cause") for one in answer.members}
+    assert (got, answer.failed) == (want, list(want.values()).count("NewLeader"))
