@@ -6,9 +6,12 @@ This is the only SDK module that imports the server's package, which must be ins
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from importlib import import_module
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from berth.extras import missing
+
+if TYPE_CHECKING:
+    from berth.application.helm import HelmRelease, TriedObject
 
 MISSING: Final = missing("this", "server")
 
@@ -98,8 +101,9 @@ async def snapshot(
         context: The kubeconfig context; empty for the current one.
         namespace: The namespace to list instead if the user may not list a resource cluster-wide; empty for none.
         subjects: What the caller will query. `Run`, `Pod` and `members` (of a group) mean their placement; `runs`,
-            `pods` and `groups` mean a list; `causes` accepts what one namespace shows of why Pods wait; `pod/NAME`
-            limits the questions to Explain and previews of those Pods of `namespace`, so that less is listed.
+            `pods` and `groups` mean a list; `causes` accepts what one namespace shows of why Pods wait; `KIND/NAME`
+            limits the questions to explanations and previews of those Pods or workloads of `namespace`, so that less
+            is listed; `*/NAME` means any kind, and `*/*` all of the namespace.
             Raises EmbeddedError if the user lacks a permission that one needs.
         seconds: The timeout of each list request.
         progress: Called with a line that describes the current step, or with "" to clear that line.
@@ -127,6 +131,19 @@ async def snapshot(
         except server.StartError as error:
             raise EmbeddedError(str(error)) from None
         yield served
+
+
+async def try_release(
+    release: "HelmRelease", kubeconfig: str, context: str, *, as_user: str, as_groups: Sequence[str], force: bool
+) -> "list[TriedObject]":
+    """Send the writes of a Helm upgrade as dry runs. `force` is Helm's --force-conflicts. Raises EmbeddedError."""
+    server = _server_module("helm")
+    try:
+        return list(
+            await server.try_release(release, kubeconfig, context, as_user=as_user, as_groups=as_groups, force=force)
+        )
+    except server.StartError as error:
+        raise EmbeddedError(str(error)) from None
 
 
 async def replay(

@@ -35,7 +35,7 @@ def step(what: ItemLike | PlanGroupRequest, count: int | Literal["max"] | None =
 
 def node(name: str = "") -> pb.CandidateKey:
     """Refer to a Node. Without a name, `add` copies a Node that has the most common capacity."""
-    return pb.CandidateKey(kind="Pod", name=name)
+    return pb.CandidateKey(kind="Pod", name=name)  # a key names the kind of item that the candidate takes
 
 
 def runtime_pod(name: str = "", *, namespace: str = "") -> pb.CandidateKey:

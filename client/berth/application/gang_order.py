@@ -1,39 +1,91 @@
 """Finds the gangs that their operator creates in another way than a simulation does, which has all Pods at once."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
 
 from berth.application.model import Entry
 from berth.application.pod_sets import PodSet
-from berth.application.values import JSON, gang_of, get, mapping, pod_count, template_of, text
+from berth.application.values import JSON, gang_of, get, mapping, pod_count, sequence, template_of, text
 from berth.manifests.gangs import (
     ALL_PODS,
+    JOBS_IN_ORDER,
     LEADER_BOUND_FIRST,
     LEADER_READY_FIRST,
+    LEADER_READY_SPLITS,
     MIN_COUNT,
     binds_leader_first,
     link_of,
 )
 
+_LAUNCHER_LAST: Final = (
+    "with WaitForWorkersReady, the launcher is created only after the workers are ready, so the gang never forms: "
+    "count only the workers in its minimum"
+)
 
-def gang_caveats(workload: JSON, sets: Sequence[PodSet], copies: int) -> Iterator[str]:
-    """Yield the caveats of a custom workload whose templates declare a gang."""
-    members = [pods for pods in sets if _joins_gang(pods.template)]
-    minimums = {text(pods.template, "metadata", "annotations", MIN_COUNT) for pods in members}
-    if ALL_PODS in minimums and sum(pods.replicas for pods in members) * copies > 1:
+
+def gang_caveats(workload: JSON, sets: Sequence[PodSet], copies: int, operator_minimum: int) -> Iterator[str]:
+    """Yield the caveats of a custom workload's gangs. `operator_minimum` is 0 unless its spec asks for a gang."""
+    gangs: dict[str, list[PodSet]] = {}
+    for pods in sets:
+        if name := _gang_name(pods.template):
+            gangs.setdefault(name, []).append(pods)
+    joined = [pods for members in gangs.values() for pods in members]
+    if ALL_PODS in map(_min_count, joined) and sum(pods.replicas for pods in joined) * copies > 1:
         yield f"{MIN_COUNT}: all makes each Job a gang of its own, and works only for Jobs; all are placed as one gang"
-    # Only the leaders exist at first. A gang that needs no more than these does form.
-    has_leader_set = text(workload, "kind") == "LeaderWorkerSet"
-    if has_leader_set and (not members or members[0] is not sets[0]):
+    problems: list[str] = []
+    for members in gangs.values():
+        minimums, total = set(map(_min_count, members)), copies * _count(members)
+        needed = max(int(minimum[:9]) if minimum.isdecimal() else total for minimum in minimums)
+        problems += (problem for at_first, problem in _orders(workload, members) if copies * at_first < needed)
+    if not gangs and text(workload, "kind") == "LeaderWorkerSet":
+        problems += _of_operators_groups(workload, sets)
+    elif not gangs:
+        problems += (problem for at_first, problem in _orders(workload, sets) if at_first < operator_minimum)
+    for problem in dict.fromkeys(problems):
+        yield f"the order of its Pods: {problem}"
+
+
+def _orders(workload: JSON, members: Sequence[PodSet]) -> Iterator[tuple[int, str]]:
+    """For each setting that holds back members until others run, yield how many exist at first, and the problem."""
+    spec, annotations = mapping(workload, "spec"), mapping(workload, "metadata", "annotations")
+    if text(workload, "kind") == "LeaderWorkerSet":
+        has_leader = any(pods.name == "leader" for pods in members)
+        if has_leader and binds_leader_first(annotations):
+            yield 1, LEADER_BOUND_FIRST
+        if has_leader and spec.get("startupPolicy") == "LeaderReady":
+            yield 1, LEADER_READY_FIRST
         return
-    annotations = mapping(workload, "metadata", "annotations")
-    exclusive = [pods for pods in members if binds_leader_first(annotations | _of_job(pods))]
-    total = copies * sum(pods.replicas * pods.size for pods in members)
-    at_first = copies if has_leader_set else total - sum(pods.replicas * (pods.size - 1) for pods in exclusive)
-    needed = max((int(minimum[:9]) if minimum.isdecimal() else total for minimum in minimums), default=0)
-    if needed > at_first and exclusive:
-        yield f"the order of its Pods: {LEADER_BOUND_FIRST}"
-    if needed > at_first and get(workload, "spec", "startupPolicy") == "LeaderReady":
-        yield f"the order of its Pods: {LEADER_READY_FIRST}"
+    if exclusive := [pods for pods in members if binds_leader_first(annotations | _of_job(pods))]:
+        yield _count(members) - sum(pods.replicas * (pods.size - 1) for pods in exclusive), LEADER_BOUND_FIRST
+    is_in_order = get(spec, "startupPolicy", "startupPolicyOrder") == "InOrder"
+    later = members[1:] if is_in_order else _dependants(spec, members)
+    if later and ALL_PODS not in map(_min_count, members):
+        yield _count(members) - _count(later), JOBS_IN_ORDER
+    if spec.get("launcherCreationPolicy") == "WaitForWorkersReady" and len(members) > 1:
+        yield _count([pods for pods in members if pods.name != "launcher"]), _LAUNCHER_LAST
+
+
+def _dependants(spec: JSON, members: Sequence[PodSet]) -> list[PodSet]:
+    """Return the members that depend on another one, also through other Jobs. JobSet lists dependencies first."""
+    names = {pods.name for pods in members}
+    waiting: set[str] = set()
+    for job in sequence(spec.get("replicatedJobs")):
+        awaited = {text(other, "name") for other in sequence(get(job, "dependsOn"))}
+        if awaited & names or awaited & waiting:
+            waiting.add(text(job, "name"))
+    return [pods for pods in members if pods.name in waiting]
+
+
+def _of_operators_groups(workload: JSON, sets: Sequence[PodSet]) -> Iterator[str]:
+    """Only the operator's configuration says whether a LeaderWorkerSet gets PodGroups. Its scheduler suggests it."""
+    schedulers = {text(pods.template, "spec", "schedulerName") for pods in sets}
+    if _count(sets) <= 1 or schedulers <= {"", "default-scheduler"}:
+        return
+    # The lower minimum lets the leader be bound, so exclusive-topology then does not hang.
+    if get(workload, "spec", "startupPolicy") == "LeaderReady":
+        yield LEADER_READY_SPLITS
+    elif binds_leader_first(mapping(workload, "metadata", "annotations")):
+        yield f"if the operator creates PodGroups, then {LEADER_BOUND_FIRST}"
 
 
 def note_separate_runs(entries: Sequence[Entry], pod_groups: Mapping[tuple[str, str], Entry]) -> None:
@@ -55,9 +107,17 @@ def note_separate_runs(entries: Sequence[Entry], pod_groups: Mapping[tuple[str, 
             whole.add(gang)
 
 
-def _joins_gang(template: JSON) -> bool:
+def _count(sets: Sequence[PodSet]) -> int:
+    return sum(pods.replicas * pods.size for pods in sets)
+
+
+def _min_count(pods: PodSet) -> str:
+    return text(pods.template, "metadata", "annotations", MIN_COUNT)
+
+
+def _gang_name(template: JSON) -> str:
     link = link_of(mapping(template, "metadata", "labels"), mapping(template, "metadata", "annotations"))
-    return bool(link or get(template, "spec", "schedulingGroup"))
+    return link.name if link else text(template, "spec", "schedulingGroup", "podGroupName")
 
 
 def _of_job(pods: PodSet) -> JSON:

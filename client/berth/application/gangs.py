@@ -85,7 +85,6 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, ex
     """Yield Jobs and PodGroups that need the same capacity as the Pod sets of an object. Raises InputError."""
     copies = whole.number(kind.copies, 1)
     sets = [pod_set for pod_set in sets if pod_set.replicas * pod_set.size * copies]
-    whole.origin.caveats += gang_caveats(whole.value, sets, copies)
     gangs: dict[str, _Gang] = {}
     loose: list[Entry] = []
     labeller = Labeller(whole, kind, sets, name, copies)
@@ -119,6 +118,7 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, ex
     total = copies * sum(pod_set.replicas * pod_set.size for pod_set in sets)
     terms = _operator_terms(loose)
     minimum = whole.number(kind.minimum, 0) or (total if terms or _is_gang(whole, kind, sets) else 0)
+    whole.origin.caveats += gang_caveats(whole.value, sets, copies, minimum)
     for group, gang in gangs.items():
         size = sum(pod_count(member.manifest) for member in gang.members)
         minimum -= size

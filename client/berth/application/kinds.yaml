@@ -194,3 +194,12 @@ kinds:
   - {group: route.openshift.io, kind: Route}
   - {group: scheduling.run.ai, kind: Queue}
   - {group: scheduling.volcano.sh, kind: Queue}
+  - {group: traefik.io, kind: IngressRoute}
+  - {group: traefik.io, kind: IngressRouteTCP}
+  - {group: traefik.io, kind: IngressRouteUDP}
+  - {group: traefik.io, kind: Middleware}
+  - {group: traefik.io, kind: MiddlewareTCP}
+  - {group: traefik.io, kind: ServersTransport}
+  - {group: traefik.io, kind: TLSOption}
+  - {group: traefik.io, kind: TLSStore}
+  - {group: traefik.io, kind: TraefikService}

@@ -174,7 +174,8 @@ class Application:
             if _parent(entry.manifest) in made:
                 path = (*TEMPLATES[entry.manifest["kind"]], "spec")
                 spec = {key: value for key, value in mapping(entry.manifest, *path).items() if key != "schedulingGroup"}
-                entry.origin.caveats += [_NO_GANGS] * with_caveat
+                if with_caveat:
+                    entry.origin.caveats.append(_NO_GANGS)
                 entries.append(replace(entry, manifest=put(entry.manifest, path, spec)))
             elif _own(entry.manifest) not in made:
                 entries.append(entry)

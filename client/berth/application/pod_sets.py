@@ -104,7 +104,9 @@ def typos(whole: Scope, kind: KindRule) -> Findings:
     for rule in kind.pod_sets:
         for element in whole.elements(rule.each):
             yield from element.located(near_misses(element.value, rule.paths if rule.each else ()))
-            for template in () if rule.pod_fields else rule.template[-1:]:
+            if rule.pod_fields:
+                continue
+            for template in rule.template[-1:]:
                 yield from element.located(beside_template(element.value, tuple(template.split("."))))
 
 

@@ -21,6 +21,7 @@ from berth.manifests.faults import Fault
 from berth.manifests.gangs import API_GROUPS
 from berth.manifests.models import Model, as_json
 from berth.manifests.objects import Object, objects
+from berth.manifests.quantities import doubtful_quantities
 
 APPLIED: Final = (
     *("Namespace", "Service", "PersistentVolumeClaim", "PersistentVolume", "StorageClass", "PriorityClass"),
@@ -33,7 +34,7 @@ _OWN_GROUPS: Final = (
     *("scheduling.k8s.io", "storage.k8s.io", "node.k8s.io", "resource.k8s.io"),
 )
 """The API groups in which the kinds above and the server's kinds have their usual meaning."""
-_BUILT_IN_GROUPS: Final = (
+BUILT_IN_GROUPS: Final = (
     *(*_OWN_GROUPS, "autoscaling", "policy", "rbac.authorization.k8s.io", "networking.k8s.io", "discovery.k8s.io"),
     *("admissionregistration.k8s.io", "apiregistration.k8s.io", "certificates.k8s.io", "coordination.k8s.io"),
     *("events.k8s.io", "flowcontrol.apiserver.k8s.io"),
@@ -132,6 +133,9 @@ class _Reader:
                 items.manifest(entry.manifest)
             except ValueError as error:
                 raise InputError(entry.origin.say((), str(error))) from None
+        for origin in dict.fromkeys(entry.origin for entry in (*entries, *self._applied)):
+            if origin.source.kind != "Run":  # its resources have no units
+                self._warn(origin, doubtful_quantities(origin.source.body))
         warnings, left_out = list(dict.fromkeys(self._warnings)), list(dict.fromkeys(self._left_out))
         return Application(entries, self._applied, +self._skipped, warnings, left_out)
 
@@ -247,7 +251,7 @@ class _Spec(Scope):
 
 def _may_create_pods(group: str, kind: str, body: JSON) -> bool:
     is_familiar = kind.lower() in map(str.lower, (*TEMPLATES, "Run"))
-    if is_familiar or group not in _BUILT_IN_GROUPS:
+    if is_familiar or group not in BUILT_IN_GROUPS:
         return True
     # Without a group, it may be a custom resource whose apiVersion is missing.
     return not group and pod_sets.suggests_pods(body.get("spec"))

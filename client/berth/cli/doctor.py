@@ -5,6 +5,7 @@ The server's own access to Kubernetes is checked by `berth-server doctor`, which
 
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import aclosing
 from dataclasses import replace
 from importlib.metadata import version as version_of
 from typing import TYPE_CHECKING, Final
@@ -13,7 +14,7 @@ import click
 
 from berth.cli import options
 from berth.cli.failures import failure_of
-from berth.cli.findings import Finding, State, print_findings
+from berth.cli.findings import SHARED_NODES_REMEDY, Finding, State, print_findings
 from berth.cli.session import Session
 from berth.cli.table import printable
 
@@ -35,7 +36,7 @@ _TROUBLES: Final = (
         "unguarded_candidates",
         "neighbours",
         "Nodes that Berth shares with another scheduler without a guard",
-        "use the extender, set preemption.taintNodes, or give each scheduler Nodes of its own",
+        SHARED_NODES_REMEDY,
     ),
     (
         "partly_bound_groups",
@@ -113,11 +114,24 @@ async def _examine(session: Session, client: "Client") -> AsyncIterator[Finding]
         yield Finding("connection", State.FAILED, failure_of(error, settings.server).message, remedy)
         return
     yield Finding("connection", State.OK, f"the server answers{' over TLS' if settings.ca_file else ''}")
+    if not info.leader:
+        try:
+            info.brake = await _leaders_brake(session, client)
+        except BerthError as error:  # the probes below report a missing leader or right
+            yield Finding("placement", State.OK, f"not checked, because this is not the leader: {error.message}")
     for finding in health(info):
         yield finding
     kind = "Run" if any(view.kind == "Run" for view in info.views) else "Pod"
     async for finding in _probe(session, client, kind):
         yield finding
+
+
+async def _leaders_brake(session: Session, client: "Client") -> str:
+    """Return why placement is paused. A standby does not know that, but passes this call on."""
+    async with aclosing(session.in_time(client.watch_queue_stats())) as updates:
+        async for stats in updates:
+            return stats.brake
+    return ""
 
 
 def health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:

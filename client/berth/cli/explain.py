@@ -67,7 +67,7 @@ def explain(
 
     async def call(client: "Client") -> "inspection_pb.ExplainResponse":
         if report is None or reader is None:
-            return await asked.session.explain(client, asked.item, matrix_rows=limit, profile=profile)
+            return await client.explain(asked.item, matrix_rows=limit, profile=profile)
         nonlocal page
         reading = await reader.read(client, asked.session, asked.item, profile, limit)
         kind = "Pod" if asked.item.HasField("pod") else "Run"

@@ -8,14 +8,12 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from berth.cli import advice_text, group_text, groups, item_text, pending_text, preemption_text, previews
-from berth.cli.all_clear import all_clear
 from berth.cli.failures import ServerError, is_not_watched, optional
 from berth.cli.lines import as_line
 from berth.cli.lookup import first_kind, listed_kinds
 from berth.cli.options import ANY_GROUP
 from berth.cli.printing import fields_of
 from berth.cli.session import Session
-from berth.cli.table import printable
 from berth.cli.verdicts import as_member, verdict_of
 from berth.client import Client
 from berth.errors import BerthError
@@ -30,6 +28,8 @@ from berth.v1.inspection_service_pb2 import ExplainResponse, PendingCause
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 
 _MAX_NAMES: Final = 1000
+_WORKLOADS: Final = ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "ReplicaSet")
+"""The kinds that a bare name may mean."""
 _MEMBER_OF_GROUP: Final = "MemberOfGroup"
 _REPORTS: Final = ("reports", "notes")
 _ADVICE: Final = ("cause", "remedies", "remediesIncomplete", *_REPORTS)
@@ -61,7 +61,7 @@ async def explained(
     """Explain a Run or Pod, a group that exists in the cluster, or a group given as manifests."""
     if not isinstance(what, pb.Item):
         return await _of_group(client, session, what, profile)
-    answer = await session.explain(client, what, profile=profile, matrix_rows=matrix_rows)
+    answer = await client.explain(what, profile=profile, matrix_rows=matrix_rows)
     blocked = answer.plan.HasField("unschedulable")
     alone = answer.plan.unschedulable if blocked else answer.plan.fits
     # A Pod is rejected without being judged only if the Nodes are not known. Neither its group nor a preview adds more.
@@ -102,14 +102,16 @@ def _data(preview: PreviewPreemptionResponse | None) -> dict[str, Any]:
 
 
 async def explained_name(client: Client, session: Session, name: str, profile: str) -> Explanation:
-    """Explain the Run, else the Pod, else the group with this name. Raises ServerError UNKNOWN_ITEM."""
+    """Explain the Run, else the Pod, the group or the workload with this name. Raises ServerError UNKNOWN_ITEM."""
 
     async def ask(kind: str) -> Explanation:
+        if kind in _WORKLOADS:
+            return await explained_pending(client, session, session.settings.namespace, "", f"{kind}/{name}", profile)
         return await explained(
             client, session, (kind, name) if kind == ANY_GROUP else session.item(kind, name), profile
         )
 
-    return await first_kind(client, session, name, ("Run", "Pod", ANY_GROUP), ask)
+    return await first_kind(client, session, name, ("Run", "Pod", ANY_GROUP), ask, _WORKLOADS)
 
 
 async def explained_pending(
@@ -119,30 +121,15 @@ async def explained_pending(
     answer = await client.explain_pending(
         namespace=namespace, label_selector=selector, workload=workload, max_names=_MAX_NAMES, profile=profile
     )
-    where = f" in namespace {namespace}" if namespace else ""
-    causes = pending_text.counted(len(answer.causes), "cause")
-    if workload and not (answer.selected or answer.stalled):
-        hint = f"If it exists, `kubectl describe {workload.lower()}` shows why."
-        sentences = [f"there are no Pods of {workload}{where}.", *map(printable, answer.notes), hint]
-        raise ServerError("UNKNOWN_ITEM", " ".join(sentences))
-    if workload:
-        head = f"{workload}: {answer.pending} of {pending_text.counted(answer.selected, 'Pod')} Pending"
-        head += pending_text.first_cause(answer)
-    elif answer.pending:
-        head = f"{pending_text.total(answer)} Pending{where}, {causes}"
-    else:
-        head = all_clear(answer, namespace, selector)
+    if workload and not (answer.selected or answer.stalled or answer.workload.exists):
+        doubt = as_line(" ".join(answer.notes))
+        raise ServerError("UNKNOWN_ITEM", pending_text.not_found(answer, workload, namespace), doubt)
     cause_previews = [await _of_cause(client, session, cause, profile) for cause in answer.causes]
     summaries = [_summary(preview, cause.example) for preview, cause in zip(cause_previews, answer.causes, strict=True)]
-    pending = [printable(head), *pending_text.paragraphs(answer, summaries, namespaces=not namespace)]
-    stalled = list(pending_text.stalled(answer, namespaces=not namespace))
-    if stalled and not answer.pending:
-        lines = [*stalled, *pending[1:]]  # without the head, which would be an all-clear
-    elif stalled:
-        # Missing Pods are the first thing to know about a workload, and a footnote to a whole namespace.
-        lines = [*stalled, "", *pending] if workload else [*pending, "", *stalled]
+    if workload:
+        lines = list(pending_text.of_workload(answer, summaries, workload, namespaces=not namespace))
     else:
-        lines = pending
+        lines = list(pending_text.overview(answer, summaries, namespace, selector))
     data = fields_of(answer)
     for cause, preview in zip(data.get("causes", ()), cause_previews, strict=True):
         cause["example"] |= _data(preview)
@@ -228,7 +215,7 @@ async def _reports_of_member(client: Client, session: Session, group: str) -> tu
         )
         if page.pods:
             name = page.pods[0].key.name
-            member = await session.explain(client, session.item("Pod", name))
+            member = await client.explain(session.item("Pod", name))
             said = [*item_text.cause(member, name), *item_text.reports(member, name)] if member.reports else []
             data = {field: value for field, value in fields_of(member).items() if field in _REPORTS}
             return [*said, *map(as_line, member.notes)], data
@@ -246,7 +233,7 @@ async def _of_plan(
     if first is not None and isinstance(what, tuple):
         # All members share one queue entry and their remedies, so any member has those of the group.
         item = session.item(first.kind, first.item.name)
-        member = await session.explain(client, item, profile=profile)
+        member = await client.explain(item, profile=profile)
         data |= {name: value for name, value in fields_of(member).items() if name in _ADVICE}
         if member.cause.reason == _MEMBER_OF_GROUP:
             member.ClearField("cause")  # the group's own lines start with it

@@ -4,6 +4,7 @@ The exit codes are 0 for success, 1 for failure, 2 for a usage error, 3 if nothi
 and 4 if the answer has a caveat and --strict is set.
 """
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
@@ -15,6 +16,18 @@ if TYPE_CHECKING:
 
 UNSCHEDULABLE: Final = 3
 UNCERTAIN: Final = 4
+_NO_CONNECTION: Final = (
+    ("Connection refused|No such file", "nothing listens there"),
+    ("CERTIFICATE_VERIFY_FAILED", "its certificate is not from the CA in BERTH_CA_FILE"),
+    ("Hostname Verification|not in peer certificate", "its certificate is for another name"),
+    ("WRONG_VERSION_NUMBER", "that port does not use TLS: check it, or unset BERTH_CA_FILE"),
+    ("http1.x|parsing HTTP/2", "that port does not serve gRPC"),
+    (
+        "failed to connect.*(Socket closed|Connection reset|Broken pipe)",
+        "it closed the connection: a server with TLS needs BERTH_CA_FILE, and may need a client certificate",
+    ),
+)
+"""Plain words for those of gRPC and OpenSSL. gRPC has one code for all these failures, so only the text differs."""
 
 
 class CliError(click.ClickException):
@@ -36,8 +49,10 @@ class CommandLineError(CliError):
 class ServerError(CliError):
     """An error that the server returned. `reason` is Berth's code, such as UNKNOWN_ITEM, or else the gRPC code."""
 
-    def __init__(self, reason: str, message: str) -> None:
+    def __init__(self, reason: str, message: str, doubt: str = "") -> None:
+        """`doubt` says why an object that was not found may exist all the same."""
         super().__init__(message)
+        self.doubt = doubt
         self.reason = reason
 
     def show(self, file: object = None) -> None:  # noqa: ARG002 - click's signature
@@ -53,7 +68,8 @@ def failure_of(error: "BerthError", server: str, *, embedded: bool = False) -> C
     code = error.code.name
     direct = "" if embedded else ", or read without a server: --cluster kubernetes"
     if code == "UNAVAILABLE":
-        return CliError(f"no answer from {server} ({message}); choose a server with --server or BERTH_SERVER{direct}")
+        cause = next((cause for words, cause in _NO_CONNECTION if re.search(words, message)), message)
+        return CliError(f"no answer from {server} ({cause}); choose a server with --server or BERTH_SERVER{direct}")
     if code == "DEADLINE_EXCEEDED":
         return CliError(f"{server} did not answer in time; raise --timeout{direct}")
     if code == "UNIMPLEMENTED":

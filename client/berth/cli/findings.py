@@ -9,6 +9,11 @@ import click
 
 from berth.cli.terminal import coloured
 
+SHARED_NODES_REMEDY: Final = (
+    "route all Pods to Berth (the chart's routing.enabled), dedicate Nodes to it, or use the extender: "
+    "see docs/tasks/choose-a-setup.md"
+)
+
 
 class State(Enum):
     """The outcome of a check. A warning does not fail the command."""

@@ -11,6 +11,7 @@ from berth.cli.failures import UNCERTAIN, UNSCHEDULABLE, CliError, ServerError
 from berth.cli.session import Session
 from berth.cli.settings import config_path
 from berth.cli.table import printable, some
+from berth.cli.terminal import HAS_WARNED
 
 if TYPE_CHECKING:
     from berth.application import Application
@@ -54,14 +55,20 @@ def application_of(session: Session, files: Sequence[str], kinds: str, *, requir
         parsed = application.read(*files, namespace=session.settings.namespace, kinds=kinds, stdin=stdin)
     except application.InputError as error:
         raise CliError(str(error)) from None
+    parsed = announced(parsed)
+    if required and not parsed.entries:
+        raise CliError(f"{', '.join(files)}: found no objects to place")
+    return parsed
+
+
+def announced(parsed: "Application") -> "Application":
+    """Print the warnings and the count of skipped objects. Return the application as the options want it."""
     for warning in parsed.warnings:
         click.echo(f"warning: {warning}", err=True)
     if total := parsed.skipped.total():
         counts = some([f"{count} {kind}" for kind, count in parsed.skipped.most_common()], 100)
         what = "object that needs" if total == 1 else "objects that need"
         click.echo(printable(f"note: skipped {total} {what} no capacity: {counts}"), err=True)
-    if required and not parsed.entries:
-        raise CliError(f"{', '.join(files)}: found no objects to place")
     return parsed.tolerating_extended_resources() if click.get_current_context().meta.get(TOLERATE) else parsed
 
 
@@ -84,7 +91,8 @@ def located(application: "Application", error: "BerthError", first_step: int = 0
 def warn_of_invalid_fields(application: "Application", verdicts: Sequence["Verdict"]) -> None:
     """Print the file and line of each invalid field. `verdicts` has the verdict on each step."""
     for line in application.invalid_fields(verdicts):
-        click.echo(f"warning: {line}", err=True)
+        if line not in application.warnings:
+            click.echo(f"warning: {line}", err=True)
 
 
 def warn_of_refusal(name: str, verdict: "Verdict") -> None:
@@ -101,7 +109,8 @@ def finish(verdict: "Verdict", data: Any, application: "Application", *, exit_co
 
     if exit_code and is_negative(verdict):
         raise click.exceptions.Exit(UNSCHEDULABLE)
-    if strict and (application.warnings or verdict.invalid_fields or _has_caveats(data)):
+    has_warnings = application.warnings or click.get_current_context().meta.get(HAS_WARNED)
+    if strict and (has_warnings or verdict.invalid_fields or _has_caveats(data)):
         raise click.exceptions.Exit(UNCERTAIN)
 
 

@@ -57,6 +57,8 @@ class LazyGroup(click.Group):
         """
         # gRPC's own log lines, such as "Got goaway", repeat what Berth's errors say or are no problem at all.
         os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+        # numpy would start a thread for each core, which spins for a while. Berth does no linear algebra.
+        os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
         gc.set_threshold(_YOUNG)
         try:
             return super().__call__(*arguments, **named)

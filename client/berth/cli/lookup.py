@@ -17,21 +17,34 @@ T = TypeVar("T")
 
 
 async def first_kind(
-    client: "Client", session: Session, name: str, kinds: Sequence[str], ask: Callable[[str], Awaitable[T]]
+    client: "Client",
+    session: Session,
+    name: str,
+    kinds: Sequence[str],
+    ask: Callable[[str], Awaitable[T]],
+    workloads: Sequence[str] = (),
 ) -> T:
-    """Return the answer about the first of `kinds` that has an object of this name. Raises ServerError UNKNOWN_ITEM."""
+    """Answer about the first of `kinds` or `workloads` with an object of this name. Raises ServerError UNKNOWN_ITEM."""
     from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
-    for kind in kinds:
+    doubt = ""
+    for kind in (*kinds, *workloads):
         try:
             return await ask(kind)
         except (BerthError, ServerError) as error:
+            if error.reason == "PERMISSION_DENIED" and kind in workloads:
+                workloads = ()  # the caller may ask only about single items
+                break
             if error.reason != "UNKNOWN_ITEM" and not is_not_watched(error):
                 raise
+            if isinstance(error, ServerError):
+                doubt = doubt or error.doubt
     listed = listed_kinds(await client.server_info())
     nouns = [kind for kind in kinds if ("PodGroup" if kind == ANY_GROUP else kind) in listed] or list(kinds)
+    if workloads and "Pod" in listed:
+        nouns.append("workload")
     either = " or ".join(filter(None, (", ".join(nouns[:-1]), nouns[-1])))
-    unseen = "" if "Pod" in listed else " This server does not watch Pods."
+    unseen = f" {doubt}".rstrip() if "Pod" in listed else " This server does not watch Pods."
     raise ServerError("UNKNOWN_ITEM", f"there is no {either} {name} in namespace {session.settings.namespace}.{unseen}")
 
 

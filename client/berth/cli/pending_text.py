@@ -2,11 +2,14 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Final
 
 from berth.cli import advice_text, report_text
-from berth.cli.item_text import caveat, nearest, remedies
-from berth.cli.lines import indented
+from berth.cli.all_clear import all_clear
+from berth.cli.group_text import counted
+from berth.cli.item_text import caveat, nearest, paragraph, remedies
+from berth.cli.lines import Line, as_line, indented
 from berth.cli.table import printable, some
 from berth.cli.terminal import coloured
 from berth.durations import span
@@ -20,11 +23,68 @@ _WITH_AMOUNTS: Final = ("InsufficientCapacity", "NodeTooSmall")
 """The causes whose summary leaves out the request, because it differs between their Pods."""
 
 
-def paragraphs(
-    answer: "pb.ExplainPendingResponse", preemptions: Sequence[Sequence[str]], *, namespaces: bool
+def of_workload(
+    answer: "pb.ExplainPendingResponse", preemptions: Sequence[Sequence[str]], title: str, *, namespaces: bool
+) -> Iterator[str]:
+    """Yield the counts and the state of a workload, and then for each cause the answer about one Pod."""
+    if answer.selected or answer.workload.summary or answer.workload.facts or not answer.stalled:
+        yield Line(f"{title.lower()}: {_counts(answer)}")
+    yield from indented(answer.workload.facts)
+    yield from stalled(answer, namespaces=namespaces)
+    for cause, preemption in zip_longest([*answer.causes, *answer.unready_causes], preemptions):
+        example = cause.items[0]
+        yield from ("", f"In namespace {example.namespace}:") if namespaces else ("",)
+        yield from map(as_line, paragraph(cause.example, preemption or (), example.name, example.namespace))
+        if cause.count > 1:
+            yield f"{counted(cause.count, cause.kind)} have this cause."
+    yield from _footnotes(answer)
+
+
+def _counts(answer: "pb.ExplainPendingResponse") -> str:
+    counts = [answer.workload.summary]
+    if answer.HasField("workload") and not answer.workload.exists:
+        counts = ["not found"]
+    if answer.pending or not answer.workload.summary:
+        counts.append(
+            f"{answer.pending} of {counted(answer.selected, 'Pod')} Pending" if answer.selected else "no Pods"
+        )
+    if answer.unready:  # the workload's own counts do not show a surge Pod that crashes
+        counts.append(f"{counted(answer.unready, 'Pod')} not ready")
+    return "; ".join(filter(None, counts))
+
+
+def not_found(answer: "pb.ExplainPendingResponse", title: str, namespace: str) -> str:
+    """Word the error for a workload of which nothing was found. Only one that was looked up is known not to exist."""
+    where, notes = f" in namespace {namespace}" if namespace else "", map(printable, answer.notes)
+    if answer.HasField("workload"):
+        return " ".join([f"there is no {title.replace('/', ' ')}{where}.", *notes])
+    hint = f"If it exists, `kubectl describe {title.lower()}` shows why."
+    return " ".join([f"there are no Pods of {title}{where}.", *notes, hint])
+
+
+def overview(
+    answer: "pb.ExplainPendingResponse", preemptions: Sequence[Sequence[str]], namespace: str, selector: str
+) -> Iterator[str]:
+    """Yield the Pending items by cause, the workloads that lack Pods, and the other Pods that are not ready."""
+    where, sections = printable(f" in namespace {namespace}") if namespace else "", []
+    if answer.pending:
+        head = f"{total(answer)} Pending{where}, {counted(len(answer.causes), 'cause')}"
+        sections.append([head, *_paragraphs(answer.causes, preemptions, namespaces=not namespace)])
+    if answer.stalled:
+        sections.append(list(stalled(answer, namespaces=not namespace)))
+    if answer.unready:
+        head = f"{counted(answer.unready, 'Pod')} not ready{where}, {counted(len(answer.unready_causes), 'cause')}"
+        sections.append([head, *_paragraphs(answer.unready_causes, (), namespaces=not namespace)])
+    lines = [line for section in sections for line in ("", *section)][1:]
+    yield from lines or [printable(all_clear(answer, namespace, selector))]
+    yield from _footnotes(answer)
+
+
+def _paragraphs(
+    found: Sequence["pb.PendingCause"], preemptions: Sequence[Sequence[str]], *, namespaces: bool
 ) -> Iterator[str]:
     """Yield each cause, those of Pods first, with its lines in `preemptions`. `namespaces` qualifies each name."""
-    causes = list(zip(answer.causes, preemptions, strict=True))
+    causes = [(cause, preemption or ()) for cause, preemption in zip_longest(found, preemptions)]
     of_pods = [(cause, preemption) for cause, preemption in causes if cause.kind == "Pod"]
     of_runs = [(cause, preemption) for cause, preemption in causes if cause.kind != "Pod"]
     # A cluster has many more Runs than Pods, so their remedies would scroll those of the Pods off the screen.
@@ -38,16 +98,14 @@ def paragraphs(
             yield _heading(cause)
             yield from indented(_names(cause, namespaces=True))
         yield "For the remedies of Runs, see `berth why -n NAMESPACE`."
-    if left_out := answer.pending - sum(cause.count for cause in answer.causes):
+
+
+def _footnotes(answer: "pb.ExplainPendingResponse") -> Iterator[str]:
+    shown = sum(cause.count for cause in (*answer.causes, *answer.unready_causes))
+    if left_out := answer.pending + answer.unready - shown:
         yield from ("", f"{left_out} more have other causes. Select fewer with -n or -l.")
     if answer.notes:
         yield from ("", *map(printable, answer.notes))
-
-
-def first_cause(answer: "pb.ExplainPendingResponse") -> str:
-    """Return the end of the first line about a workload, such as `: insufficient cpu`. It is empty without a cause."""
-    others = f" (and {counted(len(answer.causes) - 1, 'other cause')})" if len(answer.causes) > 1 else ""
-    return f": {answer.causes[0].summary}{others}" if answer.causes else ""
 
 
 def stalled(answer: "pb.ExplainPendingResponse", *, namespaces: bool) -> Iterator[str]:
@@ -72,11 +130,6 @@ def total(answer: "pb.ExplainPendingResponse") -> str:
     return " and ".join(counted(count, kind) for kind, count in sorted(kinds.items()))
 
 
-def counted(count: int, noun: str) -> str:
-    """Format `1 Pod` or `2 Pods`."""
-    return f"{count} {noun}{'' if count == 1 else 's'}"
-
-
 def _heading(cause: "pb.PendingCause") -> str:
     summary = coloured(printable(cause.summary), "red" if cause.unschedulable else "yellow")
     return f"{counted(cause.count, cause.kind)}{_age(cause)}: {summary}"
@@ -84,7 +137,7 @@ def _heading(cause: "pb.PendingCause") -> str:
 
 def _age(cause: "pb.PendingCause") -> str:
     seconds = cause.example.now.seconds - cause.example.created_at.seconds
-    if seconds <= 0 or not cause.example.HasField("created_at"):
+    if seconds <= 0 or not cause.example.HasField("created_at") or cause.example.phase != "Pending":
         return ""
     return f", waiting {'' if cause.count == 1 else 'up to '}{span(seconds)}"
 
@@ -102,7 +155,7 @@ def _names(cause: "pb.PendingCause", *, namespaces: bool) -> Iterator[str]:
 
 
 def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
-    """Return the facts and the remedies of the cause's example, and name it unless it is the only item."""
+    """Return the facts and the remedies of the cause's example, and name it unless its name is the only one listed."""
     example, lines = cause.example, list(preemption)
     if example.HasField("cause"):
         lines = [*_of_pod(cause), *preemption]
@@ -114,15 +167,17 @@ def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
             advised = [f"It is placed with its group: see `berth why group/{group} -n {cause.items[0].namespace}`."]
         lines = [*(nearest(example) if is_new else ()), *advised, *preemption]
         lines += map(caveat, example.plan.diagnosis.caveats)
-    if not lines or cause.count == 1:
+    if not lines or (cause.count == 1 and all(workload.kind == cause.kind for workload in cause.workloads)):
         return lines
-    return [f"For example, {cause.kind.lower()}/{cause.items[0].name}:", *indented(lines)]
+    name = f"{cause.kind.lower()}/{cause.items[0].name}"
+    return [f"For example, {name}:" if cause.count > 1 else f"{name}:", *indented(lines)]
 
 
 def _of_pod(cause: "pb.PendingCause") -> Iterator[str]:
     example, key = cause.example, cause.items[0]
-    if example.cause.reason in _WITH_AMOUNTS:
-        yield f"{example.cause.message[:1].upper()}{example.cause.message[1:]}."
+    # The summary of bound Pods names neither their Nodes nor their containers.
+    if example.cause.reason in _WITH_AMOUNTS or example.reason in ("Assigned", "Terminal", "Terminating"):
+        yield f"{example.cause.message[:1].upper()}{example.cause.message[1:].removesuffix('.')}."
     yield from example.cause.facts
     yield from report_text.lines(example.reports, f"pod/{key.name}", cause.summary)
     is_member = example.plan.unschedulable.group or example.plan.fits.group

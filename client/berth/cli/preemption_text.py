@@ -90,7 +90,9 @@ def _table(title: str, items: Sequence[pb.Victim], count: int) -> list[str]:
     rows = [[item.namespace, item.name, item.candidate, str(item.priority), item.owner, item.unit] for item in items]
     kept = [at for at in range(len(head)) if any(row[at] for row in rows)]
     table = Table([head[at] for at in kept], [[row[at] for at in kept] for row in rows])
-    return [f"{title}:", *(f"  {line}" for line in (*(table.lines() if rows else ()), *_left_out(len(items), count)))]
+    lines = list(table.lines()) if rows else []
+    lines += _left_out(len(items), count)
+    return [f"{title}:", *(f"  {line}" for line in lines)]
 
 
 def _budgets(answer: pb.PreviewPreemptionResponse) -> Iterator[str]:

@@ -20,7 +20,8 @@ def lines(reports: Sequence["Report"], subject: str, said: str = "") -> Iterator
         if report.count > 1:
             details.append(f"{report.count} times")
         if report.HasField("age"):
-            details.append(f"{'last ' * (report.count > 1)}{span(report.age.seconds)} ago")
+            ago = f"{span(report.age.seconds)} ago"
+            details.append(f"last {ago}" if report.count > 1 else ago)
         # A CSI provisioner appends its host and a UUID to its name.
         source = report.source.partition("_")[0] or "A program"
         heading = f"{source} {_predicate(report)} ({', '.join(filter(None, details))})"

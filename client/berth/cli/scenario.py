@@ -17,7 +17,8 @@ from berth.cli.manifests import subjects_of
 from berth.cli.options import ANY_GROUP, ANY_KIND
 from berth.cli.session import Session
 from berth.cli.simulation_report import SimulationReport
-from berth.cli.simulation_text import LIMIT_REACHED
+from berth.cli.simulation_text import LIMIT_REACHED, may_get_stuck
+from berth.cli.table import some
 from berth.client import Client
 from berth.errors import InvalidArgumentError
 from berth.v1 import simulation_pb2 as pb
@@ -46,6 +47,10 @@ class Scenario:
     preempt: bool = False
     remedies: bool = False
     update: bool = False
+    refused: Sequence[pb.SimulationResult] = ()
+    """The objects of the input that the API server has refused in a dry run."""
+    dropped: Sequence[str] = ()
+    """The titles of the workloads and limits that the upgrade deletes. The simulation keeps them."""
     warns: bool = True
     """Whether to print warnings about invalid manifests. False for a second question about the same input."""
 
@@ -70,7 +75,18 @@ class Scenario:
         manifests = [entry.manifest for entry in self.application.entries]
         drained = ["Pod" if drained.is_node else "Run" for drained in self.drain]
         session = self.session.about(*subjects_of(*self.names, *manifests), *drained)
-        return session.call(lambda client: self.ask(client, profile))
+        if self.update and not (manifests or self.names or self.drain):  # the release changes no workload
+            report = SimulationReport(self.application, pb.SimulateResponse(fits=True))
+        else:
+            report = session.call(lambda client: self.ask(client, profile))
+        if self.dropped and (not report.answer.fits or any(map(may_get_stuck, report.answer.results))):
+            caveat = f"this still counts {some(self.dropped, 80)}, which the upgrade deletes"
+            report = replace(report, conclusion=f"{report.conclusion}; {caveat}" if report.conclusion else caveat)
+        if self.refused:
+            report.answer.fits = False
+            report.answer.refused.extend(self.refused)
+            report.answer.verdict.CopyFrom(self.refused[0].verdict)
+        return report
 
     async def ask(self, client: Client, profile: str) -> SimulationReport:
         """Like `run`, with an open client and valid arguments."""

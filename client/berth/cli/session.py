@@ -20,11 +20,11 @@ from berth.cli.terminal import Progress
 from berth.embedded import EmbeddedError, snapshot
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
+    from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 
     from berth.client import Client
     from berth.v1 import resources_pb2 as pb
-    from berth.v1.inspection_service_pb2 import ExplainResponse, GetServerInfoResponse
+    from berth.v1.inspection_service_pb2 import GetServerInfoResponse
 
 T = TypeVar("T")
 KUBERNETES: Final = "kubernetes"
@@ -142,7 +142,7 @@ class Session:
             except KeyboardInterrupt:
                 return None
 
-    async def in_time(self, stream: "AsyncGenerator[T, None]", pause: float = 0.0) -> "AsyncIterator[T]":
+    async def in_time(self, stream: "AsyncGenerator[T, None]", pause: float = 0.0) -> "AsyncGenerator[T, None]":
         """Yield a stream's messages, waiting up to --timeout for the first and `pause` seconds longer for the rest."""
         import grpc  # noqa: PLC0415 - takes 80 ms
 
@@ -237,19 +237,6 @@ class Session:
         for line in warnings:
             (source.warn or progress.warn)(printable(line))
         return target
-
-    async def explain(self, client: "Client", item: "pb.Item", **options: Any) -> "ExplainResponse":
-        """Call Explain. With `--cluster kubernetes`, omit the queue position, because the real queue is unknown."""
-        answer = await client.explain(item, **options)
-        if self.kubernetes is not None:
-            answer.ClearField("queue")
-            if answer.reason == "PendingEvaluation":
-                answer.message = (
-                    f"It fits on {answer.plan.fits.candidate.name}. If it stays Pending, check its scheduler."
-                )
-            if answer.cause.reason == "PendingEvaluation":
-                answer.cause.message = f"it fits on {answer.plan.fits.candidate.name}; check that its scheduler runs"
-        return answer
 
     def item(self, kind: str, name: str, uid: str = "") -> "pb.Item":
         """Return a reference to a Pod, or else a Run, in the session's namespace."""

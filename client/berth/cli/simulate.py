@@ -64,7 +64,9 @@ def _count(value: str) -> int | Literal["max"]:
     metavar="KIND/NAME",
     help="Remove a run, pod, group, node or candidate.",
 )
-@click.option("--update", is_flag=True, help="Replace the Pods of workloads that exist, by their strategy.")
+@click.option("--update", is_flag=True, help="Replace the Pods of workloads that exist.")
+@click.option("--helm", is_flag=True, help="Like --update, for a dry run of Helm.")
+@click.option("--force-conflicts", is_flag=True, hidden=True)
 @click.option("--preempt", is_flag=True, help="Evict lower priorities to make things fit.")
 @options.profile_option
 @options.output("text", "wide", "json", "yaml", default="text")
@@ -79,6 +81,8 @@ def simulate(
     *,
     exit_code: bool,
     strict: bool,
+    helm: bool,
+    force_conflicts: bool,
     **given: Any,
 ) -> None:
     """Place Runs, Pods and groups one after another on a copy of the cluster."""
@@ -86,14 +90,21 @@ def simulate(
 
     if not (files or given["names"] or given["drain"]):
         raise click.UsageError("name items or groups, or give manifests with -f")
-    application = inputs.application_of(session, files, kinds, required=not (given["names"] or given["drain"]))
+    if helm:
+        from berth.cli import helm_upgrade  # noqa: PLC0415 - imports yaml
+
+        upgrade = helm_upgrade.read(session, files, kinds, force=force_conflicts)
+        application = upgrade.application
+        given |= {"update": True, "refused": upgrade.refused, "dropped": upgrade.dropped}
+    elif force_conflicts:
+        raise click.UsageError("--force-conflicts needs --helm")
+    else:
+        application = inputs.application_of(session, files, kinds, required=not (given["names"] or given["drain"]))
     report = Scenario(session, application, **given).run(profile)
     data = report.data()
     if form in ("json", "yaml"):
         print_data(data, form)
     else:
-        for result in report.answer.results[len(given["names"]) :]:
-            if result.verdict.invalid_fields:  # the warning has the same text, with the file and the line
-                result.message = f"see the warning about {result.verdict.invalid_fields[0].field}"
+        report.refer_to_warnings(first=len(given["names"]))
         print_lines(report.lines(wide=form == "wide"))
     inputs.finish(report.verdict, data, application, exit_code=exit_code, strict=strict)

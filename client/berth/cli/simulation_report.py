@@ -7,10 +7,11 @@ from itertools import islice
 from typing import Any, Final
 
 from berth.application import Application, Workload
+from berth.application.values import mapping
 from berth.cli import advice_text, group_text, preemption_text, simulation_text
 from berth.cli.lines import indented
 from berth.cli.printing import fields_of
-from berth.cli.table import Table, printable
+from berth.cli.table import Table, printable, some
 from berth.cli.verdicts import verdict_of
 from berth.v1 import simulation_pb2 as pb
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
@@ -73,8 +74,9 @@ class SimulationReport:
         new, changes = self._new_workloads(results), self._changes(results)
         for position, (result, failing) in enumerate(self._with_failing_sets()):
             # Each Pod set has its own explanation. That of a gang also says how many members it lacks.
-            for name in _EXPLANATION if failing and result.title not in self.without_gang else ():
-                result.ClearField(name)
+            if failing and result.title not in self.without_gang:
+                for name in _EXPLANATION:
+                    result.ClearField(name)
             lines = list(simulation_text.lines(result, wide=wide, remedies=remedies, change=changes[position]))
             for pod_set in failing:
                 lines += indented(simulation_text.lines(pod_set, wide=wide, remedies=remedies))
@@ -89,9 +91,11 @@ class SimulationReport:
 
     def _new_workloads(self, results: Sequence[pb.SimulationResult]) -> set[int]:
         """Return the positions of the workloads for which an update found no Pods. Their names may be wrong."""
+        if not self.updates:
+            return set()
         end = len(results) - len(self.answer.evicted)
-        positions = range(end - len(self.application.workloads), end) if self.updates else ()
-        return {position for position in positions if _is_new(results[position])}
+        workloads = enumerate(self.application.workloads, end - len(self.application.workloads))
+        return {at for at, workload in workloads if _is_new(results[at]) and not _runs_at_times(workload)}
 
     def data(self) -> dict[str, Any]:
         """Return the response as JSON, with the totals of each workload and the last line of the text.
@@ -114,12 +118,30 @@ class SimulationReport:
         left_out = {"leftOut": names} if names else {}
         return {**fields_of(self.answer), "workloads": workloads, **left_out, "verdict": self._last_line(results)}
 
+    def refer_to_warnings(self, first: int) -> None:
+        """From that step on, replace each message about an invalid field. Its warning also has the file and line."""
+        for result in self.answer.results[first:]:
+            if result.verdict.invalid_fields:
+                result.message = f"see the warning about {result.verdict.invalid_fields[0].field}"
+
     def lines(self, *, wide: bool = False, remedies: bool = False) -> list[str]:
-        """Return the details of each workload, a table if there are several, and the verdict."""
+        """Return the details of each workload, a table if there are several, and the verdict.
+
+        An upgrade or a drain has many workloads, so those that simply complete share one line, unless it is `wide`.
+        """
         results, heading = self.results(), ["The last copy that was tried:"] if self.copies else []
         heading += [f"{refusal.title}: {refusal.message}" for refusal in self.answer.refused]
-        for lines in self.details(wide=wide, remedies=remedies):
-            heading += lines
+        is_brief = bool(self.updates or self.answer.evicted) and len(results) > 1 and not wide
+        new, uneventful = self._new_workloads(results), list[str]()
+        for position, lines in enumerate(self.details(wide=wide, remedies=remedies)):
+            if not (is_brief and _is_uneventful(results[position])):
+                heading += lines
+            elif position in new:
+                uneventful.insert(0, f"{results[position].title} (new)")
+            else:
+                uneventful.append(results[position].title)
+        if uneventful:
+            heading.append(f"No obstacle for {some(uneventful, 80)}; see -o wide")
         heading += [
             "{} {}/{}: left out, and may create Pods".format(*skipped.name) for skipped in self.application.left_out
         ]
@@ -128,7 +150,8 @@ class SimulationReport:
             heading += [] if any(map(_caveats, evicted)) else ["The drain completes"]
         heading += self.remedies()
         if not self.counting:
-            heading += ["", *_table(results, self._changes(results)), ""] if len(results) > 1 else []
+            if len(results) > 1 and not is_brief:
+                heading += ["", *_table(results, self._changes(results)), ""]
             heading.append(self._last_line(results))
         return list(map(printable, heading))
 
@@ -161,7 +184,7 @@ class SimulationReport:
                 sum(result.items_requested for result in results),
             )
             nouns = sorted({"Run" if is_runs(result) else "Pod" for result in results}) or ["Pod"]
-            noun = " and ".join(noun + "s" * (wanted != 1) for noun in nouns)
+            noun = " and ".join(noun if wanted == 1 else f"{noun}s" for noun in nouns)
             workloads = f"{group_text.counted(len(results), 'workload')} {'fits' if len(results) == 1 else 'fit'}"
             line = f"{sum(result.fits for result in results)} of {workloads}"
             line += "" if self.counting else f" ({placed} of {wanted} {noun})"
@@ -178,7 +201,7 @@ class SimulationReport:
         if left_out := len(self.application.left_out):
             line += f", {group_text.counted(left_out, 'object')} left out"
         if self.adds and (existing := sum(result.existing for result in results)):
-            running = f"{group_text.counted(existing, 'Pod')} that already run{'s' * (existing == 1)}"
+            running = f"{group_text.counted(existing, 'Pod')} that already {'runs' if existing == 1 else 'run'}"
             line += f"; counted in addition to {running}, see simulate --update"
         if new := len(self._new_workloads(results)):
             counts = "counts" if new == 1 else "count"
@@ -215,7 +238,9 @@ def _failing_sets(workload: Workload, results: Sequence[pb.SimulationResult]) ->
     for part, result in zip(workload.parts, results, strict=True):
         name = " and ".join(dict.fromkeys(entry.pod_set for entry in part if entry.pod_set))
         by_name.setdefault(name, []).append(result)
-    for name, steps in by_name.items() if len(by_name) > 1 else ():
+    if len(by_name) <= 1:
+        return
+    for name, steps in by_name.items():
         if not all(step.fits for step in steps):
             failing = _merged(Workload([]), steps)
             failing.title, failing.name = f"Pod set {name}", name
@@ -248,6 +273,19 @@ def is_runs(result: pb.SimulationResult) -> bool:
 
 def _is_new(result: pb.SimulationResult) -> bool:
     return bool(result.items_requested) and not (result.existing or is_runs(result))
+
+
+def _runs_at_times(workload: Workload) -> bool:
+    """Whether it is a hook or a CronJob, which usually have no Pods."""
+    source = workload.parts[0][0].origin.source
+    annotations = mapping(source.body, "metadata", "annotations")
+    return source.kind == "CronJob" or "helm.sh/hook" in annotations or "argocd.argoproj.io/hook" in annotations
+
+
+def _is_uneventful(result: pb.SimulationResult) -> bool:
+    completes = result.forecast.outcome == pb.FORECAST_OUTCOME_COMPLETES or not result.items_requested
+    has_obstacle = not result.fits or simulation_text.is_stuck(result) or result.preemption.victim_count
+    return completes and not has_obstacle and not _caveats(result)
 
 
 def _table(results: Sequence[pb.SimulationResult], changes: Sequence[str]) -> Iterator[str]:

@@ -9,9 +9,12 @@ from typing import Final, Self
 import click
 
 from berth.cli.table import printable
+from berth.manifests.faults import FileWarning
 
 DELAY_SECONDS: Final = 1.0
 """Work that ends sooner shows no progress."""
+HAS_WARNED: Final = "berth.has_warned"
+"""Set in the context of a command once it has printed a FileWarning."""
 _REDRAW_SECONDS: Final = 0.2
 _CLEAR_LINE: Final = "\r\x1b[K"
 
@@ -58,7 +61,12 @@ class Progress:
 
     def note(self, line: str) -> None:
         """Print a note on standard error, above the progress line."""
-        self._print(f"note: {printable(line)}")
+        if isinstance(line, FileWarning) and (context := click.get_current_context(silent=True)):
+            if not context.meta.get(HAS_WARNED):  # two checks may find the same quantity
+                self.warn(printable(line))
+            context.meta[HAS_WARNED] = True
+        else:
+            self._print(f"note: {printable(line)}")
 
     def mention(self, line: str) -> None:
         """Print a faint line on standard error, above the progress line."""

@@ -6,6 +6,8 @@ import click
 
 from berth.cli import options
 from berth.cli.session import Session
+from berth.cli.table import printable
+from berth.revision import revision
 
 _EXAMPLES = """\b
 Examples:
@@ -19,7 +21,7 @@ Examples:
 @options.reads
 def version(session: Session, *, alone: bool) -> None:
     """Print the version of this program and of the server."""
-    click.echo(f"client: {version_of('berth-scheduler')}")
+    click.echo(f"client: {version_of('berth-scheduler')}{_built_from(revision())}")
     if alone:
         return
     if session.kubernetes is not None and session.kubernetes.is_fallback:
@@ -30,6 +32,10 @@ def version(session: Session, *, alone: bool) -> None:
         return
     info = session.call(lambda client: client.server_info())
     role = "leader" if info.leader else "not the leader"
-    click.echo(f"server: {info.version} (instance {info.instance}, {role})")
+    click.echo(f"server: {info.version} (instance {info.instance}, {role}){_built_from(info.revision)}")
     if info.brake:
         click.echo(f"placement is paused: {info.brake}")
+
+
+def _built_from(commit: str) -> str:
+    return f" built from {printable(commit)}" if commit else ""

@@ -20,9 +20,9 @@ if TYPE_CHECKING:
 
 _EXAMPLES = """\b
 Examples:
-  berth why -A                               everything that is Pending, by cause
-  berth why train-7 -n team-a                a Run, Pod or group with this name
-  berth why deployment/web                   the Pending Pods of a workload
+  berth why -A                               all that is Pending or not ready, by cause
+  berth why train-7 -n team-a                a Run, Pod, group or workload with this name
+  berth why deployment/web                   a workload, and its Pods that are not ready
   berth why pod web-1 web-2                  several Pods, as in kubectl
   berth why pod/web-1 --cluster kubernetes   without a server
   berth why group/training                   a PodGroup or a CompositePodGroup
@@ -91,7 +91,9 @@ class _Question:
         """Explain what is named, or else all that is Pending. Of several names, each unknown one gives an error."""
         asked = dict.fromkeys(chain.from_iterable(map(self._subjects, named)))
         needs_nodes = self.needs_verdict or any(map(options.is_group, named))
-        only = [f"pod/{name}" for _, name in named] if all(kind == "Pod" for kind, _ in named) else []
+        only = [f"{kind or '*'}/{name}" for kind, name in named] or ["*/*"]
+        if any(kind == "Run" or options.is_group((kind, name)) for kind, name in named):
+            only = []
         session = self.session.about(*asked, *only, *(() if needs_nodes else ("causes",)))
         if len(named) > 1:
             return session.call(lambda client: self._several(client, named))

@@ -54,7 +54,8 @@ def _parsed(line: str) -> _Line:
         value = _COMPLEX if other or key is None else _NESTED
     else:
         value = single if double is None else double
-    return len(spaces) + 2 * bool(dash), bool(dash), key, value
+    indentation = len(spaces) + 2 if dash else len(spaces)
+    return indentation, bool(dash), key, value
 
 
 def block_value(text: str, aliases: Aliases | None = None) -> Any:
@@ -113,7 +114,8 @@ def _read(lines: list[str], aliases: Aliases | None, *, ends_line: bool) -> Any:
 
 def _complex(lines: list[str], aliases: Aliases | None, *, ends_line: bool, is_keyed: bool) -> Any:
     """Return the value of one entry with the full parser."""
-    parsed = yaml_value("\n".join(lines) + "\n" * ends_line, aliases)
+    ending = "\n" if ends_line else ""
+    parsed = yaml_value("\n".join(lines) + ending, aliases)
     if isinstance(parsed, list) and len(parsed) == 1:
         if not is_keyed:
             return parsed[0]

@@ -29,6 +29,12 @@ class Fault:
         return f"{self.source}: line {self.line}: {self.problem}" if self.line else f"{self.source}: {self.problem}"
 
 
+class FileWarning(str):
+    """A remark about the files of a cluster that fails `--strict`."""
+
+    __slots__ = ()
+
+
 def shown(text: str) -> str:
     """Escape control characters, newlines and lone surrogates, so that the text prints safely on one line."""
     if text.isprintable():

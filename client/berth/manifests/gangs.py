@@ -34,6 +34,14 @@ LEADER_READY_FIRST: Final = (
     "with startupPolicy: LeaderReady, workers are created only after the leader is ready, so the gang never forms: "
     "use LeaderCreated"
 )
+LEADER_READY_SPLITS: Final = (
+    "with startupPolicy: LeaderReady, the operator's PodGroup has a minimum of 1, so the group can start in part: "
+    "use LeaderCreated"
+)
+JOBS_IN_ORDER: Final = (
+    "with startupPolicyOrder: InOrder or dependsOn, a Job is created only after earlier ones run, so a gang of both "
+    "never forms: use AnyOrder without dependsOn, or give each replicated Job a gang of its own"
+)
 
 
 class GangLink(NamedTuple):

@@ -65,6 +65,7 @@ def objects(document: Document) -> Iterator[Object]:
             yield one
             continue
         implied = _implied(one)
+        # The stack reverses them again, so they come out in the file's order.
         for index, item in reversed(list(enumerate(items))):
             body = {**implied, **item} if isinstance(item, dict) and not item.keys() & {"apiVersion", "kind"} else item
             pending.append(Object(document, (*one.path, "items", index), body, one.lists + 1))

@@ -56,10 +56,10 @@ class _Open:
         self.lines: dict[str, Any] = {}
 
 
-def yaml_value(text: str, aliases: Aliases | None = None) -> Any:
+def yaml_value(text: str, aliases: Aliases | None = None, *, unique_keys: bool = True) -> Any:
     """Return the document in `text`, or None if there is none. Raises UnreadableError with the line."""
     try:
-        return _Reading(text, aliases or Aliases()).document()
+        return _Reading(text, aliases or Aliases(), unique_keys=unique_keys).document()
     except yaml.MarkedYAMLError as error:
         mark: Any = error.problem_mark or error.context_mark
         raise UnreadableError(mark.line + 1 if mark else 0, f"broken YAML: {error.problem}") from None
@@ -74,11 +74,12 @@ def too_deep(line: int) -> UnreadableError:
 
 
 class _Reading:
-    __slots__ = ("aliases", "anchors", "by_aliases", "deepest", "parser", "read")
+    __slots__ = ("aliases", "anchors", "by_aliases", "deepest", "parser", "read", "unique_keys")
 
-    def __init__(self, text: str, aliases: Aliases) -> None:
+    def __init__(self, text: str, aliases: Aliases, *, unique_keys: bool) -> None:
         aliases.left += len(text) // 4  # as many values as the text itself could have
         self.aliases = aliases
+        self.unique_keys = unique_keys
         self.parser = Parser(text)
         self.anchors: dict[str, tuple[Any, int, int]] = {}
         """The value of each anchor, with its size and its levels of nesting."""
@@ -139,7 +140,7 @@ class _Reading:
                 raise AssertionError(kind)
             if not stack:
                 return value
-            _put(stack[-1], value, event)
+            _put(stack[-1], value, event, unique_keys=self.unique_keys)
 
     def _aliased(self, event: Any, level: int) -> Any:
         line = event.start_mark.line + 1
@@ -159,13 +160,13 @@ class _Reading:
         return value
 
 
-def _put(into: _Open, value: Any, event: Any) -> None:
+def _put(into: _Open, value: Any, event: Any, *, unique_keys: bool) -> None:
     """Add a value to the list or mapping, or make it the mapping's next key."""
     if type(into.value) is list:
         into.value.append(value)
     elif into.key is _NO_KEY:
         key = value if type(value) is str else _key(value, event)
-        if key in into.lines:
+        if key in into.lines and unique_keys:
             raise UnreadableError(
                 event.start_mark.line + 1, f"duplicate key {shortened(key)!r}, first in line {into.lines[key].line + 1}"
             )

@@ -12,9 +12,9 @@ from markupsafe import Markup
 from berth import amounts
 from berth.cli import matrices
 from berth.cli.all_clear import all_clear
+from berth.cli.group_text import counted
 from berth.cli.item_text import caveat
-from berth.cli.pending_text import counted
-from berth.cli.table import cut
+from berth.cli.table import cut, printable
 from berth.durations import span
 from berth.ui import cluster_map
 
@@ -57,11 +57,17 @@ def _breakable(name: str) -> Markup:
     return Markup("<wbr>").join(re.split(r"(?<=[a-z])(?=[A-Z])", name))
 
 
+def _as_in_terminal(value: object) -> object:
+    """Escaping HTML leaves control characters, which can hide or reverse the text around them."""
+    return printable(value) if isinstance(value, str) and not isinstance(value, Markup) else value
+
+
 @cache
 def _environment() -> Environment:
     environment = Environment(
         loader=FileSystemLoader(Path(__file__).with_name("templates")),
         autoescape=True,
+        finalize=_as_in_terminal,
         undefined=StrictUndefined,
         trim_blocks=True,
         lstrip_blocks=True,

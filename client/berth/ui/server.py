@@ -209,6 +209,11 @@ async def _respond(source: Source, section: str, show: _Show, request: web.Reque
 
 def _tabs(source: Source, info: GetServerInfoResponse | None, section: str) -> dict[str, str]:
     """Return the title of each section that is open, or that has something to show."""
-    has_groups = info is not None and any(view.objects for view in info.views if view.kind.endswith("PodGroup"))
+    has_groups = info is not None and _has_groups(info)
     is_empty = {"groups": not has_groups, "decisions": not source.is_live}
     return {key: title for key, title in _SECTIONS.items() if key == section or not is_empty.get(key)}
+
+
+def _has_groups(info: GetServerInfoResponse) -> bool:
+    """An older server has no count, and its views lack the gangs that a label declares."""
+    return bool(info.counts.get("groups")) or any(view.objects for view in info.views if view.kind.endswith("PodGroup"))

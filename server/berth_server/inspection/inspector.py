@@ -4,7 +4,6 @@ from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import replace
 from datetime import datetime
-from importlib.metadata import version as version_of
 from typing import TypeVar
 
 from typing_extensions import override
@@ -24,6 +23,7 @@ from berth_server.groups.model.rank import rank_of
 from berth_server.inspection import scope
 from berth_server.inspection.explain.explainer import Explainer
 from berth_server.inspection.explain.pending import PendingExplainer
+from berth_server.inspection.explain.reason import QueueSource
 from berth_server.inspection.group_list import summaries
 from berth_server.inspection.remedies.simulated import simulate_with_remedies
 from berth_server.inspection.replay import dump
@@ -36,6 +36,7 @@ from berth_server.kinds.pod.devices.conflicts import conflicts
 from berth_server.kinds.pod.model.node import NODES, facts_of
 from berth_server.objects.candidate import Candidate, CandidateRef
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
+from berth_server.objects.installed import version_of
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.steps import ShortSteps
@@ -64,6 +65,8 @@ class Inspector(Inspection):
         dump_records: Registry,
         cluster: Callable[[], ClusterInfo] = ClusterInfo,
         lookup: Lookup | None = None,
+        queue_source: QueueSource = QueueSource.OWN,
+        revision: str = "",
     ) -> None:
         """`as_of` is the frozen time of a cluster loaded from files. Dumps include `config`, for replay."""
         self._service = service
@@ -71,10 +74,13 @@ class Inspector(Inspection):
         self._as_of = as_of
         self._dump_records = dump_records
         self._cluster = cluster
+        self._revision = revision
         self._simulator = Simulator(service.reader, self._preemption_planner)
-        self._explainer = Explainer(service.reader, service.reservations, service.queue, service.binding.health, as_of)
-        self._pending = PendingExplainer(service, self._explainer)
+        self._explainer = Explainer(
+            service.reader, service.reservations, service.queue, service.binding.health, as_of, queue_source
+        )
         self._reports = ReportStep(service.reader, lookup, None if as_of is None else micros(format_time(as_of)))
+        self._pending = PendingExplainer(service, self._explainer, self._reports)
 
     @override
     async def explain(self, request: ExplainRequest) -> ExplainResult:
@@ -101,7 +107,10 @@ class Inspector(Inspection):
 
     def _preemption_planner(self) -> PreemptionPlanner:
         """Return the scheduler's planner, with the cluster's time, which stands still if it was loaded from files."""
-        return replace(self._service.preemption.planner, now=self._explainer.now())
+        planner = self._service.preemption.planner
+        # A snapshot or a reader evicts nothing itself, but answers for a scheduler that may.
+        config = replace(planner.config, enabled=planner.config.enabled or self._config.preemption.enabled)
+        return replace(planner, config=config, now=self._explainer.now())
 
     @override
     async def list_items(self, query: ListQuery) -> results.Page[results.ItemSummary]:
@@ -237,6 +246,7 @@ class Inspector(Inspection):
             brake=service.binding.health.reason(),
             as_of=self._as_of,
             cluster=replace(self._cluster(), uid=scope.cluster_uid(service)),
+            revision=self._revision,
         )
 
     @override
@@ -269,8 +279,9 @@ class Inspector(Inspection):
             sharing.add(item)
             if state.occupancy.where(item.uid):
                 uncompiled += item.uncompiled_terms
-        partly_bound, preemption = 0, service.preemption.planner.config
+        groups = partly_bound = 0
         async for group in self._scan(state.groups):
+            groups += 1
             partly_bound += rank_of(state, service.kinds, group) is not Rank.FRESH
         by_state = dict.fromkeys((f"reservations_{phase.value.lower()}" for phase in State), 0)
         for reservation in service.reservations:
@@ -279,7 +290,8 @@ class Inspector(Inspection):
             "candidates": len(state.candidates),
             **{kind.messages.items: by_kind[kind.name] for kind in service.kinds},
             "overcommitted_candidates": len(state.overcommits),
-            "unguarded_candidates": 0 if preemption.enabled and preemption.taint_nodes else sharing.unguarded(),
+            "unguarded_candidates": sharing.unguarded(),
+            "groups": groups,
             "partly_bound_groups": partly_bound,
             "device_conflicts": len(conflicts(state)),
             "uncompiled_terms": uncompiled,

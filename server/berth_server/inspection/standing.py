@@ -35,7 +35,8 @@ def standing_rows(state: ClusterState, namespace: str, selector: Selector) -> It
 def standing_notes(state: ClusterState, item: Item, now: int) -> list[str]:
     """Return a sentence if capacity is kept for the item. `now` is in wall microseconds."""
     standing = state.holds.standing_of(item.uid)
-    names = sorted(state.candidates[uid].name for uid in (standing.kept if standing else ()) if uid in state.candidates)
+    kept = standing.kept if standing else ()
+    names = sorted(state.candidates[uid].name for uid in kept if uid in state.candidates)
     if standing is None or not names:
         return []
     where = names[0] + (f" and {len(names) - 1} more" if len(names) > 1 else "")

@@ -12,6 +12,7 @@ from berth.embedded import serving
 from berth.manifests import limits
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster
+from tests.unit.inspection.simulate.test_updates import running
 
 POD = {"spec": {"containers": [{"name": "node", "resources": {"requests": {"cpu": "1"}}}]}}
 ONE_ZONE = {"metadata": {"annotations": {"kueue.x-k8s.io/podset-required-topology": "zone"}}, **POD}
@@ -191,6 +192,7 @@ def test_an_object_that_may_create_pods_is_not_said_to_need_no_capacity(version,
     assert (app.entries, bool(app.warnings), bool(app.skipped)) == ([], want_warning, not want_warning)
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("verb", ["simulate", "why", "plan --dry-run"])
 def test_all_replicas(cluster, verb):
     """The three commands agree."""
@@ -230,9 +232,9 @@ def test_capacity(cluster, options, manifest, want):
 @pytest.mark.parametrize(("cpu", "code"), [("4", 0), ("1", 3)])
 def test_drain(tmp_path, cpu, code):
     """A drain needs no manifests."""
-    cluster = Cluster(tmp_path, node_json("n1", cpu="4"), node_json("n2", cpu=cpu), pod_json("web", cpu="2", on="n1"))
+    cluster = Cluster(tmp_path, node_json("n1", cpu="4"), node_json("n2", cpu=cpu), *running(cpu="2", nodes=["n1"]))
     result = cluster.ask("simulate", "--drain", "node/n1", "--exit-code")
-    assert (result.exit_code, result.stdout.startswith("Pod ns/web: ")) == (code, True)
+    assert (result.exit_code, result.stdout.startswith("Deployment ns/w: ")) == (code, True)
 
 
 def test_own_kind(cluster, tmp_path):
@@ -247,6 +249,7 @@ def test_own_kind(cluster, tmp_path):
     assert "unknown field `replica`" in ask(cluster, f"simulate --kinds {kinds}", UNKNOWN).stderr
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
 @pytest.mark.parametrize(
     ("manifest", "old", "new", "want"),

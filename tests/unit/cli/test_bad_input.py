@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from berth.extras import INSTALL
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from tests.unit.cli.asking import Cluster, berth
 
 UNREACHABLE = "127.0.0.1:1"
@@ -43,7 +43,7 @@ def test_wrong_command_lines(arguments: list[str], want: str) -> None:
         pytest.param(
             ["why", "nope"],
             "",
-            "error: there is no Run, Pod or group nope in namespace ns.",
+            "error: there is no Run, Pod, group or workload nope in namespace ns.",
             id="item",
         ),
         pytest.param(["why", "-f", "-"], "a: [", "error: stdin: line 2: broken YAML", id="broken-manifest"),
@@ -63,7 +63,7 @@ def test_wrong_command_lines(arguments: list[str], want: str) -> None:
 )
 def test_what_is_asked_wrongly(tmp_path: Path, arguments: list[str], text: str, want: str) -> None:
     """The CLI exits with 1 and prints one line, which is the server's message if there is one."""
-    result = Cluster(tmp_path, pod(), run()).ask(*arguments, text=text)
+    result = Cluster(tmp_path, runtime_pod(), run()).ask(*arguments, text=text)
     assert result.stderr.startswith(want), result.stderr
     assert (result.exit_code, result.stderr.count("\n")) == (1, 1)
 

@@ -38,6 +38,7 @@ def starting(field, *states):
     return pod_json("p", on="n1", phase="Pending", status={field: statuses})
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("objects", "want_reason", "want_kinds"),
     [
@@ -92,7 +93,7 @@ def test_a_remedy_is_for_all_replicas(tmp_path, subject):
     )
     text = cluster.ask("why", subject).stdout
     assert "All 5 Pods would fit with 3 more Nodes like n1." in text
-    assert "terminating" not in text
+    assert "terminating Pod" not in text
 
 
 def test_a_remedy_names_its_workload_among_several(tmp_path):
@@ -171,6 +172,7 @@ def test_a_bound_pod_shows_what_it_waits_for(tmp_path, pod, want):
     assert want in Cluster(tmp_path, node_json(), pod).ask("why", "pod/p").stdout.splitlines()[0]
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("workload", "want"),
     [

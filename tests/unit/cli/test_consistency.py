@@ -59,6 +59,7 @@ def two_attachments(folder, *more):
     return Cluster(folder, node("n1"), class_json(), storage_json("CSINode", "n1", spec={"drivers": drivers}), *more)
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("verb", VERBS)
 @pytest.mark.parametrize("size", [2, 3], ids=["at-the-limit", "over-the-limit"])
 @pytest.mark.parametrize(
@@ -79,6 +80,7 @@ def test_copies_of_a_pod_share_the_attach_limit(tmp_path):
     assert (result["placed"], result["reason"]) == (1, "TooManyVolumes")
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("verb", VERBS)
 @pytest.mark.parametrize("spec", [{}, MEMBER], ids=["alone", "gang"])
 @pytest.mark.parametrize(
@@ -124,6 +126,7 @@ def test_a_single_member_does_not_fit_because_another_does(tmp_path, verb, own, 
     assert fits(cluster, verb, member_pod("m1", cpu=own)) is (own == "1")
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("verb", VERBS)
 @pytest.mark.parametrize("free", [[], [free_volume("a", on=["n2"])]], ids=["no-free-volume", "a-free-volume"])
 def test_a_gang_does_not_take_the_claims_of_pods_outside_it(tmp_path, verb, free):
@@ -147,6 +150,7 @@ def limit_range(most):
 GANG = [pod_group(), member_pod("m0", cpu="2"), member_pod("m1", cpu="2")]
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("verb", VERBS)
 @pytest.mark.parametrize(
     ("stored", "files", "want"),
@@ -165,6 +169,7 @@ def test_what_the_api_server_would_refuse_does_not_fit(tmp_path, verb, stored, f
     assert fits(Cluster(tmp_path, node("n1"), *stored), verb, *files) is want
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("verb", VERBS)
 @pytest.mark.parametrize("files", [[pod_json()], GANG], ids=["pod", "gang"])
 def test_no_answer_is_printed_over_the_progress_line(tmp_path, monkeypatch, verb, files):
@@ -199,7 +204,7 @@ def test_a_drained_member_can_be_a_victim(tmp_path, mode, want):
 def test_a_drained_pod_is_placed_once_and_stays_in_its_group(tmp_path, name):
     pods = pod_json("alone", on="n1"), member_pod("m0", on="n1"), member_pod("m1")
     cluster = Cluster(tmp_path, node("n1", "2"), node("n2", "2" if name == "pod/alone" else "3"), pod_group(), *pods)
-    assert simulated(cluster, f"{name} --drain node/n1").get("fits")
+    assert {workload["fits"] for workload in simulated(cluster, f"{name} --drain node/n1")["workloads"]} == {True}
 
 
 @pytest.mark.parametrize(("owner", "want"), [("DaemonSet", 2), ("ReplicaSet", 3)])

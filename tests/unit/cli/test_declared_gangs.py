@@ -25,6 +25,7 @@ def ask(folder, verb, manifests, stored=()):
     return Cluster(folder, *NODES, *stored).ask(*verb.split(), "-f", "-", "--exit-code", text=text)
 
 
+@pytest.mark.one_in(3)
 @every_source
 @pytest.mark.parametrize(
     ("verb", "size", "key", "want_exit"),
@@ -77,6 +78,7 @@ def test_a_label_that_would_not_work(tmp_path, kind, scheduler, want_caveat):
     assert want_caveat in ask(tmp_path, "simulate", [manifest]).stdout
 
 
+@pytest.mark.one_in(3)
 @every_source
 def test_a_gang_of_the_cluster(tmp_path, source):
     pods = [source.join(pod_json(f"g{at}"), "g", 4, key="rack") for at in range(4)]

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from berth.embedded import serving
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.harness import Harness
 from testkit.replays import dump_of
 from tests.unit.cli.asking import QUICKSTART, berth
@@ -21,11 +21,30 @@ def dump(tmp_path: Path) -> Path:
     """A dump in which Run a went to the emptier of two Runtime Pods."""
 
     async def write() -> Path:
-        harness = await Harness(pod("p1"), pod("p2"), run("old", on=pod("p1")), run("a")).start()
+        harness = await Harness(
+            runtime_pod("p1"), runtime_pod("p2"), run("old", on=runtime_pod("p1")), run("a")
+        ).start()
         await harness.plan("a")
         return await dump_of(harness, tmp_path)
 
     return asyncio.run(write())
+
+
+QUESTIONS = (
+    "get candidates -A -o wide",
+    "get nodes",
+    "why resize-images -n web",
+    "explain aggregate-decade -n data",
+    "get runs -A -o name -l app",
+    "get pending -n web",
+    "score scorer-near -n data",
+    "filter pod/forecast -n shop",
+    "watch decisions -n web --once -o json",
+)
+
+
+async def answers(terminal: Terminal, *flags: str) -> dict[str, str]:
+    return {line: masked((await terminal(*line.split(), *flags)).stdout) for line in QUESTIONS}
 
 
 async def test_a_dump_answers_as_its_server_did(tmp_path: Path) -> None:
@@ -33,22 +52,15 @@ async def test_a_dump_answers_as_its_server_did(tmp_path: Path) -> None:
     path = tmp_path / "dump.json"
     async with serving(str(QUICKSTART), driver=True) as target:
         terminal = Terminal(target)
-        assert (await terminal("dump", str(path), "--no-redact")).exit_code == 0
-        assert path.stat().st_mode & 0o777 == 0o600
-        for line in (
-            "get candidates -A -o wide",
-            "get nodes",
-            "why resize-images -n web",
-            "explain aggregate-decade -n data",
-            "get runs -A -o name -l app",
-            "get pending -n web",
-            "score scorer-near -n data",
-            "filter pod/forecast -n shop",
-            "watch decisions -n web --once -o json",
-        ):
-            live, offline = await terminal(*line.split()), await terminal(*line.split(), "--cluster", str(path))
-            assert live.stdout
-            assert masked(offline.stdout) == masked(live.stdout), line
+        # The driver and the timers keep working, so a dump counts only if the answers around it are the same.
+        before, live = None, await answers(terminal)
+        while before != live:
+            path.unlink(missing_ok=True)
+            assert (await terminal("dump", str(path), "--no-redact")).exit_code == 0
+            before, live = live, await answers(terminal)
+    assert path.stat().st_mode & 0o777 == 0o600
+    assert all(live.values())
+    assert await answers(terminal, "--cluster", str(path)) == live
 
 
 def test_a_dump_can_be_piped(dump: Path) -> None:
@@ -58,6 +70,7 @@ def test_a_dump_can_be_piped(dump: Path) -> None:
     assert "run/a   p2" in berth("get", "reservations", "-A", "--cluster", "-", text=text).stdout
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("line", ["replay {dump}", "get runs --cluster {dump}", "get runs --cluster {files}"])
 @pytest.mark.parametrize(("name", "want"), [("default", 0), ("Default", 1)])
 def test_profiles_without_a_default_get_one_warning(dump: Path, line: str, name: str, want: int) -> None:

@@ -6,18 +6,22 @@ from pathlib import Path
 
 import pytest
 
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from tests.unit.cli.asking import Cluster
 
 ROOM = {"runs": 4, "gpu": 4}
-HALF = pod("p1", capacity=ROOM)
+HALF = runtime_pod("p1", capacity=ROOM)
 HOSTILE = "<script>x</script>"
 
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Cluster:
     """One Runtime Pod that is half full, one that is empty, one that is too small."""
-    others = pod("p2", capacity=ROOM), pod("p3", capacity={"gpu": 1}), run("busy", on=HALF, requests={"gpu": 2})
+    others = (
+        runtime_pod("p2", capacity=ROOM),
+        runtime_pod("p3", capacity={"gpu": 1}),
+        run("busy", on=HALF, requests={"gpu": 2}),
+    )
     return Cluster(tmp_path, run("train", requests={"gpu": 2}), HALF, *others)
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from berth.embedded import serving
 from berth_server.api.ports import RefusedError
-from testkit.builders import Json, node, pod
+from testkit.builders import Json, node, runtime_pod
 from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
 from testkit.pods import node_json
 from tests.unit.cli.asking import Cluster, berth
@@ -29,7 +29,7 @@ TOO_SMALL = [
 
 def racks(**gpus: int) -> list[Json]:
     """Build racks of one Runtime Pod each."""
-    pods = [pod(f"py-{name}", node=name, capacity={"runs": 99, "gpu": count}) for name, count in gpus.items()]
+    pods = [runtime_pod(f"py-{name}", node=name, capacity={"runs": 99, "gpu": count}) for name, count in gpus.items()]
     return [*(node(name, labels={RACK: name}) for name in gpus), *pods]
 
 
@@ -48,6 +48,7 @@ def test_a_gang_that_is_not_submitted_yet(tmp_path: Path) -> None:
     assert (result.stdout, result.exit_code) == (f"podgroup/train: does not fit: {TOO_SMALL[1].strip()}\n", 3)
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("objects", "what", "want_line", "want_code"),
     [
@@ -65,7 +66,11 @@ def test_a_gang_that_is_not_submitted_yet(tmp_path: Path) -> None:
         pytest.param(GANG[1:], "w00", "GroupNotFound: Run ns/w00 names PodGroup ns/train", 3, id="no group"),
         pytest.param([*GANG, *racks(**dict.fromkeys("abcdefg", 1))], "group/train", "  and 2 more", 3, id="many racks"),
         pytest.param(
-            [*GANG, pod()], "group/train", f"  no candidate that train may use has the label {RACK}", 3, id="no racks"
+            [*GANG, runtime_pod()],
+            "group/train",
+            f"  no candidate that train may use has the label {RACK}",
+            3,
+            id="no racks",
         ),
         pytest.param(
             [composite("c", 1), pod_group("g", 1, parent="c"), member_pod("a", cpu="2"), node_json("n", cpu="1")],
@@ -75,7 +80,7 @@ def test_a_gang_that_is_not_submitted_yet(tmp_path: Path) -> None:
             id="a composite",
         ),
         pytest.param(
-            [pod_group(), member_run("a"), member_run("b", requests={"gpu": "1.5"}), pod()],
+            [pod_group(), member_run("a"), member_run("b", requests={"gpu": "1.5"}), runtime_pod()],
             "a",
             "  run/b: Run ns/b can't be placed: spec.resources.requests.gpu",
             3,
@@ -170,7 +175,7 @@ async def test_errors_are_one_line() -> None:
 
 async def test_a_member_on_a_server_without_groups() -> None:
     """The member is explained as a single item."""
-    async with connected(await stage(member_run("a"), pod(), followed=False)) as client:
+    async with connected(await stage(member_run("a"), runtime_pod(), followed=False)) as client:
         assert (await Terminal(client.target)("why", "a")).stdout.startswith("MemberOfGroup: ")
 
 

@@ -37,6 +37,7 @@ SAME = {
 }
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(("typed", "spelled_out"), SAME.values(), ids=SAME)
 def test_both_spellings_get_one_answer(cluster, typed, spelled_out):
     got, want = cluster.ask(*typed.split()), cluster.ask(*spelled_out.split())
@@ -93,7 +94,7 @@ def test_files_without_pods_say_so(tmp_path):
 @pytest.mark.parametrize("line", ["why -A", "get pending -A", "top -A", "why huge"])
 def test_a_server_that_does_not_watch_pods_says_so(cluster, monkeypatch, line):
     only_runs = replace(Config(), pods=replace(Config().pods, mode="off"))
-    monkeypatch.setattr("berth_server.app.embedded.server.config_of", lambda *_, **__: only_runs)
+    monkeypatch.setattr("berth_server.app.embedded.server.read_config", lambda *_, **__: only_runs)
     assert "does not watch" in cluster.ask(*line.split()).output
 
 

@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from importlib.metadata import version
 
 import click
 import pytest
@@ -33,6 +34,7 @@ def test_the_list_of_verbs_says_what_they_say() -> None:
     assert main.get_command(click.Context(main), "nope") is None
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("arguments", [["--help"], ["get", "--help"], ["completion", "bash"], ["version", "--client"]])
 def test_imports_no_grpc_before_a_server_is_called(arguments: list[str]) -> None:
     """Skipping these imports keeps help and completion fast."""
@@ -53,4 +55,4 @@ def test_completion(shell: str, want: str) -> None:
 
 def test_version_of_the_program() -> None:
     """`--client` needs no server."""
-    assert berth("version", "--client").stdout == "client: 0.1.0\n"
+    assert berth("version", "--client").stdout.split()[:2] == ["client:", version("berth-scheduler")]

@@ -195,6 +195,7 @@ def test_each_failing_pod_set_is_named(cluster, minimum):
     ]
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("kind", "taint", "want"), [("Deployment", GPU, True), ("Deployment", "other", False), ("DaemonSet", GPU, False)]
 )

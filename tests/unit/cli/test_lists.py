@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 import yaml
 
-from testkit.builders import ago, pod, run
+from testkit.builders import ago, run, runtime_pod
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster, berth
 
-P1 = pod("p1", capacity={"runs": 4, "memory": "16Gi"}, node="n1")
-STALE = pod("p2", stamp=ago(60), capacity={"runs": 1})
+P1 = runtime_pod("p1", capacity={"runs": 4, "memory": "16Gi"}, node="n1")
+STALE = runtime_pod("p2", stamp=ago(60), capacity={"runs": 1})
 BUSY = run("busy", on=P1, requests={"memory": "4Gi"})
 IDLE = run("idle", requests={"runs": 2})
 OTHER = run("other", namespace="elsewhere")
@@ -24,6 +24,7 @@ def cluster(tmp_path: Path) -> Cluster:
     return Cluster(tmp_path, P1, STALE, BUSY, IDLE, OTHER, node_json("n1"), pod_json("web", on="n1"))
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("arguments", "want"),
     [
@@ -147,7 +148,7 @@ def test_describes_an_item(cluster: Cluster) -> None:
     """The output has the item's fields, followed by the explanation of its state."""
     lines = cluster.ask("describe", "run/idle").stdout.splitlines()
     assert lines[:4] == ["Name:       idle", "Namespace:  ns", "UID:        ns/idle", "Runtime:    py"]
-    assert lines[-2] == "PendingEvaluation: Run ns/idle fits on p1, and is waiting in the queue."
+    assert lines[-2] == "PendingEvaluation: Run ns/idle fits on p1, but its scheduler has not placed it."
 
 
 def test_describes_a_candidate(cluster: Cluster) -> None:
@@ -187,5 +188,5 @@ def test_describe_needs_a_kind(what: str) -> None:
 def test_maps_are_printed_in_order(tmp_path: Path, what: str, form: str) -> None:
     """The same state prints the same text, so that two outputs can be compared."""
     amounts = {f"resource-{letter}": 1 for letter in "hcfadgbe"}
-    cluster = Cluster(tmp_path, pod("p", capacity=amounts), run("r", requests=amounts))
+    cluster = Cluster(tmp_path, runtime_pod("p", capacity=amounts), run("r", requests=amounts))
     assert re.findall(r"resource-\w", cluster.ask("get", what, "-o", form).stdout) == sorted(amounts)

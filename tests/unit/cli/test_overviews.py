@@ -1,6 +1,9 @@
 """`berth top`, `berth doctor`, and how `get -w` compares lists."""
 
+import asyncio
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any
@@ -15,7 +18,7 @@ from berth.v1 import inspection_service_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.kind import pod_kind
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.group_objects import member_pod, pod_group
 from testkit.harness import new_metrics
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, node_json, pod_json
@@ -27,7 +30,12 @@ from tests.unit.rpc.test_remote import served
 
 def test_top_sums_the_candidates_that_are_ready(tmp_path: Path) -> None:
     """A pool without ready candidates is still shown."""
-    pods = [pod("p1"), pod("p2"), pod("p3", ready="False"), pod("q", runtime="go", ready="False")]
+    pods = [
+        runtime_pod("p1"),
+        runtime_pod("p2"),
+        runtime_pod("p3", ready="False"),
+        runtime_pod("q", runtime="go", ready="False"),
+    ]
     assert Cluster(tmp_path, *pods, run("a", on=pods[0]), run("b")).ask("top").stdout.splitlines()[2:] == [
         "POOL    READY   RESOURCE   USED   CAPACITY   LOAD",
         "ns/go   0/1     -          -      -          -",
@@ -67,6 +75,16 @@ async def test_a_refused_list(
     assert (result.exit_code, want in result.stdout) == (want_code, True), result.output
 
 
+async def test_doctor_on_a_standby_reports_the_leaders_brake(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with serving() as rig:
+        standby = replace(await rig.service.server_info(), leader=False, brake="")
+        paused = replace(await rig.service.queue_stats(), brake="binds are refused")
+        monkeypatch.setattr(rig.service, "server_info", partial(asyncio.sleep, 0, standby))
+        monkeypatch.setattr(rig.service, "queue_stats", partial(asyncio.sleep, 0, paused))
+        result = await Terminal(str(rig.server.addresses[0]))("doctor")
+    assert (result.exit_code, "paused: binds are refused" in result.stdout) == (1, True), result.output
+
+
 async def test_doctor_notices_clock_skew() -> None:
     """The fake answers with a fixed time in the past."""
     async with serving() as rig:
@@ -75,7 +93,7 @@ async def test_doctor_notices_clock_skew() -> None:
 
 def test_doctor_on_files_checks_only_the_cluster(tmp_path: Path) -> None:
     """The output has no checks of the in-process server."""
-    small = pod("p1", capacity={"runs": 1})
+    small = runtime_pod("p1", capacity={"runs": 1})
     cluster = Cluster(tmp_path, small, run("a", on=small), run("b", on=small))
     result = cluster.ask("doctor")
     assert (result.exit_code, result.stdout.splitlines()[:-1]) == (

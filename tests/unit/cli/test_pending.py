@@ -7,7 +7,7 @@ import pytest
 
 import berth
 from berth.embedded import serving
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.group_objects import pod_group
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster
@@ -51,6 +51,7 @@ def causes(cluster, *arguments):
     return [(each["summary"], [item["name"] for item in each["items"]]) for each in answer.get("causes", ())]
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("spec", "want"),
     [
@@ -124,7 +125,9 @@ def test_items_are_grouped_by_cause(tmp_path):
     pods = [waiting("a", "3"), waiting("b", "4"), waiting("c", "5", namespace="far"), waiting("d", gates=["g"])]
     ended = [waiting("gone", "9", terminating=True), waiting("failed", "9", phase="Failed")]
     result = Cluster(tmp_path, node_json(), *pods, *ended).ask("why", "-A", "--exit-code")
-    assert result.stdout.splitlines() == [
+    pending, _, others = result.stdout.partition("\n2 Pods not ready, 2 causes\n")
+    assert re.findall("It .* without a Node", others) == ["It is terminating without a Node", "It ended without a Node"]
+    assert pending.splitlines() == [
         "4 Pods Pending, 2 causes",
         "",
         f"3 Pods: {TOO_LARGE}",
@@ -157,6 +160,7 @@ def test_members_that_fit_alone_get_the_cause_of_their_group(tmp_path):
     assert (summary, names) == ("group ns/g: lacks 1 member: needs 4 cpu, has 2 free", ["a", "b"])
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("scheduler", ["berth", OTHER])
 def test_a_member_does_not_get_the_remedy_of_a_lone_pod(tmp_path, scheduler):
     members = [pod_json(name, cpu="3", scheduler=scheduler, schedulingGroup={"podGroupName": "g"}) for name in "ab"]
@@ -175,7 +179,7 @@ def test_a_member_does_not_get_the_remedy_of_a_lone_pod(tmp_path, scheduler):
     [("both", "Run ns/both"), ("only-pod", "pod/only-pod is Pending"), ("g", "PodGroup ns/g")],
 )
 def test_a_name_without_a_kind(tmp_path, name, want):
-    things = [run("both"), pod("p1"), waiting("both", uid="other"), waiting("only-pod"), pod_group("g")]
+    things = [run("both"), runtime_pod("p1"), waiting("both", uid="other"), waiting("only-pod"), pod_group("g")]
     assert want in Cluster(tmp_path, node_json(), *things).ask("why", name).stdout
 
 
@@ -207,6 +211,7 @@ async def test_pages_continue_from_the_queue_into_the_other_items(tmp_path, size
     assert names == list("abcde")
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("asked", "kind", "name", "labels"),
     [

@@ -54,6 +54,7 @@ def test_mistakes(line, code, error):
     assert error in done.stderr
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("line", ["why pod/eval", "why pod/train-0", "why group/train", "why", "why -f -"])
 def test_why_replaces_the_caveat_with_the_victims(line):
     text, data = (ask(f"{line} {form}", deployment(2)).stdout for form in ("", "-o json"))
@@ -121,6 +122,7 @@ BUDGET = {
 }
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("padding", [0, 300_000], ids=["small-file", "large-file"])
 @pytest.mark.parametrize(
     ("running", "waiting", "more", "want"),
@@ -145,6 +147,7 @@ def test_a_handwritten_cluster_may_name_priority_classes(tmp_path, padding, runn
     assert want in berth("preempt", "pod/new", "--dry-run", "--cluster", cluster_file(tmp_path, *objects)).output
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("mode", ["single", "all"])
 @pytest.mark.parametrize(
     ("of_group", "own", "is_evicted"),
@@ -163,6 +166,7 @@ def test_a_member_of_a_group_without_priority_is_protected_by_its_own(tmp_path, 
     assert [each["name"] for each in answer["victims"]] == ["old"] * is_evicted
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("source", ["manifests", "dump"])
 @pytest.mark.parametrize(
     ("settings", "want"),

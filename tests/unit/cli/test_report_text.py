@@ -50,6 +50,7 @@ CASES = {
 }
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(("subject", "objects", "want"), CASES.values(), ids=CASES)
 def test_each_report_is_in_the_json_and_once_in_the_text(tmp_path, subject, objects, want):
     cluster, messages = Cluster(tmp_path, node_json("n1"), *objects), []

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from berth.embedded import serving
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster
 from tests.unit.cli.test_writes import Terminal
@@ -42,8 +42,8 @@ async def test_every_list_selects(tmp_path: Path) -> None:
     """Reservations and pending entries are selected by the labels of their items."""
     web = {"app": "web"}
     others = (
-        pod(),
-        pod("p2", runtime="go"),
+        runtime_pod(),
+        runtime_pod("p2", runtime="go"),
         node_json("n1", labels=web),
         node_json("n2"),
         pod_json("x", labels={"p": "1"}),

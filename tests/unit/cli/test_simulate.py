@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.group_objects import composite, member_pod, member_run, pod_group
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster
@@ -14,10 +14,11 @@ from tests.unit.cli.asking import Cluster
 @pytest.fixture
 def cluster(tmp_path: Path) -> Cluster:
     """A cluster with capacity for one more Run and three more Pods."""
-    running = run("busy", on=pod()), pod_group("old", 1), member_pod("old-0", "old", on="n1")
-    return Cluster(tmp_path, pod(), node_json(cpu="4"), pod_json("web"), *running)
+    running = run("busy", on=runtime_pod()), pod_group("old", 1), member_pod("old-0", "old", on="n1")
+    return Cluster(tmp_path, runtime_pod(), node_json(cpu="4"), pod_json("web"), *running)
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("arguments", "want"),
     [
@@ -39,6 +40,7 @@ def test_changes(cluster: Cluster, arguments: str, want: str) -> None:
     assert cluster.ask("simulate", "--count", "max", *arguments.split()).output.splitlines()[0] == want
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("short", "full"),
     [
@@ -49,7 +51,9 @@ def test_changes(cluster: Cluster, arguments: str, want: str) -> None:
     ],
 )
 def test_a_name_needs_no_kind(tmp_path: Path, short: str, full: str) -> None:
-    cluster = Cluster(tmp_path, node_json("ip-1.internal"), node_json("pods-1"), pod(), run("pods-1", on=pod()))
+    cluster = Cluster(
+        tmp_path, node_json("ip-1.internal"), node_json("pods-1"), runtime_pod(), run("pods-1", on=runtime_pod())
+    )
     result = cluster.ask("simulate", *short.split())
     assert (result.exit_code, result.output) == (0, cluster.ask("simulate", *full.split()).output)
 

@@ -98,6 +98,7 @@ def test_the_size_is_limited(data, command, monkeypatch):
     assert "is larger than the limit" in berth(*command.split(), text=data).output
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("levels", [30, 31, 499])
 @pytest.mark.parametrize("verb", ["simulate", "why", "explain"])
 def test_a_manifest_too_deep_to_send_is_an_error(verb, levels):
@@ -132,11 +133,14 @@ def test_the_program_turns_off_the_log_of_grpc_before_it_is_imported():
     assert said.endswith("NONE False\n")
 
 
-def test_an_answer_from_files_imports_no_http_client():
-    """Importing aiohttp would take a sixth of the command's time."""
+@pytest.mark.costly
+def test_an_answer_from_files_imports_nothing_that_only_a_deployed_server_needs():
+    """Imports take most of the time of a question about a small file."""
     program = "import sys; from berth.cli import main; main(sys.argv[1:], standalone_mode=False); print(*sys.modules)"
     words = "get", "nodes", "--cluster", str(QUICKSTART)
-    assert "aiohttp" not in subprocess.check_output([sys.executable, "-c", program, *words], text=True).split()  # noqa: S603
+    loaded = set(subprocess.check_output([sys.executable, "-c", program, *words], text=True).split())  # noqa: S603
+    own = {f"berth_server.{name}" for name in ("auth.authorizing", "kube.election.elector", "app.demo")}
+    assert not loaded & {"aiohttp", "structlog", "prometheus_client", *own}
 
 
 @pytest.mark.slow

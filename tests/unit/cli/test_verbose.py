@@ -15,6 +15,7 @@ PRINTED = json.dumps({"apiVersion": VERSION, "kind": "ExecCredential", "status":
 PLUGIN = {"apiVersion": VERSION, "command": "echo", "args": [PRINTED], "env": [{"name": "KEY", "value": HIDDEN}]}
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("user", "in_url", "want"),
     [

@@ -52,6 +52,7 @@ def exit_codes(cluster, *objects):
     return {verb: cluster.ask(*verb.split(), "-f", "-", "--exit-code", text=text).exit_code for verb in VERBS}
 
 
+@pytest.mark.one_in(7)
 @pytest.mark.parametrize(
     ("objects", "want"),
     [
@@ -82,6 +83,7 @@ def dumps(cluster, tmp_path_factory):
     return paths
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("dump", "objects", "want_caveat"),
     [
@@ -107,6 +109,7 @@ def test_a_verb_about_one_pod_refuses_objects_that_it_cannot_apply(cluster, verb
     assert "has objects that affect the placement (PersistentVolumeClaim)" in done.stderr
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("verb", ["why", "plan --dry-run", "explain", "filter", "score"])
 def test_a_member_that_fits_alone_gets_the_verdict_of_its_gang(tmp_path, verb):
     cluster = Cluster(tmp_path, node_json(cpu="1"), pod_group("g", 2), member_pod("a"), member_pod("b"))

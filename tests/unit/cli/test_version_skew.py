@@ -8,6 +8,7 @@ from tests.unit.cli.asking import QUICKSTART
 from tests.unit.cli.test_writes import Terminal
 
 
+@pytest.mark.costly
 async def test_unknown_fields_change_nothing() -> None:
     """Unknown fields are ignored in both requests and responses."""
     async with serving(str(QUICKSTART)) as target, newer(target, enums=False) as relay:
@@ -16,6 +17,7 @@ async def test_unknown_fields_change_nothing() -> None:
             assert (relayed.exit_code, relayed.output) == (0, direct.output), line
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("cluster", "namespace", "lines"),
     [

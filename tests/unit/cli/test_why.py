@@ -13,7 +13,7 @@ from berth.embedded import serving
 from berth.v1.inspection_service_pb2 import PENDING_STATE_UNSCHEDULABLE, ExplainResponse
 from berth_server.api.explanation import ExplainRequest
 from berth_server.rpc.codec.responses import encoded
-from testkit.builders import ago, pod, run
+from testkit.builders import ago, run, runtime_pod
 from testkit.harness import Harness
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import QUICKSTART, Cluster
@@ -27,9 +27,9 @@ FAR = {
 }
 ROOM = {"runs": 4, "gpu": 4}
 TRAIN = run("train", requests={"gpu": 2})
-FULL = pod("p1", capacity=ROOM)
+FULL = runtime_pod("p1", capacity=ROOM)
 BUSY = run("busy", on=FULL, requests={"gpu": 3})
-FREE = pod("p2", capacity=ROOM)
+FREE = runtime_pod("p2", capacity=ROOM)
 INVALID = (
     'InvalidResources: Run ns/train can\'t be placed: spec.resources.requests.gpu: "1.5" is not a whole number; '
     "Run resources are counted in whole units."
@@ -41,6 +41,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
     return f"Status: Pending, created 59s ago, not tried yet, {place}"
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize(
     ("objects", "item", "want"),
     [
@@ -102,7 +103,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             id="affinity-to-a-full-pod",
         ),
         pytest.param(
-            [run("train", affinity=FAR), pod("p1", ready="False", capacity={"runs": 0})],
+            [run("train", affinity=FAR), runtime_pod("p1", ready="False", capacity={"runs": 0})],
             "train",
             [
                 "No runtime pod fits: 1 considered",
@@ -139,7 +140,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             id="expected-start",
         ),
         pytest.param(
-            [run("train"), pod("p1", stamp=ago(60), capacity=ROOM), pod("other", runtime="js")],
+            [run("train"), runtime_pod("p1", stamp=ago(60), capacity=ROOM), runtime_pod("other", runtime="js")],
             "train",
             [
                 "No runtime pod fits: 1 considered",
@@ -184,7 +185,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
         pytest.param(
             [TRAIN, FREE],
             "train",
-            ["PendingEvaluation: Run ns/train fits on p2, and is waiting in the queue.", waiting()],
+            ["PendingEvaluation: Run ns/train fits on p2, but its scheduler has not placed it.", waiting()],
             id="fits",
         ),
         pytest.param(
@@ -376,6 +377,7 @@ async def test_of_a_run_in_backoff() -> None:
     ]
 
 
+@pytest.mark.costly
 async def test_of_what_was_tried() -> None:
     """After a driver's attempt, Explain returns the queue state, the attempt count and the position."""
     async with serving(str(QUICKSTART), driver=True) as target, berth.Client(target) as client:

@@ -10,7 +10,7 @@ import pytest
 from click.testing import Result
 
 from berth.embedded import serving
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from tests.unit.cli.asking import Cluster, berth
 
 RUN = json.dumps({"kind": "Run", "spec": {"runtime": "py", "resources": {"requests": {"gpu": 3}}}})
@@ -30,7 +30,7 @@ class Terminal:
 @pytest.fixture
 async def terminal(tmp_path: Path) -> AsyncIterator[Terminal]:
     """A server with two Runtime Pods of four GPUs each, and three Runs of three GPUs each."""
-    pods = [pod(name, capacity={"runs": 4, "gpu": 4}) for name in ("p1", "p2")]
+    pods = [runtime_pod(name, capacity={"runs": 4, "gpu": 4}) for name in ("p1", "p2")]
     runs = [run(name, requests={"gpu": 3}) for name in ("a", "b", "c")]
     async with serving(str(Cluster(tmp_path, *pods, *runs).path)) as target:
         yield Terminal(target)
@@ -129,5 +129,5 @@ async def test_filter_and_score(terminal: Terminal) -> None:
 
 async def test_version_of_the_server(terminal: Terminal) -> None:
     assert re.search(
-        r"^server: 0\.1\.0 \(instance [0-9a-f-]+, leader\)$", (await terminal("version")).stdout, re.MULTILINE
+        r"^server: \d+\.\d+\.\d+ \(instance [0-9a-f-]+, leader\)$", (await terminal("version")).stdout, re.MULTILINE
     )

@@ -5,7 +5,7 @@ from dataclasses import replace
 from berth_server.api.requests import ReleaseRequest
 from berth_server.driver.loop import OWNER
 from berth_server.inspection.gauges import refresh
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.harness import Harness
 from testkit.listing import listed
 from testkit.pods import pod_json, stage
@@ -13,7 +13,7 @@ from testkit.pods import pod_json, stage
 
 async def test_gauges_tell_what_the_state_is() -> None:
     """Each gauge reflects the state after a refresh, and not before."""
-    small, gone = pod("p1", capacity={"runs": 1}), pod("gone")
+    small, gone = runtime_pod("p1", capacity={"runs": 1}), runtime_pod("gone")
     harness = await Harness(
         small,
         run("a", on=small),
@@ -37,7 +37,7 @@ async def test_gauges_tell_what_the_state_is() -> None:
 
 async def test_too_much_for_a_moment_is_counted() -> None:
     """A former leader's write arrives late, and the overcommit ends before the next refresh."""
-    p1 = pod("p1", capacity={"runs": 1})
+    p1 = runtime_pod("p1", capacity={"runs": 1})
     harness = await Harness(p1, run("a", on=p1), run("b")).start()
     await harness.set_status("Run", "b", phase="Scheduled", assignedPod="p1", assignedPodUID="ns/p1")
     harness.pump()
@@ -50,7 +50,7 @@ async def test_too_much_for_a_moment_is_counted() -> None:
 
 async def test_what_a_list_shows_in_the_wrong_order_is_not_counted() -> None:
     """A paged list shows the newly assigned Run before it shows that the previous Run has ended."""
-    p1 = pod("p1", capacity={"runs": 1})
+    p1 = runtime_pod("p1", capacity={"runs": 1})
     harness = await Harness(p1, run("a"), run("b", on=p1)).start()
     await harness.set_status("Run", "b", phase="Succeeded")
     await harness.set_status("Run", "a", phase="Scheduled", assignedPod="p1", assignedPodUID="ns/p1")
@@ -68,7 +68,7 @@ async def test_what_a_list_shows_in_the_wrong_order_is_not_counted() -> None:
 
 async def test_the_oldest_reservation_has_an_age() -> None:
     """The age grows while a reservation exists, and is 0 when there is none."""
-    harness = await Harness(pod(), run("a")).start()
+    harness = await Harness(runtime_pod(), run("a")).start()
     reservation = await harness.reserve("a", hold=60)
     await harness.advance(7)
     refresh(harness.service)

@@ -9,7 +9,7 @@ import pytest
 from berth_server.api.errors import PlacementError
 from berth_server.api.paging import ListQuery
 from berth_server.api.results import Page
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.harness import Harness
 from testkit.pods import node_json, stage
 
@@ -40,11 +40,12 @@ async def _all(harness: Harness, listing: Listing) -> list[str]:
             return names
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("listing", [_runs, _pending, _candidates])
 async def test_pages_are_the_whole_in_order(listing: Listing) -> None:
     """Each row appears once, even if a page ends at a step boundary."""
     runs = [run(f"r{number:04}", runtime="none") for number in range(MANY)]
-    pods = [pod(f"r{number:04}") for number in range(MANY)]
+    pods = [runtime_pod(f"r{number:04}") for number in range(MANY)]
     harness = await Harness(*(pods if listing is _candidates else runs)).start()
     assert await _all(harness, listing) == [f"r{number:04}" for number in range(MANY)]
 
@@ -52,7 +53,7 @@ async def test_pages_are_the_whole_in_order(listing: Listing) -> None:
 async def test_only_what_is_named() -> None:
     """The name filter works across namespaces and pages. A page token is valid only for the same names."""
     runs = [run(name, namespace=namespace) for namespace in ("a", "b") for name in ("x", "y", "z")]
-    harness = await Harness(*runs, pod("x"), pod("y")).start()
+    harness = await Harness(*runs, runtime_pod("x"), runtime_pod("y")).start()
     inspector = harness.inspector
     named: dict[str, Any] = {"kind": "Run", "page_size": 3}
     first = await inspector.list_items(ListQuery(**named, names=frozenset({"z", "x"})))
@@ -64,6 +65,7 @@ async def test_only_what_is_named() -> None:
     assert [row.candidate.name for row in pods.rows] == ["y"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("listing", [_runs, _pending])
 async def test_others_go_on_meanwhile(listing: Listing, monkeypatch: pytest.MonkeyPatch) -> None:
     """A long list takes several turns of the event loop, and tolerates changes between them."""

@@ -100,6 +100,7 @@ CASES = {
 }
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(("objects", "what", "expected", "placed"), CASES.values(), ids=CASES)
 async def test_a_preview_changes_nothing_and_agrees_with_a_simulation(objects, what, expected, placed):
     harness = await stage(*FULL, *objects)
@@ -189,6 +190,7 @@ async def test_victims_in_other_namespaces_are_only_counted(listable, named):
         assert ("secret" in str(whole)) == ('"other"' in str(whole)) == ("secret" in named)
 
 
+@pytest.mark.costly
 async def test_the_victims_of_a_drain_are_redacted_too():
     harness = await stage(*FULL, FREE, pod_json("moved", cpu="2", on="n3", priority=9))
     inspection = AuthorizingInspection(harness.inspector, Rights())
@@ -204,6 +206,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
 async def test_the_cluster_may_change_between_any_two_steps(monkeypatch, change):
     """The preview still answers, and never shows evictions for a part of a gang."""

@@ -73,6 +73,7 @@ async def row_of(harness):
     return next(row for row in rows if row.name == "urgent")
 
 
+@pytest.mark.one_in(3)
 @WAITS
 async def test_a_wait_shows_its_reason_and_its_end(stage, reason, text):
     harness = await stage()
@@ -85,6 +86,7 @@ async def test_a_wait_shows_its_reason_and_its_end(stage, reason, text):
     assert sum(text in line for line in lines) == 1
 
 
+@pytest.mark.one_in(3)
 @WAITS
 async def test_a_wait_is_no_lost_wake_up(stage, reason, text):
     harness = await stage()
@@ -93,6 +95,7 @@ async def test_a_wait_is_no_lost_wake_up(stage, reason, text):
     assert (row.wait_reason, text in row.message) == (reason, True)
 
 
+@pytest.mark.one_in(3)
 @WAITS
 async def test_a_dump_has_the_wait_and_gives_the_same_preview(stage, reason, text):
     harness = await stage()

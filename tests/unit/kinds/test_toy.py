@@ -23,7 +23,7 @@ from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
 from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.candidate import CandidateRef
-from testkit.builders import metadata, pod, run
+from testkit.builders import metadata, run, runtime_pod
 from testkit.fakes.toy_kind import ACTOR, TOY_KIND
 from testkit.harness import PROFILE, Harness, new_metrics
 
@@ -47,7 +47,7 @@ def actor(name: str, status: Json | None = None) -> Json:
 
 async def stage(*things: Json) -> Harness:
     """Start a service with both kinds. It also has a Run, and a Runtime Pod with the same name as a Worker."""
-    others = run("x"), pod("w1", capacity={"runs": 1})
+    others = run("x"), runtime_pod("w1", capacity={"runs": 1})
     kinds = Kinds([TOY_KIND, run_kind()])
     metrics = new_metrics(kinds, ENGINES[ACTOR].profile)
     return await Harness(*things, *others, kinds=kinds, engines=ENGINES, metrics=metrics).start()
@@ -135,7 +135,7 @@ async def test_an_unknown_outcome_is_settled(landed: bool) -> None:  # noqa: FBT
     harness.store.failures = [OutcomeUnknownError("timed out")]
     with pytest.raises(PlacementError):
         await harness.service.bind(BindRequest(planned.result.reservation.id, "me"))
-    await harness.service.binding.settler._try(harness.reservations[0])
+    await harness.service.binding.settler._try(harness.reservations[0], harness.reservations[0].version)
     harness.pump()
-    assert not harness.reservations
+    assert [held.state.value for held in harness.reservations] == ([] if landed else ["HELD"])
     assert where(harness, "a") == ("w/w1" if landed else "")

@@ -34,6 +34,7 @@ def random_value(rng, depth):
     return {key: random_value(rng, depth - 1) for key in keys}
 
 
+@pytest.mark.costly
 def test_equal_to_the_full_parser():
     """The texts are printed values, half of them with random edits."""
     rng, read = Random(base_seed()), 0

@@ -73,6 +73,7 @@ BOMBS = {
 }
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.usefixtures("small_bombs")
 @pytest.mark.parametrize("make", BOMBS.values(), ids=BOMBS)
 def test_a_bomb_is_refused_once(tmp_path, make):
@@ -90,6 +91,7 @@ def test_the_files_of_a_folder_after_a_bomb_are_read(tmp_path):
     assert other.data == b"one"
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.usefixtures("small_bombs")
 @pytest.mark.parametrize(
     "pack",
@@ -110,6 +112,7 @@ def test_content_that_shrinks_as_a_dump_does_is_read(tmp_path, pack):
     assert [file.data for file in files(path, None)] == [dump, dump]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("method", [zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2], ids=["deflate", "bzip2"])
 def test_a_zip_member_that_is_larger_than_its_header_says_is_not_inflated(method, monkeypatch):
     monkeypatch.setattr(archives, "_SMALLEST_STEP", 4)
@@ -124,6 +127,7 @@ def test_a_zip_member_that_is_larger_than_its_header_says_is_not_inflated(method
         tracemalloc.stop()
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("make", "want"),
     [

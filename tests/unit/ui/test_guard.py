@@ -60,6 +60,7 @@ async def test_the_token_becomes_a_cookie_and_leaves_the_url(serve):
                 assert (response.status, "Set-Cookie" in response.headers) == (403, False)
 
 
+@pytest.mark.costly
 async def test_markup_is_text_and_nothing_is_inline(serve, tmp_path):
     site = await serve(markup.write(tmp_path / "cluster.json"))
     for name, path in markup.PATHS.items():

@@ -8,6 +8,7 @@ import pytest
 from berth.ui.pages import decisions
 from berth.ui.pages.what_if import link
 from berth.v1 import history_pb2
+from testkit.e2e.process import QUICKSTART
 from testkit.pods import node_json, pod_json
 
 GPU = "nvidia.com/gpu"
@@ -66,6 +67,12 @@ async def test_empty_tabs_are_hidden(serve, cluster):
     assert "Cluster Waiting Groups What if" in await (await serve()).text("/")
 
 
+async def test_a_labelled_gang_gets_the_tab_of_groups(serve, cluster):
+    member = pod_json("member")
+    member["metadata"] |= {"labels": {"berth.dev/pod-group-name": "g"}, "annotations": {"berth.dev/min-count": "2"}}
+    assert "Waiting Groups What if" in await (await serve(cluster(node_json(), member))).text("/")
+
+
 async def test_reload_reads_the_snapshot_again(serve, cluster):
     site = await serve(path := cluster(node_json("old")))
     site.source.read_at -= 600
@@ -99,3 +106,13 @@ async def test_the_badge_of_a_pod_is_its_cause_and_not_the_most_frequent_rejecti
 
 async def test_a_cluster_without_runs_has_no_tab_for_runtime_pods(serve, cluster):
     assert "Runtime Pods" not in await (await serve(cluster(node_json()))).text("/")
+
+
+async def test_the_remedy_of_several_pods_is_green_too(serve, cluster):
+    site = await serve(cluster(node_json(cpu="4"), pod_json("a", cpu="9"), pod_json("b", cpu="9")))
+    assert re.search(r'For example, pod/a:.*class="block remedy"', await site.html("/waiting"), re.DOTALL)
+
+
+@pytest.mark.costly
+async def test_the_demo_shows_its_pods_before_its_runs(serve):
+    assert re.search(r"Does not fit \d+ Pod", await (await serve(QUICKSTART)).text("/waiting"))

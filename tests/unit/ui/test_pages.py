@@ -40,6 +40,7 @@ SAYS = {
 }
 
 
+@pytest.mark.costly
 async def test_each_page(serve):
     site = await serve()
     for path, phrases in SAYS.items():
@@ -58,6 +59,7 @@ async def test_each_link_leads_to_a_page(serve):
         await site.html(each)
 
 
+@pytest.mark.costly
 async def test_a_cause_lists_all_its_items(serve):
     site = await serve()
     (path,) = re.findall(r'href="([^"]*)">36 more', await site.html("/waiting"))
@@ -82,6 +84,7 @@ async def test_a_tree_shows_the_domains_of_each_group(serve):
     assert "b2 1 of 8" in text
 
 
+@pytest.mark.costly
 async def test_the_preview_of_a_preemption_is_shown_once(serve):
     cluster = ROOT / "examples" / "full-cluster.yaml"
     site = await serve(cluster)

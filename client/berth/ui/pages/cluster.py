@@ -48,9 +48,8 @@ async def show(source: Source, query: Query) -> Page:
     values = {"inventory": inventory, "map": layout, "kinds": kinds, "pages": pages, "number": number}
     values |= {"chosen": chosen, "reservations": reservations}
     if chosen is not None:
-        values["placed"] = (
-            await source.read(("placed", kind, *named), lambda: _read_placed(source, kind, chosen))
-        ).value
+        placed = await source.read(("placed", kind, *named), lambda: _read_placed(source, kind, chosen))
+        values["placed"] = placed.value
     return Page("cluster.html", "Cluster", values, reading)
 
 
@@ -60,7 +59,8 @@ def _kinds(info: GetServerInfoResponse, asked: str | None) -> list[str]:
     if "pods" not in info.counts:
         return ["Run"] if "Run" in views else []
     nodes = views["Node"].objects if "Node" in views else 0
-    is_used = asked == "Run" or info.counts.get("runs") or info.counts.get("candidates", 0) != nodes
+    has_runtime_pods = info.counts.get("candidates", 0) != nodes
+    is_used = asked == "Run" or info.counts.get("runs") or has_runtime_pods
     return ["Pod", "Run"] if "Run" in views and is_used else ["Pod"]
 
 

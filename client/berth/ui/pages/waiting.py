@@ -1,4 +1,4 @@
-"""The waiting page: everything Pending, grouped by cause."""
+"""The waiting page: everything that is Pending or not ready, grouped by cause."""
 
 from dataclasses import dataclass
 from typing import Final, NamedTuple
@@ -40,6 +40,7 @@ class Cause:
     cause: pb.PendingCause
     advice: list[Block]
     rows: list[Row]
+    section: str
 
 
 class Waiting(NamedTuple):
@@ -69,12 +70,14 @@ async def _read(source: Source, namespace: str, selector: str, only: str) -> Wai
     answer = await client.explain_pending(
         namespace=namespace, label_selector=selector, max_names=_MANY if only else _FEW
     )
-    causes = [cause for cause in answer.causes if only in ("", _key(cause))]
+    # Pods come first in each section, as in `berth why -A`.
+    pending = sorted(answer.causes, key=lambda cause: (not cause.unschedulable, cause.kind != "Pod"))
+    causes = [cause for cause in (*pending, *answer.unready_causes) if only in ("", _key(cause))]
     notes = list(answer.notes)
     ages, now = {}, await source.now()
     for kind, rows in (("Pod", listing.pods), ("Run", listing.runs)):
         if names := sorted({key.name for cause in causes if cause.kind == kind for key in cause.items})[:_MANY]:
-            async for row in rows(client, namespace=namespace, names=names, phases=["Pending"]):
+            async for row in rows(client, namespace=namespace, names=names):
                 ages[row.key.uid] = columns.age(row.created_at, now)
     queue: dict[str, pb.PendingItem] = {}
     has_queue = source.session.kubernetes is None
@@ -91,7 +94,10 @@ async def _read(source: Source, namespace: str, selector: str, only: str) -> Wai
         is_shared = has_queue and "MemberOfGroup" in cause.reasons and cause.example.HasField("queue")
         shared = cause.example.queue.item if is_shared else None
         items = [Row(key.namespace, key.name, ages.get(key.uid, ""), queue.get(key.uid, shared)) for key in cause.items]
-        shown.append(Cause(_key(cause), cause, outline(pending_text.advice(cause, ())), items))
+        section = "Does not fit" if cause.unschedulable else "Waits for another reason"
+        if cause in answer.unready_causes:
+            section = "Not ready"
+        shown.append(Cause(_key(cause), cause, outline(pending_text.advice(cause, ())), items, section))
     return Waiting(answer, shown, notes)
 
 

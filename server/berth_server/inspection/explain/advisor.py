@@ -1,8 +1,10 @@
 """Joins causes with their remedies."""
 
 from dataclasses import replace
+from datetime import datetime
 from typing import Final
 
+from berth.durations import span
 from berth_server.api.explanation import ExplainResult
 from berth_server.api.requests import ItemRef
 from berth_server.api.verdict import VerdictCode
@@ -10,7 +12,8 @@ from berth_server.inspection.explain.causes import CauseFinder, WaitCause
 from berth_server.inspection.remedies.pending import Goal, RemedyFinder
 from berth_server.kinds.pod.controllers.census import is_left_outdated
 from berth_server.objects.advice import Cause
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, Stage
+from berth_server.objects.timestamps import format_time, instant
 from berth_server.placement.context.reader import Reader
 
 _WAITING: Final = "WaitingForTermination"
@@ -30,6 +33,10 @@ class Advisor:
 
     async def advised(self, answer: ExplainResult, item: Item, ref: ItemRef, wait: WaitCause) -> ExplainResult:
         """Add the cause and the remedies to the item's explanation."""
+        if wait.cause and item.gone_by:
+            wait = wait.with_facts(_deadline(instant(item.gone_by), answer.now))
+        elif wait.cause and item.stage is Stage.ACTIVE:
+            wait = wait.with_facts(*await self._facts_of_template(item))
         if not self._needs_remedy(item, wait):
             return replace(answer, cause=wait.cause) if self._reader.kind(item).advice.proposes else answer
         wait = await self._root_cause(item, ref, wait)
@@ -45,6 +52,15 @@ class Advisor:
             remedies_incomplete=remedies.incomplete,
             would_fit_if=[remedy.phrase for remedy in remedies.proven],
         )
+
+    async def _facts_of_template(self, item: Item) -> list[str]:
+        census, state = await self._remedies.census_of(item), self._reader.state
+        if census is None or not census.stored or census.revision_of(item) == census.model(state).target:
+            return []
+        fact = f"It has an earlier template of its {census.key.kind}"
+        if is_left_outdated(item, state):
+            fact += f", which does not replace it: delete pod/{item.name}"
+        return [f"{fact}."]
 
     async def _root_cause(self, item: Item, ref: ItemRef, wait: WaitCause) -> WaitCause:
         """What the filters find is only a symptom if the item is outdated, or has to wait for terminating ones."""
@@ -68,6 +84,12 @@ class Advisor:
     def _needs_remedy(self, item: Item, wait: WaitCause) -> bool:
         is_rejected = wait.unschedulable and wait.verdict.code is VerdictCode.UNSCHEDULABLE
         return is_rejected and wait.cause is not None and self._reader.kind(item).advice.proposes
+
+
+def _deadline(deadline: datetime, now: datetime) -> str:
+    overdue = int((now - deadline).total_seconds())
+    when = f"passed {span(overdue)} ago" if overdue > 0 else f"is {format_time(deadline)}"
+    return f"The deadline of its deletion {when}."
 
 
 def _behind(root: Cause, lead: str, wait: WaitCause) -> WaitCause:

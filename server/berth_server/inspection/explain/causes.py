@@ -4,10 +4,12 @@ It starts from an evaluation, so it works for the items of every scheduler. The 
 """
 
 from collections.abc import Callable, Hashable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 
+import msgspec
 import numpy as np
 
+from berth.manifests.gangs import LEADER_READY_SPLITS
 from berth_server.api.errors import PlacementError
 from berth_server.api.group_results import PlanGroupResult
 from berth_server.api.requests import ExistingItem, PlanGroupRequest, ReadOptions
@@ -16,14 +18,18 @@ from berth_server.framework.advice import Shortage
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid
 from berth_server.framework.kind import Kind
-from berth_server.inspection.explain.reason import FitReason
+from berth_server.inspection.explain.reason import FitReason, QueueSource, schedulers_word
 from berth_server.inspection.explain.reserved import in_the_way_of_group, kept_for_others
 from berth_server.inspection.remedies.search import nearest_domain
-from berth_server.kinds.pod.advice import stalls
+from berth_server.kinds.pod.advice import stalls, unready
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.advice import Cause
 from berth_server.objects.conditions import SCHEDULER_ERROR
-from berth_server.objects.item import Item
+from berth_server.objects.declarations import is_split_by_operator
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.group import POD_GROUP
+from berth_server.objects.item import Item, is_waiting
+from berth_server.objects.workload import owner_of
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, is_left_to_caller
@@ -32,8 +38,7 @@ from berth_server.placement.service import PlacementService
 from berth_server.queue.wait import FAILED, REJECTED, Wait
 
 
-@dataclass(frozen=True, slots=True)
-class WaitCause:
+class WaitCause(Frozen):
     """Why an item is pending.
 
     Attributes:
@@ -74,13 +79,12 @@ class WaitCause:
         return replace(self, cause=Cause(self.reasons[0], clause, facts, public=public))
 
 
-@dataclass(frozen=True, slots=True)
-class _GroupAnswer:
+class _GroupAnswer(Frozen):
     """Why a tree is not placed, or None if it fits. `left_out` has the members without which it fits."""
 
     cause: WaitCause | None
     verdict: Verdict
-    left_out: Mapping[tuple[str, str], Verdict] = field(default_factory=dict)
+    left_out: Mapping[tuple[str, str], Verdict] = msgspec.field(default_factory=dict)
 
 
 class CauseFinder:
@@ -92,13 +96,15 @@ class CauseFinder:
         service: PlacementService,
         read: ReadOptions,
         wait_of: Callable[[Item], Wait | None],
+        queue: QueueSource,
     ) -> None:
+        self._queue = queue
         self._wait_of = wait_of
         self._reader = reader
         self._service = service
         self._read = read
         self._classes: dict[Hashable, WaitCause | None] = {}
-        self._groups: dict[tuple[str, str], _GroupAnswer | None] = {}
+        self._groups: dict[Hashable, _GroupAnswer | None] = {}
 
     async def prepare(self, item: Item) -> None:
         """Do what takes long for an item of the cluster, so that its cause can then be found without an await."""
@@ -106,7 +112,7 @@ class CauseFinder:
         if reader.kind(item).eligibility.settled(item) or item.uid in reader.state.reserved:
             return
         await reader.warm_up(item)
-        key = item.namespace, item.group or ""
+        key = _run_key(item)
         if item.group and key not in self._groups and not self._evaluation(item).is_blind:
             self._groups[key] = await self._of_group(item)
 
@@ -129,16 +135,23 @@ class CauseFinder:
 
     def _of_pending(self, evaluation: Evaluation, rejected: WaitCause | None, *, is_stored: bool = True) -> WaitCause:
         item, kind = evaluation.item, evaluation.kind
-        if group := self._groups.get((item.namespace, item.group or "")):
+        if group := self._groups.get(_run_key(item)):
             wait = self._of_member(evaluation, rejected, group)
+            stored = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
+            if stored is not None and is_split_by_operator(item.declaration, item.labels, stored.minimum):
+                wait = wait.with_facts(f"It is no gang: {LEADER_READY_SPLITS}.")
         else:
             wait = rejected or self._waiting(evaluation)
         # A gate or a delay comes first, but the item must still fit afterwards.
         if postponed := self._postponed(kind, item, wait):
             return replace(postponed, verdict=wait.verdict)
-        if is_stored and wait.unschedulable and (silent := _unserved(kind, item)):
+        if is_stored and wait.unschedulable and (silent := self._unserved(item)):
             return wait.with_facts(f"Besides, {silent.message}.")
         return wait
+
+    def _unserved(self, item: Item) -> Cause | None:
+        is_elsewhere = self._queue is QueueSource.NONE and item.kind == POD and self._wait_of(item) is None
+        return stalls.unserved(item) if is_elsewhere or not self._reader.kind(item).eligibility.is_ours(item) else None
 
     def _evaluation(self, item: Item) -> Evaluation:
         return Evaluation(self._reader, self._reader.new_cycle(item, self._read.profile))
@@ -161,12 +174,9 @@ class CauseFinder:
         item = evaluation.item
         engine = self._reader.engine(self._read.profile, item.kind)
         scored = [plugin.class_key(item) for plugin in engine.profile_of(item).custom.values()]
-        key = (
-            item.pool,
-            len(self._service.reservations) and item.namespace,
-            engine.signature(item, evaluation.cycle.view),
-            *scored,
-        )
+        # A cause that names reservations depends on the item's namespace.
+        namespace = item.namespace if len(self._service.reservations) else ""
+        key = item.pool, namespace, engine.signature(item, evaluation.cycle.view), *scored
         if key not in self._classes:
             try:
                 self._classes[key] = self._rejected(evaluation)
@@ -192,6 +202,7 @@ class CauseFinder:
         elif with_evidence:
             cause = kind.advice.with_evidence(cause, Shortage(cycle, verdicts, self._reader.state), row)
         reasons = tuple(cycle.profile.reasons[code - 1][1] for code in verdicts[:, row].tolist() if code)
+        # The cause lasts if every candidate has a rejection that no eviction resolves.
         passes = np.zeros(len(cycle.profile.reasons) + 1, np.bool_)
         passes[[0, *cycle.profile.resolvable]] = True
         is_lasting = not passes[verdicts].all(axis=0).any()
@@ -202,16 +213,15 @@ class CauseFinder:
         item, kind, unjudged = evaluation.item, evaluation.kind, evaluation.if_unjudged()
         why = self._reader.ineligibility(item)
         reason = why.why if isinstance(why, Ineligible) else FitReason.PENDING_EVALUATION
-        stalled = stalls.stalled(item, evaluation.cycle.view) if item.kind == POD else None
-        if cause := stalled or _unserved(kind, item):
+        stalled = stalls.provisioning(item, evaluation.cycle.view) if item.kind == POD else None
+        if cause := stalled or self._unserved(item):
             return WaitCause((reason.value,), cause.summary, verdict=unjudged or FITS, cause=cause)
         if item.kind == POD and unjudged and evaluation.is_blind:
             cause = stalls.without_candidates(item, evaluation.cycle.view)
             return WaitCause((cause.reason,), cause.summary, verdict=unjudged, cause=cause)
         if isinstance(why, Ineligible):
             # Another scheduler may have rules that Berth cannot see, and then only its own message names them.
-            report = f"reports: {item.message.removesuffix('.')}" if item.message else "has not placed it"
-            summary = f"fits, but {why.scheduler} {report}" if why.scheduler else f"fits, but {why.detail}"
+            summary = f"fits, but {schedulers_word(item) if why.scheduler else why.detail}"
             return WaitCause((reason.value,), summary, verdict=unjudged or FITS).worded(f"it {summary}")
         if unjudged is not None:
             blockers = kind.eligibility.blockers(item, evaluation.cycle.view, evaluation.cycle.profile)
@@ -223,7 +233,7 @@ class CauseFinder:
             # The text of an error may name a candidate, and it differs from item to item.
             text = f"is in backoff ({wait.reason.value})" if wait.reason in FAILED else wait.message
             return WaitCause((FitReason.PENDING_EVALUATION.value, wait.reason.value), f"fits, but {text}")
-        return WaitCause((FitReason.PENDING_EVALUATION.value,), "fits, and is waiting in the queue")
+        return WaitCause((FitReason.PENDING_EVALUATION.value,), f"fits, {self._queue.state_of(item)}")
 
     def _of_member(self, evaluation: Evaluation, rejected: WaitCause | None, group: _GroupAnswer) -> WaitCause:
         """The group's evaluation decides. If the member does not fit even alone, that is the more exact cause."""
@@ -251,6 +261,11 @@ class CauseFinder:
         return _GroupAnswer(wait, plan.verdict, left_out(plan))
 
 
+def _run_key(item: Item) -> Hashable:
+    """Members with equal keys get one answer. Only a PodGroup of the Workload API can have several runs."""
+    return item.namespace, item.group, None if item.declaration else owner_of(item).start
+
+
 def _settled(evaluation: Evaluation) -> WaitCause | None:
     """Return the cause if the item's verdict does not depend on the candidates."""
     verdict = evaluation.obstacle()
@@ -268,16 +283,11 @@ def _own_cause(evaluation: Evaluation) -> WaitCause:
             return WaitCause((why.value,), detail).worded(detail)
         case Ineligible(why=why, detail=detail):
             wait = WaitCause((why.value,), detail)
-            if not item.assigned:
-                return wait
         case _:
             wait = WaitCause((FitReason.RESERVED.value,), "reserved, and not bound yet")
-    stalled = stalls.stalled(item, evaluation.cycle.view) if item.kind == POD else None
+    cause_of = stalls.provisioning if is_waiting(item) else unready.cause_of
+    stalled = cause_of(item, evaluation.cycle.view) if item.kind == POD else None
     return replace(wait, summary=stalled.summary, cause=stalled) if stalled else wait
-
-
-def _unserved(kind: Kind, item: Item) -> Cause | None:
-    return None if kind.eligibility.is_ours(item) else stalls.unserved(item)
 
 
 def _failed(error: CustomPluginError) -> WaitCause:
@@ -295,8 +305,9 @@ def _group_cause(key: tuple[str, str], plan: PlanGroupResult) -> WaitCause | Non
     group = f"group {namespace}/{plan.root.group.name if plan.root else name}"
     miss = plan.root and plan.root.nearest_miss
     problem = miss.message if miss else plan.message
-    reasons = (FitReason.MEMBER_OF_GROUP.value, plan.reason or plan.outcome.value)
-    message = f"{group}: {reasons[1]}"
+    reason = plan.reason or plan.outcome.value
+    reasons = FitReason.MEMBER_OF_GROUP.value, reason
+    message = f"{group}: {reason}"
     wait = WaitCause(reasons, f"{group}: {problem}", unschedulable=True, message=message, domain=nearest_domain(plan))
     lead = f"its {group} {'does not fit' if miss else 'is not placed'}"
-    return wait.worded(f"{lead}: {problem.removesuffix('.')}", public=f"{lead} ({reasons[1]})")
+    return wait.worded(f"{lead}: {problem.removesuffix('.')}", public=f"{lead} ({reason})")

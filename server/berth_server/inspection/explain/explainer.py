@@ -21,7 +21,7 @@ from berth_server.framework.kind import Kind
 from berth_server.groups.model.assembly import refusal_of, root_of
 from berth_server.inspection.explain.causes import CauseFinder, WaitCause
 from berth_server.inspection.explain.expected_start import expected_start
-from berth_server.inspection.explain.reason import ItemStatus, reason_of, wait_of
+from berth_server.inspection.explain.reason import ItemStatus, QueueSource, reason_of, wait_of
 from berth_server.inspection.explain.reserved import RESERVED_FOR_ANOTHER
 from berth_server.inspection.hints import hints
 from berth_server.inspection.standing import standing_notes
@@ -55,13 +55,20 @@ class Explainer:
         queue: PendingQueue,
         health: BindHealth,
         as_of: datetime | None,
+        queue_source: QueueSource,
     ) -> None:
         """`as_of` is the frozen time of a cluster that was loaded from files."""
         self._reader = reader
         self._reservations = reservations
         self._queue = queue
+        self._queue_source = queue_source
         self._health = health
         self._as_of = None if as_of is None else micros(format_time(as_of))
+
+    @property
+    def queue_source(self) -> QueueSource:
+        """A standby or a reader does not see the leader's queue."""
+        return self._queue_source if self._reader.replica.leader else QueueSource.NONE
 
     async def explain(self, request: ExplainRequest, causes: CauseFinder) -> tuple[Item, WaitCause, ExplainResult]:
         """Return the item with its cause and its explanation, all from one evaluation. An `Advisor` adds remedies."""
@@ -78,7 +85,7 @@ class Explainer:
         evaluation = Evaluation(self._reader, cycle)
         plan = dry_run(self._reader, self._reservations, evaluation, now=now)
         wait = causes.in_full(evaluation, is_stored=is_known)
-        status = ItemStatus(is_unjudged=evaluation.if_unjudged() is not None)
+        status = ItemStatus(is_unjudged=evaluation.if_unjudged() is not None, queue=self.queue_source)
         if is_known:
             ineligibility, brake = self._reader.ineligibility(item), self._health.reason_for(item)
             status = replace(status, ineligibility=ineligibility, place=place, brake=brake, wait=self.wait_of(item))
@@ -145,13 +152,15 @@ class Explainer:
             groups.named(POD_GROUP, item.namespace, item.group or ""),
             groups.get(key),
         ]
-        return caller_wait(filter(None, labelled)) or self._queue.wait_of(key)
+        return caller_wait(self._reader, list(filter(None, labelled)), only_present=True) or self._queue.wait_of(key)
 
     async def _place(self, item: Item) -> QueuePlace | None:
         """Return the queue position of the item or its group tree, or None if this replica has not queued it."""
         uid = self.queue_key(item)
-        if not self._reader.replica.leader or uid not in self._queue:
+        if self.queue_source is QueueSource.NONE or uid not in self._queue:
             return None
+        if self.queue_source is QueueSource.FILES and item.message and self._queue.wait_of(uid) is None:
+            return None  # a real scheduler has tried it, from a queue that the files do not have
         mine, of, pool_of = None, 0, 0
         pause = ShortSteps(self._reader.clock)
         for listed in self._queue.listed(pause.is_used_up):

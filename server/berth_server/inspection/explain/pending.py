@@ -2,7 +2,7 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from berth_server.api.errors import PlacementError
@@ -25,8 +25,9 @@ from berth_server.inspection.explain.stalled import stalled
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.pending import RemedyFinder
 from berth_server.inspection.reports.kueue import ADMISSION_GATE
+from berth_server.inspection.reports.step import ReportStep
 from berth_server.inspection.simulate.simulator import Simulator
-from berth_server.kinds.pod.advice import stalls
+from berth_server.kinds.pod.advice import stalls, unready
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.selectors import EVERYTHING, Selector
@@ -41,7 +42,8 @@ _Found = list[tuple[Item, WaitCause]]
 class PendingExplainer:
     """Evaluates pending items in short steps, so a result may mix states that are a moment apart."""
 
-    def __init__(self, service: PlacementService, explainer: Explainer) -> None:
+    def __init__(self, service: PlacementService, explainer: Explainer, reports: ReportStep) -> None:
+        self._reports = reports
         self._service = service
         self._reader = service.reader
         self._explainer = explainer
@@ -50,12 +52,12 @@ class PendingExplainer:
 
     async def explain_one(self, request: ExplainRequest) -> ExplainResult:
         """Implement Explain."""
-        advisor = self._advisor(request.read, search.FOR_ONE_REQUEST)
+        advisor = self._advisor(request, search.FOR_ONE_REQUEST)
         item, wait, answer = await self._explainer.explain(request, advisor.causes)
         return await advisor.advised(answer, item, request.item, wait)
 
     async def explain(self, request: ExplainPendingRequest) -> ExplainPendingResult:
-        """Group the pending items of every scheduler by cause."""
+        """Group the pending items of every scheduler by cause, and then the other Pods that are not ready."""
         self._reader.engines_of(request.read.profile)
         await self._reader.require_view(request.read)
         workload = request.workload.lower()
@@ -65,20 +67,32 @@ class PendingExplainer:
 
         selected = await self._items(request.namespace, request.selector, is_of_workload if workload else None)
         work = search.FOR_ONE_REQUEST if workload else search.for_overview(len(self._reader.state.candidates))
-        advisor = self._advisor(request.read, work)
-        pending = await ShortSteps(self._reader.clock).filtered(selected, _is_pending)
-        with_causes = await self._causes(pending, lambda item: advisor.cause(item, _ref(item)))
+        advisor = self._advisor(request, work)
+        pending = await self._causes(selected, _is_pending, lambda item: advisor.cause(item, _ref(item)))
+        not_ready = await self._causes(selected, _is_unready, advisor.causes.of)
+        others = await stalled(self._reader, request, selected)
+        return ExplainPendingResult(
+            causes=await self._grouped(pending, request, advisor),
+            pending=len(pending),
+            selected=len(selected),
+            verdict=worst([*(cause.verdict for _, cause in pending), *others.verdicts]),
+            notes=others.notes,
+            stalled=others.shown,
+            stalled_count=others.total,
+            unready_causes=await self._grouped(not_ready, request, advisor),
+            unready=len(not_ready),
+        )
+
+    async def _grouped(
+        self, with_causes: _Found, request: ExplainPendingRequest, advisor: Advisor
+    ) -> list[PendingCause]:
         groups: defaultdict[tuple[object, ...], _Found] = defaultdict(list)
         for item, cause in with_causes:
             # Causes are redacted by pool, so one that describes candidates must not span pools.
             groups[item.pool if cause.unschedulable else item.kind, cause.key].append((item, cause))
-        ranked = sorted(groups.values(), key=lambda alike: (not alike[0][1].unschedulable, -len(alike)))
+        ranked = sorted(groups.values(), key=_most_urgent_first)
         causes = [await self._described(alike, request, advisor) for alike in _by_workload(ranked[:MAX_CAUSES])]
-        others = await stalled(self._reader, request, selected)
-        verdict = worst([*(cause.verdict for _, cause in with_causes), *others.verdicts])
-        shown = [cause for cause in causes if cause]
-        result = ExplainPendingResult(shown, len(with_causes), len(selected), verdict)
-        return replace(result, stalled=others.shown, stalled_count=others.total, notes=others.notes)
+        return [cause for cause in causes if cause]
 
     async def unqueued(self, namespace: str, selector: Selector, start: int, count: int) -> list[PendingItem]:
         """Return `count` of the unassigned items that are neither queued nor reserved, oldest first, from `start`."""
@@ -89,13 +103,16 @@ class PendingExplainer:
             return self._explainer.queue_key(item) not in self._service.queue
 
         items = sorted(await self._items(namespace, selector, wants), key=_oldest_first)[start : start + count]
-        return [self._row(item, cause) for item, cause in await self._causes(items, self._finder(ReadOptions()).of)]
+        with_causes = await self._causes(items, _is_pending, self._finder(ReadOptions()).of)
+        return [self._row(item, cause) for item, cause in with_causes]
 
     def _finder(self, read: ReadOptions) -> CauseFinder:
-        return CauseFinder(self._reader, self._service, read, self._explainer.wait_of)
+        return CauseFinder(self._reader, self._service, read, self._explainer.wait_of, self._explainer.queue_source)
 
-    def _advisor(self, read: ReadOptions, work: int) -> Advisor:
-        return Advisor(self._reader, self._finder(read), RemedyFinder(self._reader, self._simulator, read, work))
+    def _advisor(self, request: ExplainRequest | ExplainPendingRequest, work: int) -> Advisor:
+        begin_reading = partial(self._reports.reading, request)
+        remedies = RemedyFinder(self._reader, self._simulator, request.read, work, begin_reading)
+        return Advisor(self._reader, self._finder(request.read), remedies)
 
     async def _items(self, namespace: str, selector: Selector, wants: Callable[[Item], bool] | None) -> list[Item]:
         pause, items = ShortSteps(self._reader.clock), list(self._reader.state.items.values())
@@ -105,12 +122,14 @@ class PendingExplainer:
             )
         return items if wants is None else await pause.filtered(items, wants)
 
-    async def _causes(self, items: Sequence[Item], cause_of: Callable[[Item], Awaitable[WaitCause]]) -> _Found:
-        """Return the items with their causes, oldest first. Items that stop being pending meanwhile are left out."""
+    async def _causes(
+        self, items: Sequence[Item], wants: Callable[[Item], bool], cause_of: Callable[[Item], Awaitable[WaitCause]]
+    ) -> _Found:
+        """Return the wanted items with their causes, oldest first. Those that are wanted no longer are left out."""
         pause, with_causes = ShortSteps(self._reader.clock), []
-        for listed in sorted(items, key=_oldest_first):
+        for listed in sorted(await pause.filtered(items, wants), key=_oldest_first):
             await pause()
-            if (item := self._reader.state.items.get(listed.uid)) is not None and _is_pending(item):
+            if (item := self._reader.state.items.get(listed.uid)) is not None and wants(item):
                 with_causes.append((item, await cause_of(item)))
         return with_causes
 
@@ -193,6 +212,16 @@ def _source(item: Item) -> tuple[str, str]:
 def _is_pending(item: Item) -> bool:
     """Whether kubectl shows the item as Pending. That includes a Pod which has a Node and has not started."""
     return (item.stage is Stage.PENDING or item.phase == "Pending") and not item.terminating
+
+
+def _is_unready(item: Item) -> bool:
+    return unready.has_trouble(item) and bool(item.phase or item.terminating) and not _is_pending(item)
+
+
+def _most_urgent_first(alike: _Found) -> tuple[bool, bool, int]:
+    """Failed Pods come last, because they stay long after they were replaced."""
+    item, cause = alike[0]
+    return not cause.unschedulable, item.stage is Stage.TERMINAL, -len(alike)
 
 
 def _oldest_first(item: Item) -> tuple[int, str, str, str]:

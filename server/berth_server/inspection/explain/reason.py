@@ -5,8 +5,7 @@ or it fits and is waiting for something else. The sentence names only the item's
 may belong to another tenant.
 """
 
-from dataclasses import dataclass
-from enum import Enum
+from enum import Enum, auto
 
 from berth_server.api.explanation import QueuePlace
 from berth_server.api.results import Diagnosis, Fits, PendingState, PlanResult, Unschedulable
@@ -20,6 +19,7 @@ from berth_server.framework.eligibility import (
     Member,
 )
 from berth_server.framework.kind import Kind
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.cycle import evaluation
 from berth_server.placement.cycle.admission import refusal_message
@@ -42,8 +42,22 @@ class FitReason(Enum):
     FITS = "Fits"
 
 
-@dataclass(frozen=True, slots=True)
-class ItemStatus:
+class QueueSource(Enum):
+    """What the queue of this process says about the cluster."""
+
+    OWN = auto()
+    """This process schedules from it."""
+    FILES = auto()
+    """Nothing schedules from it. It only shows the order in which Berth would try the items."""
+    NONE = auto()
+    """Nothing: if Berth schedules, another process does."""
+
+    def state_of(self, item: Item) -> str:
+        """Continue "it fits," for an item that nothing is known to hold back."""
+        return "and is waiting in the queue" if self is QueueSource.OWN else f"but {schedulers_word(item)}"
+
+
+class ItemStatus(Frozen):
     """What may hold an item back apart from the filters. The defaults are those of a manifest."""
 
     is_unjudged: bool
@@ -53,6 +67,13 @@ class ItemStatus:
     brake: str | None = None
     """Why its workload is paused. Empty if it is not."""
     wait: Wait | None = None
+    queue: QueueSource = QueueSource.OWN
+
+
+def schedulers_word(item: Item) -> str:
+    """Quote the item's status, which is all that is known of a scheduler in another process."""
+    report = f"reports: {item.message.removesuffix('.')}" if item.message else "has not placed it"
+    return f"{item.scheduler or 'its scheduler'} {report}"
 
 
 def reason_of(kind: Kind, item: Item, plan: PlanResult, status: ItemStatus) -> tuple[str, str]:
@@ -92,10 +113,12 @@ def wait_of(item: Item, plan: PlanResult, status: ItemStatus) -> tuple[str, str]
     if status.wait and is_left_to_caller(status.wait):
         return WAITING_FOR_CALLER, f"fits, but {status.wait.message}"
     if isinstance(status.ineligibility, Member):
+        if item.message and status.queue is not QueueSource.OWN:
+            as_member += f", and {schedulers_word(item)}"
         return FitReason.MEMBER_OF_GROUP.value, f"{as_member}. Placement is paused: {brake}" if brake else as_member
     if brake:
         return FitReason.BRAKE.value, f"{fits}, but placement is paused: {brake}"
-    return _queue_reason(fits, status.place)
+    return _queue_reason(fits, item, status)
 
 
 def _no_fit(kind: Kind, item: Item, diagnosis: Diagnosis) -> tuple[str, str]:
@@ -107,7 +130,8 @@ def _no_fit(kind: Kind, item: Item, diagnosis: Diagnosis) -> tuple[str, str]:
     return diagnosis.reasons[0].reason, sentence
 
 
-def _queue_reason(fits: str, place: QueuePlace | None) -> tuple[str, str]:
+def _queue_reason(fits: str, item: Item, status: ItemStatus) -> tuple[str, str]:
+    place = status.place
     if place is not None and place.item.state is PendingState.IN_FLIGHT:
         return FitReason.IN_FLIGHT.value, f"{fits}, and is being placed"
     if place is not None and place.item.state is PendingState.BACKOFF:
@@ -116,7 +140,7 @@ def _queue_reason(fits: str, place: QueuePlace | None) -> tuple[str, str]:
         return FitReason.BACKING_OFF.value, f"{fits}, but is in backoff for another {left} after {after}"
     if place is not None and place.item.state is PendingState.RETRY_DELAY and place.item.message:
         return FitReason.PENDING_EVALUATION.value, f"{fits}, but {place.item.message}"
-    return FitReason.PENDING_EVALUATION.value, f"{fits}, and is waiting in the queue"
+    return FitReason.PENDING_EVALUATION.value, f"{fits}, {status.queue.state_of(item)}"
 
 
 def _attempts(place: QueuePlace) -> str:

@@ -10,7 +10,6 @@ from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.inspection.hints import held_for_nominees
 from berth_server.objects.advice import Cause
-from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
@@ -51,10 +50,12 @@ def _reserved(reader: Reader, reservations: Reservations, cycle: Cycle) -> Cause
 async def in_the_way_of_group(reader: Reader, reservations: Reservations, member: Item, profile: str) -> list[str]:
     """Return a sentence if the member's tree would fit but for reservations that are not being bound."""
     trees, pause = Trees(reader), ShortSteps(reader.clock)
-    group = reader.state.groups.named(POD_GROUP, member.namespace, member.group or "")
-    root = group and trees.root(group)
+    root = trees.root_of_member(member)
     held = [one for one in reservations if root and one.state.is_unsent and one.group != root.uid]
-    if not (root and held) or not isinstance(ready := await trees.assembled_in_steps(root, pause), ReadyTree):
+    if not (root and held):
+        return []
+    ready = await trees.assembled_in_steps(root, pause, member.uid)
+    if not isinstance(ready, ReadyTree):
         return []
     context = trees.context(profile, pause)
     for one in held:

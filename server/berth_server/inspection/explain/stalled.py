@@ -1,7 +1,6 @@
 """Finds what waits although it is not Pending: workloads that lack items, and running items with a pending resize."""
 
-from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -10,15 +9,15 @@ from berth_server.api.errors import PlacementError
 from berth_server.api.explanation import ExplainPendingRequest, Stalled
 from berth_server.api.verdict import Verdict
 from berth_server.inspection.simulate.forecast.templates import pod_manifest
-from berth_server.kinds.pod.advice import stalls
+from berth_server.kinds.pod.advice import stalls, unready
 from berth_server.kinds.pod.model.controllers import NOT_CREATED
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.stored import StoredController
 from berth_server.objects.advice import REFUSED, Cause, MissingReplicas
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.steps import ShortSteps
+from berth_server.objects.workload import top_owner
 from berth_server.placement.context.reader import Reader
 
 
@@ -42,7 +41,7 @@ async def stalled(reader: Reader, request: ExplainPendingRequest, selected: Sequ
     named = controllers[: request.max_names]
     for controller, cause in zip(named, stalls.uncreated(named, state.related), strict=True):
         missing = _missing(controller)
-        top_kind, _, name = missing.owners[0].partition("/")
+        top_kind, _, name = top_owner(missing.owners).partition("/")
         counts = missing.wanted - missing.created, missing.wanted
         shown.append(Stalled(controller.namespace, top_kind, name, cause, *counts, lack=missing))
     total, notes = len(controllers), list[str]()
@@ -52,30 +51,13 @@ async def stalled(reader: Reader, request: ExplainPendingRequest, selected: Sequ
             cause = Cause(NOT_CREATED, "no Node is eligible", notes)
             shown.append(Stalled(request.namespace, "DaemonSet", request.workload.partition("/")[2], cause))
             total, notes = 1, []
-    if request.workload:
-        notes += _troubles(
-            await pause.filtered(selected, lambda item: item.kind == POD and bool(stalls.trouble_of(item)))
-        )
-    resizing = await pause.filtered(selected, stalls.is_stalled)
+    resizing = await pause.filtered(selected, lambda item: unready.resize_of(item) is not None)
     verdicts = [workload.verdict for workload in shown]
     for item in sorted(resizing, key=lambda item: item.title)[: request.max_names - len(shown)]:
-        resize = stalls.stalled(item, state.view(item))
+        resize = unready.resize_of(item)
         if resize is not None:
             shown.append(Stalled(item.namespace, item.kind, item.name, resize))
     return AllStalled(shown, total + len(resizing), verdicts, notes)
-
-
-def _troubles(pods: Sequence[Item]) -> Iterator[str]:
-    """Count the Pods with each trouble, so that "0 Pending" is no all-clear. Any caller may read these sentences."""
-    by_trouble: defaultdict[str, list[Item]] = defaultdict(list)
-    for pod in pods:
-        by_trouble[stalls.trouble_of(pod)].append(pod)
-    for trouble, alike in sorted(by_trouble.items()):
-        newest = max(alike, key=lambda pod: (pod.arrival, pod.name))
-        count = "1 Pod is" if len(alike) == 1 else f"{len(alike)} Pods are"
-        stall = routing_of(newest).stall if newest.phase == "Failed" else None
-        reason = f"{', the newest' * (len(alike) > 1)} with {stall.reason}" if stall else ""
-        yield f"{count} {trouble}{reason}: see `berth why pod/{newest.name} -n {newest.namespace}`."
 
 
 def _daemon(reader: Reader, request: ExplainPendingRequest) -> Item | None:

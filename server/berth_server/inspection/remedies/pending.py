@@ -4,10 +4,11 @@ A change to the items is tried on a trial. A change to the cluster needs a fork,
 controller would act on the change, `rollouts` has the last word.
 """
 
+import asyncio
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable, Hashable, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from math import inf
 from typing import Final, NamedTuple
@@ -27,10 +28,13 @@ from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.rollouts import CurrentRollout, may_create_more, with_steps
 from berth_server.inspection.remedies.simulated import additions, apply
-from berth_server.inspection.simulate.budget import LimitReachedError
+from berth_server.inspection.reports.reading import Reading
+from berth_server.inspection.reports.workloads import policy_of
+from berth_server.inspection.simulate.limits import LimitReachedError
 from berth_server.inspection.simulate.simulator import Simulation, Simulator
 from berth_server.kinds.pod.controllers.census import Census, OwnerKey, take_census
 from berth_server.objects.advice import Remedy
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.workload import controller_name, revision_name
@@ -53,8 +57,7 @@ class Goal(NamedTuple):
     domain: tuple[str, str] | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class _Request:
+class _Request(Frozen):
     """What is to fit: `tree`, of which `item` is a pending member. `ref` names it."""
 
     item: Item
@@ -83,7 +86,17 @@ class _Request:
 class RemedyFinder:
     """Finds the remedies of one call, which share its effort."""
 
-    def __init__(self, reader: Reader, simulator: Simulator, read: ReadOptions, work: int) -> None:
+    def __init__(
+        self,
+        reader: Reader,
+        simulator: Simulator,
+        read: ReadOptions,
+        work: int,
+        begin_reading: Callable[[float], Reading],
+    ) -> None:
+        self._begin_reading = begin_reading
+        self._waited = 0.0
+        """The seconds spent on reading strategies. Computing does not count against their time limit."""
         self._reader = reader
         self._simulator = simulator
         self._read = read
@@ -112,8 +125,11 @@ class RemedyFinder:
     async def changes(self, goal: Goal) -> search.Remedies:
         """Return the changes with which an item that does not fit would."""
         await self._scanned()
-        census = await self._census_of(goal.item)
-        rollout = CurrentRollout.of(census, self._reader.state)
+        census = await self._rollout_census(goal.item)
+        started = asyncio.get_running_loop().time()  # the clock of a snapshot is stopped
+        policy = await policy_of(self._begin_reading(self._waited), census.key) if census else None
+        self._waited += asyncio.get_running_loop().time() - started
+        rollout = CurrentRollout.of(census, self._reader.state, policy)
         searched = partial(self._searched, goal, self._effort, partial(self._proposals, goal.domain))
         found = await searched(rollout)
         if rollout is None:
@@ -125,12 +141,16 @@ class RemedyFinder:
 
     async def facts_of_controller(self, item: Item) -> list[str]:
         """Return sentences about what the item's controller has to do with its wait."""
-        rollout = CurrentRollout.of(await self._census_of(item), self._reader.state)
+        rollout = CurrentRollout.of(await self._rollout_census(item), self._reader.state)
         return list(rollout.facts(self._reader, item, self._read.profile)) if rollout else []
 
-    async def _census_of(self, item: Item) -> Census | None:
+    async def _rollout_census(self, item: Item) -> Census | None:
+        return None if item.group or item.is_daemon else await self.census_of(item)
+
+    async def census_of(self, item: Item) -> Census | None:
+        """Return the workload of an item, if that is one which rolls out new templates."""
         key, state = OwnerKey.of_item(item), self._reader.state
-        if item.group or item.admitted is not None or key.kind not in CurrentRollout.KINDS:
+        if item.admitted is not None or not (item.is_daemon or key.kind in CurrentRollout.KINDS):
             return None
         if key not in self._workloads:
             found: dict[OwnerKey, Census] = {}
@@ -189,13 +209,16 @@ class RemedyFinder:
             lacks_minimum = is_gang and not goal.is_surplus and any(leaf.needed > 0 for leaf in leaves(ready.tree))
             request = _Request(item, ref, ready.tree, needs_all=not lacks_minimum)
             return request if request.members else None
-        eligibility, items = reader.kind(item).eligibility, [item]
-        for other in self._replicas.get((item.namespace, self._fits_with(item)), ()):
-            is_held_back = eligibility.settled(other) or other.gates or other.uid in reader.state.reserved
+        return _Request(item, ref, self._with_replicas(item, self._fits_with(item)), rollout=rollout)
+
+    def _with_replicas(self, item: Item, revision: str) -> Leaf:
+        """Join an item and the other pending ones of a revision. A gang of equal items is fast to evaluate."""
+        eligibility, items = self._reader.kind(item).eligibility, [item]
+        for other in self._replicas.get((item.namespace, revision), ()):
+            is_held_back = eligibility.settled(other) or other.gates or other.uid in self._reader.state.reserved
             if other.uid != item.uid and not is_held_back:
                 items.append(other)
-        # They are evaluated as a gang, which is fast for equal items.
-        return _Request(item, ref, Leaf("", len(items), tuple(items)), rollout=rollout)
+        return Leaf("", len(items), tuple(items))
 
     def _awaiting(self, trial: Trial, request: _Request) -> tuple[Cycle, list[Ladder]]:
         afterwards = self._reader.new_cycle(request.item, self._read.profile, trial)
@@ -227,6 +250,9 @@ class RemedyFinder:
         item, rollout = request.item, request.rollout
         if proposal.edit and rollout and rollout.is_kept_outdated(item):
             return None  # it would correct a template that can no longer be edited
+        if proposal.edit and item.is_daemon and item.admitted is None and not item.group:
+            # The Pods of all Nodes share the template that is edited.
+            request, is_local = replace(request, tree=self._with_replicas(item, revision_name(item))), False
         if item.owners and not item.group:
             proposal = replace(proposal, remedy=replace(proposal.remedy, workload=controller_name(item)))
         is_rehearsed = rollout is not None and rollout.acts_on(proposal)

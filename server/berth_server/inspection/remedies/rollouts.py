@@ -20,6 +20,7 @@ from berth_server.kinds.pod.plugins.culprits import listed
 from berth_server.kinds.pod.simulation.admission.values import at, entries
 from berth_server.objects.advice import Remedy, RemedyKind
 from berth_server.objects.item import Item
+from berth_server.objects.plural import counted
 from berth_server.objects.updates import REPLICA_SETS, IntOrPercent, UpdatePolicy
 from berth_server.placement.context.reader import Reader
 from berth_server.state.cluster import ClusterState
@@ -48,18 +49,20 @@ class CurrentRollout:
 
     KINDS: Final = ("Deployment", "StatefulSet")
 
-    def __init__(self, census: Census, model: ControllerModel) -> None:
+    def __init__(self, census: Census, model: ControllerModel, stated: UpdatePolicy | None) -> None:
+        """`stated` is the Deployment's own policy, if it could be read. The model has only inferred one."""
+        self._stated = stated
         self._census = census
         self._model = model
         self._is_ordinal = census.key.kind == "StatefulSet"
         self._outdated = [pod for pod in model.active if pod.revision != model.target]
 
     @classmethod
-    def of(cls, census: Census | None, state: ClusterState) -> Self | None:
+    def of(cls, census: Census | None, state: ClusterState, stated: UpdatePolicy | None = None) -> Self | None:
         """Return None if Berth cannot read the controller."""
         if census is None or not any(stored.spec.template for stored in census.stored.values()):
             return None
-        return cls(census, census.model(state))
+        return cls(census, census.model(state), stated)
 
     @property
     def size(self) -> int:
@@ -88,7 +91,7 @@ class CurrentRollout:
     def facts(self, reader: Reader, item: Item, profile: str) -> Iterator[str]:
         """Yield what the controller has to do with a Pod that does not fit. It takes no fork."""
         if (count := self._uncreated) and not self._model.policy.is_parallel:
-            yield f"Its StatefulSet creates {count} more Pod{'s' * (count > 1)} once this one is ready."
+            yield f"Its StatefulSet creates {counted(count, 'more Pod')} once this one is ready."
         if self.is_kept_outdated(item):
             yield "It gets the current template only once updateStrategy.rollingUpdate.partition is lowered."
         old = [pod.item.uid for pod in self._outdated if pod.node]
@@ -157,17 +160,27 @@ class CurrentRollout:
             if (outcome := await self._play(Rehearsal(survey, chance), proposal)) is None:
                 return None
             outcomes.append(outcome)
-        return self._worded(proposal.remedy, max(outcomes, key=lambda one: (one.max_unavailable, len(one.deleted))))
+        hardest = max(outcomes, key=lambda one: (one.max_unavailable, len(one.deleted)))
+        return self.resuming(self._worded(proposal.remedy, hardest))
+
+    def resuming(self, remedy: Remedy) -> Remedy:
+        """Add the step without which a paused Deployment rolls nothing out."""
+        if self._stated is None or not self._stated.is_paused:
+            return remedy
+        return replace(remedy, steps=[*remedy.steps, "Resume the Deployment, which is paused."])
 
     async def _play(self, rehearsal: Rehearsal, proposal: Proposal) -> _Outcome | None:
         owner = await rehearsal.join(self._census.key)
         owner.is_asked_about, model = True, owner.model
         running = {pod for pod in model.active if pod.node}
         is_unchanged, is_edit = proposal.remedy.kind is RemedyKind.WAIT, proposal.edit is not None
+        if self._stated:
+            model.apply(replace(self._stated, is_paused=False), model.wanted, model.target)
         if proposal.edit is not None:
             owner.factory.derive(NEW, model.target, proposal.edit)
             # The ReplicaSets show maxSurge, but not maxUnavailable, so the remedy has to work with the lowest.
-            policy = model.policy if self._is_ordinal else replace(model.policy, max_unavailable=IntOrPercent(0))
+            is_known = self._is_ordinal or self._stated is not None
+            policy = model.policy if is_known else replace(model.policy, max_unavailable=IntOrPercent(0))
             model.apply(policy, model.wanted, NEW)
         await rehearsal.settle()
 
@@ -203,9 +216,11 @@ class CurrentRollout:
         if not max_unavailable:
             return remedy
         setting = f"strategy.rollingUpdate.maxUnavailable at {max_unavailable}"
-        outage = " (no Pod is available meanwhile)" * (max_unavailable >= self.size)
+        outage = " (no Pod is available meanwhile)" if max_unavailable >= self.size else ""
         if is_unchanged:
             return replace(remedy, kind=RemedyKind.STRATEGY, message=f"the Deployment's {setting}{outage}")
+        if self._stated:
+            return replace(remedy, steps=[f"The rollout of this change needs {setting} or more{outage}."])
         # To its ReplicaSets, Recreate looks like a maxSurge of 0.
         other = "" if self._model.limits[0] else ", or the strategy Recreate"
         step = f"The rollout of this change needs {setting} or more{outage}{other}. Berth cannot see that setting."
@@ -257,7 +272,7 @@ def with_steps(proposal: Proposal, item: Item, pending: Sequence[Item], rollout:
         return replace(remedy, steps=["Create the Job again with this change: a started Job keeps its template."])
     if key.kind in ("StatefulSet", *REPLICA_SETS):
         return _deleting(remedy, sorted(pod.name for pod in pending if OwnerKey.of_item(pod) == key), key.kind)
-    return remedy
+    return rollout.resuming(remedy) if rollout else remedy
 
 
 def _deleting(remedy: Remedy, names: Sequence[str], controller: str) -> Remedy:

@@ -1,7 +1,6 @@
 """Searches the proposals of a kind for the least harmful ones that make a request fit."""
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
 
 import numpy as np
@@ -13,7 +12,9 @@ from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.objects.advice import Awaited, Remedy, RemedyKind
 from berth_server.objects.clock import Clock
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
+from berth_server.objects.plural import counted
 
 MOST: Final = 3
 _MAX_PRUNED: Final = 8
@@ -61,8 +62,7 @@ class Effort:
         self._work -= work
 
 
-@dataclass(frozen=True, slots=True)
-class Remedies:
+class Remedies(Frozen):
     """The result of a search. It is incomplete if a proposal was left untried for lack of effort."""
 
     proven: Sequence[Remedy] = ()
@@ -105,10 +105,11 @@ async def _lowest(ladder: Ladder, prove: Proof) -> Remedy | None:
         else:
             fails = middle
     needed = ladder.parts[:fits]
-    for spare in needed[:-1] if ladder.is_set and fits <= _MAX_PRUNED else ():
-        fewer = [part for part in needed if part is not spare]
-        if remedy := await attempt(fewer):
-            best, needed = remedy, fewer
+    if ladder.is_set and fits <= _MAX_PRUNED:
+        for spare in needed[:-1]:
+            fewer = [part for part in needed if part is not spare]
+            if remedy := await attempt(fewer):
+                best, needed = remedy, fewer
     return best
 
 
@@ -138,6 +139,6 @@ def waiting(terminating: Sequence[Item], afterwards: Cycle) -> Iterator[Ladder]:
 
 
 def _awaiting(items: Sequence[Item]) -> Proposal:
-    message = f"{len(items)} terminating {items[0].kind}{'s' * (len(items) > 1)} gone"
+    message = counted(len(items), f"terminating {items[0].kind}") + " gone"
     awaited = [Awaited(item.namespace, item.name, item.uid) for item in items]
     return Proposal(Remedy(RemedyKind.WAIT, message, count=len(items), awaited=awaited))

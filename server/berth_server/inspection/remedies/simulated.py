@@ -27,9 +27,12 @@ from berth_server.state.trial import Trial
 async def simulate_with_remedies(simulator: Simulator, request: SimulateRequest) -> SimulateResult:
     """Run a simulation that neither preempts nor repeats its steps."""
     async with simulator.prepared(request) as simulation:
-        result, reader = await simulation.run(simulation.steps), simulation.reader
-        results, ladders = list(result.results), list[Ladder]()
-        pool, pause = None, ShortSteps(reader.clock)
+        result = await simulation.run(simulation.steps)
+        reader = simulation.reader
+        pause = ShortSteps(reader.clock)
+        results = list(result.results)
+        ladders: list[Ladder] = []
+        pool = None
         missing = sum(step.items - step.items_placed for step in results if not step.fits)
         for index, (step, (_, subject)) in enumerate(zip(result.results, simulation.steps, strict=True)):
             if step.verdict.code is not VerdictCode.UNSCHEDULABLE or step.step.per_candidate:
@@ -40,6 +43,7 @@ async def simulate_with_remedies(simulator: Simulator, request: SimulateRequest)
                 # A remedy must help every step, so the proposals for the first are as good as any.
                 if pool is None:
                     pool, ladders = shortage.cycle.item.pool, _ladders(reader, request, shortage)
+        # Each proof copies the cluster, so its size decides how many proofs one request can afford.
         size = len(simulation.fork.items) + len(simulation.fork.candidates) + sum(step.items for step in results)
         size += len(simulation.fork.related) // search.RELATED_PER_OBJECT
     if pool is None or any(step.fill for step in request.steps):
@@ -110,7 +114,8 @@ def _ladders(reader: Reader, request: SimulateRequest, shortage: Shortage) -> li
     item, terminating = shortage.cycle.item, search.terminating_items(reader.state.items.values())
     advice = reader.kind(item).advice
     afterwards = reader.new_cycle(item, request.read.profile, Trial(reader.state, [old.uid for old in terminating]))
-    return [*(search.waiting(terminating, afterwards) if terminating else ()), *advice.ladders(shortage)]
+    by_waiting = search.waiting(terminating, afterwards) if terminating else ()
+    return [*by_waiting, *advice.ladders(shortage)]
 
 
 async def _prove(
@@ -122,7 +127,7 @@ async def _prove(
     size: int,
     proposal: Proposal,
 ) -> Remedy | None:
-    """Edit only the steps whose fields are in `failed`."""
+    """Return the remedy if all steps fit with it. It edits only the steps whose fields are in `failed`."""
     effort.spend(search.PER_COPIED_OBJECT * (size + proposal.remedy.added))
     changed = replace(request, changes=[*request.changes, *additions(pool, proposal.remedy)])
     try:

@@ -7,8 +7,7 @@ cluster, so it yields to the event loop between chunks.
 import asyncio
 import re
 from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
-from importlib.metadata import version as version_of
+from dataclasses import replace
 from itertools import chain
 from typing import Any, Final
 
@@ -23,7 +22,9 @@ from berth_server.inspection.replay.registry import Registry
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.faults import shown
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
+from berth_server.objects.installed import version_of
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.steps import ShortSteps
@@ -57,8 +58,7 @@ class DumpError(Exception):
     """The input is not a dump that this version can use. The message is one sentence."""
 
 
-@dataclass(frozen=True, slots=True)
-class Header:
+class Header(Frozen):
     """Which server wrote a dump, and when."""
 
     version: str
@@ -74,8 +74,7 @@ class Header:
     config: Config
 
 
-@dataclass(frozen=True, slots=True)
-class Dump:
+class Dump(Frozen):
     """The contents of a dump. All parts are from one generation, except `queue`, which is listed afterwards."""
 
     header: Header

@@ -5,15 +5,17 @@ The format's names are fixed, so that classes can move and be renamed. `app.dump
 
 import dataclasses
 from collections.abc import Mapping
-from dataclasses import MISSING, dataclass, field
+from dataclasses import MISSING
 from enum import Enum
+from functools import cached_property
 from typing import Any
 
 import msgspec
 
+from berth_server.objects.frozen import Frozen
 
-@dataclass(frozen=True, slots=True)
-class Field:
+
+class Field(Frozen):
     """One field of a record, or one member of an enum.
 
     Attributes:
@@ -24,7 +26,7 @@ class Field:
 
     attribute: str
     default: object
-    redaction: Mapping[str, str] = field(default_factory=dict)
+    redaction: Mapping[str, str] = msgspec.field(default_factory=dict)
 
 
 class Record:
@@ -43,10 +45,17 @@ class Record:
         self.cls = cls
         self.shared = shared
         self.is_enum = issubclass(cls, Enum)
-        self.names = {
-            declared.attribute: (renamed or {}).get(declared.attribute, declared.attribute) for declared in _fields(cls)
-        }
-        self.fields = {self.names[declared.attribute]: declared for declared in _fields(cls)}
+        self._renamed = renamed or {}
+
+    @cached_property
+    def fields(self) -> dict[str, Field]:
+        """The fields, by their names in the format."""
+        return {self._renamed.get(declared.attribute, declared.attribute): declared for declared in _fields(self.cls)}
+
+    @cached_property
+    def names(self) -> dict[str, str]:
+        """The format's name for each attribute."""
+        return {declared.attribute: name for name, declared in self.fields.items()}
 
 
 class Registry:
@@ -61,14 +70,14 @@ class Registry:
 def _fields(cls: Any) -> list[Field]:
     if issubclass(cls, Enum):
         return [Field(name, MISSING) for name in cls.__members__]
+    if issubclass(cls, msgspec.Struct):
+        return [Field(declared.name, _default(declared, msgspec.NODEFAULT)) for declared in msgspec.structs.fields(cls)]
     if dataclasses.is_dataclass(cls):
         return [
             Field(declared.name, _default(declared, MISSING), declared.metadata)
             for declared in dataclasses.fields(cls)
             if declared.init
         ]
-    if issubclass(cls, msgspec.Struct):
-        return [Field(declared.name, _default(declared, msgspec.NODEFAULT)) for declared in msgspec.structs.fields(cls)]
     return [Field(name, cls._field_defaults.get(name, MISSING)) for name in cls._fields]
 
 

@@ -7,7 +7,6 @@ differently does not affect the other decisions.
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from enum import Enum
 from operator import itemgetter
 
@@ -24,6 +23,7 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.inspection.replay.dump import Dump
 from berth_server.inspection.replay.restore import Restored
 from berth_server.objects.clock import StoppedClock
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
 from berth_server.placement.context import decision_results
 from berth_server.placement.cycle.diagnosis import summarize
@@ -46,8 +46,7 @@ class Comparison(Enum):
     """The undo log lacks the decision's state, or the state changed while a preemption was checked."""
 
 
-@dataclass(frozen=True, slots=True)
-class Replayed:
+class Replayed(Frozen):
     """A recorded decision and its new result, which is None if it was skipped."""
 
     decision: Decision
@@ -75,7 +74,7 @@ async def replay(
                 decision.id, decision.result
             )
         elif (root := service.state.groups.get(decision.uid)) is not None:
-            results[decision.id] = await _decide_group(service, root, decision.profile)
+            results[decision.id] = await _decide_group(service, root, decision)
         else:
             results[decision.id] = _decide_item(service, decision)
     return [_compared(decision, results.get(decision.id)) for decision in dump.decisions]
@@ -144,12 +143,18 @@ def _decide_item(service: PlacementService, decision: Decision) -> Result:
     return decision_results.of_cycle(cycle, chosen(cycle, cycle.choose(codes)), diagnosis)
 
 
-async def _decide_group(service: PlacementService, root: Group, profile: str) -> Result:
-    ready = Trees(service.reader).assembled(root)
+async def _decide_group(service: PlacementService, root: Group, decision: Decision) -> Result:
+    trees = Trees(service.reader)
+    ready = trees.assembled(root)
     if not isinstance(ready, ReadyTree):
         return _refused(ready.message)
-    context = Trees(service.reader).context(profile)
-    return decision_results.of_group(service.state, await evaluate(context, ready.tree, Rejections(service.kinds)))
+    # A decision does not say which of the overlapping runs of a gang it was about.
+    results = []
+    for run in [run async for run in trees.each_run(ready)] or [ready]:
+        outcome = await evaluate(trees.context(decision.profile), run.tree, Rejections(service.kinds))
+        results.append(decision_results.of_group(service.state, outcome))
+    recorded = msgspec.json.encode(decision.result)
+    return next((result for result in results if msgspec.json.encode(result) == recorded), results[0])
 
 
 def _rejected(service: PlacementService, placement: Placement, profile: str) -> Result | None:

@@ -11,23 +11,22 @@ from berth_server.api.results import Unschedulable
 from berth_server.api.verdict import VerdictCode
 from berth_server.inspection.reports import autoscalers, events, kueue, subjects
 from berth_server.inspection.reports.reading import NamespaceReading
-from berth_server.kinds.pod.advice import stalls
+from berth_server.kinds.pod.advice import stalls, unready
 from berth_server.kinds.pod.model.controllers import NOT_CREATED, SUSPENDED
 from berth_server.kinds.pod.model.objects import POD, PersistentVolumeClaim
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.objects.advice import REFUSED, Cause
 from berth_server.objects.candidate import Candidate
-from berth_server.objects.gang_owners import JOB, progress_of
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.reports import CORE_EVENTS, Event
 from berth_server.state.cluster import ClusterState
 
-COMPLETE: Final = "Complete"
 MAX_REPORTS: Final = 8
 _MAX_MEMBERS: Final = 16
 """The other members of a group that are looked up one by one."""
 _OF_BERTH: Final = "berth.dev/scheduler"
-_DELETED_CLAIM: Final = re.compile(r"pvc (\S+) is being deleted")
+_DELETED_CLAIM: Final = re.compile(r"pvc ([a-z0-9][a-z0-9.-]{0,252}) is being deleted")
+"""Only a valid name matches, because it goes into a command and anybody can write an Event."""
 
 
 class NamespaceReports:
@@ -47,7 +46,7 @@ class NamespaceReports:
     async def of_pod(self, ref: ExistingItem, answer: ExplainResult) -> ExplainResult:
         """Complete the answer for an item. Nothing is read unless it is a Pod that is Pending or in trouble."""
         pod = self._state.items.get(ref.uid or self._state.item_uids.get((ref.kind, ref.namespace, ref.name), ""))
-        if pod is None or pod.kind != POD or not _has_trouble(pod):
+        if pod is None or not unready.has_trouble(pod):
             return answer
         around = subjects.around(self._state, pod)
         listed = await self._reading.events(around)
@@ -110,18 +109,6 @@ class NamespaceReports:
             cause = _refused(refusal, entry.namespace)
         return replace(entry, cause=cause, reports=self._bounded(reports))
 
-    async def of_ended_job(self, name: str) -> Cause | None:
-        """Return how a Job has ended, if it has. The state keeps no ended Jobs, and their Events expire."""
-        stored = subjects.titled(self._state, self._reading.namespace, f"{JOB}/{name}").stored
-        progress = progress_of(stored) if stored else None
-        job = None if progress and progress.ended is None else await self._reading.job(name)
-        if job is None:
-            return None
-        if failed := job.condition("Failed") or job.condition("FailureTarget"):
-            said = ": ".join(filter(None, ["it has failed", *map(events.plain_text, (failed.reason, failed.message))]))
-            return Cause("Failed", said, ["A Job deletes the Pods that still run when it fails, and creates no more."])
-        return Cause(COMPLETE, "it is complete") if job.condition(COMPLETE) else None
-
     async def _decisions(self, pod: Item, own: Sequence[Event]) -> Sequence[Report]:
         """Return what the autoscalers have decided for a Pod or, if it has one, for its group."""
         uids = self._state.groups.naming(pod.namespace, pod.group) - {pod.uid} if pod.group else ()
@@ -139,10 +126,6 @@ class NamespaceReports:
         if len(reports) > MAX_REPORTS:
             self._reading.call.note_limit(CORE_EVENTS)
         return tuple(reports[:MAX_REPORTS])
-
-
-def _has_trouble(pod: Item) -> bool:
-    return pod.phase in ("", "Pending") or bool(stalls.trouble_of(pod))
 
 
 def _refused(refusal: Report, namespace: str) -> Cause:
@@ -192,6 +175,6 @@ def _repeats(event: Event, answer: ExplainResult, pod: Item) -> bool:
     return bool(text) and any(text in said for said in (answer.cause.message, *answer.cause.facts))
 
 
-def _gated_by(held: kueue.Held, cause: Cause, pod: Item) -> Cause:
+def _gated_by(held: kueue.Unadmitted, cause: Cause, pod: Item) -> Cause:
     facts = [*held.facts, f"It has the scheduling gate {', '.join(pod.gates)}.", *cause.facts]
     return replace(cause, message=held.message, facts=facts, public=cause.public and held.message)

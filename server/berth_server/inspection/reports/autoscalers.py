@@ -20,7 +20,7 @@ _TRIGGERED: Final = "TriggeredScaleUp"
 _FAILED: Final = "FailedScaleUp"
 _NOMINATED: Final = "Nominated"
 _NODE: Final = re.compile(r" node/([^\s,]+)")
-_NEEDLESS: Final = (RemedyKind.REQUESTS, RemedyKind.ADD)
+_NEEDLESS: Final = (RemedyKind.REQUESTS, RemedyKind.SELECTOR, RemedyKind.TOLERATION, RemedyKind.ADD)
 NodeNamed = Callable[[str], Candidate | None]
 
 
@@ -32,17 +32,24 @@ def is_of_autoscaler(event: Event) -> bool:
 
 
 def decisions(events: Sequence[Event], now: int, node_named: NodeNamed) -> list[Report]:
-    """Return the last decision of each autoscaler about one Pod. `events` has the oldest first."""
-    last: dict[tuple[str, bool], Event] = {}
+    """Return each autoscaler's last decision about one Pod, and its last failure. `events` has the oldest first."""
+    last: dict[tuple[str, bool], Report] = {}
+    overdue: dict[str, Report] = {}
     for event in events:
         if not (is_of_autoscaler(event) and is_recent(event, now)):
             continue
+        report = report_of(event, now, _meaning(event, now, node_named))
+        if report.meaning is ReportMeaning.NODE_OVERDUE:
+            overdue.setdefault(event.program, report)
+        elif report.meaning is ReportMeaning.NODE_COMING and event.program in overdue:
+            # An autoscaler retries for ever, so a new request promises no more than the one that has not helped.
+            last.setdefault((event.program, True), overdue[event.program])
+            report = replace(report, meaning=ReportMeaning.PROGRESS)
         # Only a failure has the cloud's reason. It stays beside the retry or the backoff that follows it.
         is_failure = event.reason == _FAILED
-        if is_failure:
-            last.pop((event.program, False), None)
-        last[event.program, is_failure] = event
-    return [report_of(event, now, _meaning(event, now, node_named)) for event in last.values()]
+        last.pop((event.program, False), None)
+        last[event.program, is_failure] = report
+    return list(last.values())
 
 
 def _meaning(event: Event, now: int, node_named: NodeNamed) -> ReportMeaning:
@@ -54,9 +61,7 @@ def _meaning(event: Event, now: int, node_named: NodeNamed) -> ReportMeaning:
     named = _NODE.search(event.text)
     if named and not ((node := node_named(named[1])) and is_being_set_up(node)):
         return ReportMeaning.NODE_EXISTS
-    # Karpenter repeats a nomination for as long as its Node is stuck. A repeated scale-up is a new attempt.
-    asked_at = event.first_seen if event.reason == _NOMINATED else event.last_seen
-    is_overdue = asked_at and now - asked_at > _ARRIVES_WITHIN
+    is_overdue = event.first_seen and now - event.first_seen > _ARRIVES_WITHIN
     return ReportMeaning.NODE_OVERDUE if is_overdue else ReportMeaning.NODE_COMING
 
 

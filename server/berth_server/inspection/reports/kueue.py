@@ -13,7 +13,7 @@ _PREFIX: Final = "kueue.x-k8s.io/"
 ADMISSION_GATE: Final = f"{_PREFIX}admission"
 
 
-class Held(NamedTuple):
+class Unadmitted(NamedTuple):
     """That Kueue holds something, as the message and the facts of a cause."""
 
     message: str
@@ -21,13 +21,15 @@ class Held(NamedTuple):
     reports: Sequence[Report] = ()
 
 
-async def held(reading: NamespaceReading, owners: Sequence[ReportSubject], labels: Mapping[str, str]) -> Held | None:
+async def held(
+    reading: NamespaceReading, owners: Sequence[ReportSubject], labels: Mapping[str, str]
+) -> Unadmitted | None:
     """Return why Kueue holds the first of `owners`, which has `labels`, or None if it does not."""
     workloads = await reading.workloads(owners, _selector(owners, labels))
     if not workloads:
         queue = plain_text(labels.get(f"{_PREFIX}queue-name"))
         fact = f"Berth sees no Workload for it: see `kubectl get workloads.kueue.x-k8s.io -n {reading.namespace}`."
-        return Held(f"it waits for Kueue to admit it from LocalQueue {queue}", [fact]) if queue else None
+        return Unadmitted(f"it waits for Kueue to admit it from LocalQueue {queue}", [fact]) if queue else None
     workload = max(workloads, key=lambda workload: workload.metadata.creation_timestamp or "")
     if workload.condition("Admitted") and not workload.condition("Evicted"):
         return None
@@ -41,7 +43,7 @@ async def held(reading: NamespaceReading, owners: Sequence[ReportSubject], label
     why = reports[0].message if reports else "it has not had its turn"
     queue = plain_text(workload.spec.queue_name)
     fact = f"Its Workload {name} names {f'LocalQueue {queue}' if queue else 'no LocalQueue'}."
-    return Held(f"Kueue has not admitted it: {why}", [fact], reports)
+    return Unadmitted(f"Kueue has not admitted it: {why}", [fact], reports)
 
 
 def _selector(owners: Sequence[ReportSubject], labels: Mapping[str, str]) -> dict[str, str]:

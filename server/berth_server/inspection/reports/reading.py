@@ -1,4 +1,4 @@
-"""Reads Events and Kueue's Workloads for one call, within its limits and the rights of its caller.
+"""Reads Events, workloads and Kueue's Workloads for one call, within its limits and the rights of its caller.
 
 One list of a namespace usually answers every question about it. Only if that has several pages is each object looked
 up, as `kubectl describe` does. A failure never fails the call: it becomes one note for each resource.
@@ -9,7 +9,6 @@ import re
 from collections import defaultdict
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Final, Generic, TypeVar
 
@@ -19,8 +18,8 @@ from berth_server.api.errors import PlacementError
 from berth_server.api.explanation import MayList
 from berth_server.api.ports import Found, KubeError, Lookup, RefusedError
 from berth_server.inspection.reports.subjects import ReportSubject
-from berth_server.kinds.pod.model.controllers import JOBS
 from berth_server.objects.followed import Api
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.reports import CORE_EVENTS, KUEUE_VERSIONS, LIMITATIONS, Conditioned, Event, KueueWorkload
 from berth_server.objects.steps import ShortSteps
 
@@ -30,13 +29,14 @@ _SPECIAL: Final = re.compile(r"[\\,=]")
 T = TypeVar("T", bound=Event | Conditioned)
 
 
-@dataclass(slots=True)
-class _Page(Generic[T]):
+class _Page(Mutable, Generic[T]):
     """Objects by the names that they refer to."""
 
-    by_name: dict[str, list[T]] = field(default_factory=lambda: defaultdict(list))
+    by_name: dict[str, list[T]] = msgspec.field(default_factory=lambda: defaultdict(list))
     cut_from: Api | None = None
     """The endpoint, if it has more."""
+    is_whole: bool = False
+    """Whether all that was asked for has been read, so that any other object does not exist."""
 
 
 class Reading:
@@ -92,6 +92,7 @@ class Reading:
                 continue
             for name in _referred_names(decoded):
                 page.by_name[name].append(decoded)
+        page.is_whole = found.is_complete and api.name not in self._notes
         return page
 
     async def _allowed(self, versions: Sequence[Api], namespace: str) -> Api | None:
@@ -183,11 +184,6 @@ class NamespaceReading:
         if api is not None and not owned:
             self.call.note_limit(api)
         return owned
-
-    async def job(self, name: str) -> Conditioned | None:
-        """Return the Job with this name, if there is one."""
-        page = await self.call.first_page([JOBS.api], Conditioned, self.namespace, name)
-        return next(iter(page.by_name.get(name, ())), None)
 
     async def _events_named_like(self, subject: ReportSubject) -> _Page[Event]:
         selector = field_selector("involvedObject.name", subject.name)

@@ -13,18 +13,21 @@ from berth_server.api.explanation import (
     PendingCause,
     Report,
     Stalled,
+    WorkloadState,
 )
 from berth_server.api.ports import Lookup
 from berth_server.api.requests import ExistingItem
 from berth_server.api.verdict import Verdict
-from berth_server.inspection.reports.answers import COMPLETE, NamespaceReports
+from berth_server.inspection.reports import workloads
+from berth_server.inspection.reports.answers import NamespaceReports
 from berth_server.inspection.reports.reading import NamespaceReading, Reading
 from berth_server.inspection.reports.subjects import titled
+from berth_server.kinds.pod.controllers.census import OwnerKey
 from berth_server.kinds.pod.model.controllers import NOT_CREATED
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.advice import Cause
-from berth_server.objects.gang_owners import JOB
 from berth_server.objects.group import POD_GROUP
+from berth_server.objects.reports import WORKLOAD_APIS
 from berth_server.objects.selectors import EVERYTHING
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
@@ -46,27 +49,27 @@ class ReportStep:
         """Complete the result of Explain."""
         if not isinstance(request.item, ExistingItem):
             return answer
-        reading = self._reading(request)
+        reading = self.reading(request)
         answer = await self._within(reading, request.item.namespace).of_pod(request.item, answer)
         return replace(answer, notes=[*answer.notes, *reading.notes])
 
     async def of_pending(self, request: ExplainPendingRequest, answer: ExplainPendingResult) -> ExplainPendingResult:
         """Complete the result of ExplainPending: each cause's example, and each workload that lacks Pods."""
-        reading = self._reading(request)
-        answer = await self._with_ended_job(reading, request, answer)
-        if request.workload and not (answer.selected or answer.stalled):
+        reading = self.reading(request)
+        answer = await self._with_own_state(reading, request, answer)
+        if request.workload and not (answer.selected or answer.stalled or answer.workload):
             answer = await self._without_pods(reading, request, answer)
         else:
             answer = await self._completed(reading, answer)
         return replace(answer, notes=[*answer.notes, *reading.notes])
 
     async def _completed(self, reading: Reading, answer: ExplainPendingResult) -> ExplainPendingResult:
-        causes, stalled = list(answer.causes), list(answer.stalled)
+        causes, stalled = [*answer.causes, *answer.unready_causes], list(answer.stalled)
 
         async def complete(namespace: str) -> None:
             reports = self._within(reading, namespace)
             await reading.pause()
-            for index, cause in enumerate(answer.causes):
+            for index, cause in enumerate(causes):
                 if cause.items[0].namespace == namespace:
                     causes[index] = await reports.of_cause(cause)
             for index, entry in enumerate(answer.stalled):
@@ -77,22 +80,37 @@ class ReportStep:
         await asyncio.gather(*map(complete, dict.fromkeys(namespaces)))
         shown = {(entry.namespace, report) for entry in stalled for report in entry.reports}
         causes = [_without_reports(cause, shown) for cause in causes]
-        return replace(answer, causes=causes, stalled=stalled, verdict=_corrected(answer, stalled))
+        pending, unready = causes[: len(answer.causes)], causes[len(answer.causes) :]
+        return replace(
+            answer, causes=pending, unready_causes=unready, stalled=stalled, verdict=_corrected(answer, stalled)
+        )
 
-    async def _with_ended_job(
+    async def _with_own_state(
         self, reading: Reading, request: ExplainPendingRequest, answer: ExplainPendingResult
     ) -> ExplainPendingResult:
         kind, _, name = request.workload.partition("/")
-        if kind.lower() != JOB.lower() or not self._is_for_whole_workload(request) or answer.pending or answer.stalled:
+        if not self._is_for_whole_workload(request):
             return answer
-        cause = await self._within(reading, request.namespace).of_ended_job(name)
-        if cause is None:
+        kind = next((known for known in WORKLOAD_APIS if known.lower() == kind.lower()), kind)
+        workload, is_absent = await workloads.read(reading, OwnerKey(request.namespace, kind, name))
+        if is_absent:
+            # Volcano has a kind Job too, and OpenKruise a StatefulSet.
+            fact = f"It is not among {WORKLOAD_APIS[kind].resource}: it was deleted, or is a custom resource."
+            return replace(answer, workload=WorkloadState(exists=False, facts=[fact] if answer.selected else ()))
+        if workload is None:
             return answer
-        if answer.selected:
-            note = f"The Job creates no more Pods, because {cause.message.removesuffix('.')}."
+        answer = replace(answer, workload=workload.state(has_cause=bool(answer.stalled)))
+        if answer.selected and (ending := workload.ending()):
+            note = f"The Job creates no more Pods, because {ending.message.removesuffix('.')}."
             return replace(answer, notes=[note, *answer.notes])
-        entry = Stalled(request.namespace, JOB, name, cause)
-        verdict = answer.verdict if cause.reason == COMPLETE else entry.verdict
+        if answer.selected or answer.stalled:
+            return answer
+        cause = workload.without_pods()
+        if cause is None:
+            # A CronJob says only in Events that it cannot start its Jobs.
+            return await self._without_pods(reading, request, answer) if kind == "CronJob" else answer
+        entry = Stalled(request.namespace, kind, name, cause)
+        verdict = answer.verdict if cause.reason == workloads.COMPLETE else entry.verdict
         return replace(answer, stalled=[entry], stalled_count=1, verdict=verdict)
 
     def _is_for_whole_workload(self, request: ExplainPendingRequest) -> bool:
@@ -116,9 +134,11 @@ class ReportStep:
             return answer
         return replace(answer, stalled=[entry], stalled_count=1, verdict=entry.verdict)
 
-    def _reading(self, request: ExplainRequest | ExplainPendingRequest) -> Reading:
+    def reading(self, request: ExplainRequest | ExplainPendingRequest, waited: float = 0) -> Reading:
+        """Begin to read with the rights of the request's caller. The time limit, less `waited`, starts now."""
         clock, deadline = self._reader.clock, request.read.deadline
-        seconds = _SECONDS if deadline is None else min(_SECONDS, (deadline - clock.monotonic()) / 2)
+        left = _SECONDS - waited
+        seconds = left if deadline is None else min(left, (deadline - clock.monotonic()) / 2)
         return Reading(self._lookup, request.may_list, seconds, ShortSteps(clock))
 
     def _within(self, reading: Reading, namespace: str) -> NamespaceReports:

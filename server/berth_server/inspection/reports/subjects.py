@@ -10,6 +10,7 @@ from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.reports import Event, Reference
+from berth_server.objects.workload import top_owner
 from berth_server.state.cluster import ClusterState
 
 _OF_NODE: Final = "Node/"
@@ -73,7 +74,7 @@ def workload_for(state: ClusterState, namespace: str, title: str) -> str:
 def _workloads_owing(state: ClusterState, namespace: str, group: str) -> Iterator[str]:
     for controller in state.related.values():
         if controller.missing_replicas and controller.namespace == namespace and _group_of(controller) == group:
-            yield controller.missing_replicas.owners[0]
+            yield top_owner(controller.missing_replicas.owners)
 
 
 def _group_of(controller: Related) -> str:

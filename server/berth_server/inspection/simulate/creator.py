@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from berth_server.api.requests import HypotheticalItem, InlineGroup, InlineObject, check_created
-from berth_server.inspection.simulate.budget import SimulationLimits
+from berth_server.inspection.simulate.limits import SimulationLimits
 from berth_server.inspection.simulate.overlay import create_missing
 from berth_server.objects.admission import size_of
 from berth_server.objects.item import Item
@@ -20,23 +20,23 @@ _INDEXED_LABEL: Final = 128
 class Creator:
     """Creates items on a fork, with their claims. Its methods raise PlacementError INVALID_FIELD."""
 
-    def __init__(self, reader: Reader, budget: SimulationLimits, is_running: Callable[[Item], bool]) -> None:
+    def __init__(self, reader: Reader, limits: SimulationLimits, is_running: Callable[[Item], bool]) -> None:
         """`is_running` tells whether the name of an item is taken."""
         self._is_running = is_running
         self.admission = Admission(reader)
         self._reader = reader
-        self._budget = budget
+        self._limits = limits
         self._ordinals = Counter[str]()
 
     def checkpoint(self) -> Callable[[], None]:
         """Return a function that forgets all that is created and placed from now on."""
-        budget, reset_quotas = self._budget, self.admission.checkpoint()
-        ordinals, counts = self._ordinals.copy(), (budget.placed, budget.created)
+        limits, reset_quotas = self._limits, self.admission.checkpoint()
+        ordinals, counts = self._ordinals.copy(), (limits.placed, limits.created)
 
         def reset() -> None:
             reset_quotas()
             self._ordinals = ordinals.copy()
-            budget.placed, budget.created = counts
+            limits.placed, limits.created = counts
 
         return reset
 
@@ -54,7 +54,7 @@ class Creator:
         """Create an item without its claims. It counts with what admission has added to it."""
         item = self._reader.hypothetical(what, field, is_copy=True)
         assert item.admitted is not None
-        self._budget.created += max(item.admitted.size, _INDEXED_LABEL * len(item.labels))
+        self._limits.created += max(item.admitted.size, _INDEXED_LABEL * len(item.labels))
         return item
 
     async def tree(self, inline: InlineGroup) -> InlineGroup:
@@ -70,9 +70,9 @@ class Creator:
             copies = 1 if given.copies is None else given.copies
             check_replicas(given.what, copies, given.field)
             for _ in range(copies):
-                await self._budget.check()
+                await self._limits.check()
                 replica = await self._next_replica(given.what, given.field)
-                self._budget.created += size_of(replica.manifest)
+                self._limits.created += size_of(replica.manifest)
                 objects.append(InlineObject(given.field, replica))
         return replace(inline, objects=tuple(objects))
 
@@ -82,15 +82,15 @@ class Creator:
             manifest = await self._with_claims(what, field, self._ordinals[field])
             self._ordinals[field] += 1
             # Past a limit nothing is placed any more, so any ordinal will do.
-            if self._budget.limit() or not self._is_running(self._reader.translate(manifest, field)):
+            if self._limits.limit() or not self._is_running(self._reader.translate(manifest, field)):
                 return manifest
 
     async def _with_claims(self, what: HypotheticalItem, field: str, index: int) -> HypotheticalItem:
         assert what.numbered is not None
-        await self._budget.pause()
+        await self._limits.pause()
         manifest, *claims = what.numbered(index)
-        created = await create_missing(self._reader, claims, field, self._budget.pause)
-        self._budget.created += sum(claim.size for claim in created)
+        created = await create_missing(self._reader, claims, field, self._limits.pause)
+        self._limits.created += sum(claim.size for claim in created)
         return replace(manifest, created=created)
 
 

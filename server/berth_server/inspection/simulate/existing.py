@@ -1,14 +1,17 @@
 """Finds the Pods that the workloads of a simulation have already."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Final
+
+import msgspec
 
 from berth_server.api.requests import HypotheticalItem, InlineGroup, check_created
 from berth_server.api.simulation import Step, StepResult
 from berth_server.api.verdict import VerdictCode
-from berth_server.inspection.simulate.budget import SimulationLimits
 from berth_server.inspection.simulate.creator import Creator
+from berth_server.inspection.simulate.limits import SimulationLimits
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item, Stage
 from berth_server.placement.context.reader import Reader
 from berth_server.state.fork import Fork
@@ -19,15 +22,14 @@ _Owner = tuple[str, str]
 """A namespace, and `Kind/name`."""
 
 
-@dataclass(slots=True)
-class _Workload:
+class _Workload(Mutable):
     """What the steps of one object have in common."""
 
-    manifests: list[tuple[HypotheticalItem, str]] = field(default_factory=list)
+    manifests: list[tuple[HypotheticalItem, str]] = msgspec.field(default_factory=list)
     """Each with its path in the request."""
-    templates: list[Item] = field(default_factory=list)
+    templates: list[Item] = msgspec.field(default_factory=list)
     """An item for each manifest."""
-    existing: list[Item] = field(default_factory=list)
+    existing: list[Item] = msgspec.field(default_factory=list)
 
     @property
     def running(self) -> list[Item]:
@@ -37,18 +39,18 @@ class _Workload:
 class ExistingPods:
     """Serves one simulation. Raises PlacementError INVALID_FIELD."""
 
-    def __init__(self, reader: Reader, fork: Fork, creator: Creator, budget: SimulationLimits) -> None:
+    def __init__(self, reader: Reader, fork: Fork, creator: Creator, limits: SimulationLimits) -> None:
         self._reader = reader
         self._fork = fork
         self._creator = creator
-        self._budget = budget
+        self._limits = limits
         self._workloads: dict[str, _Workload] = {}
         """By the field of the first step."""
         self._by_owner: dict[_Owner, _Workload] = {}
 
     async def name_workloads(self, steps: Sequence[Step]) -> None:
         """Take note of the objects that the steps come from. Call it first."""
-        async for step in self._budget.pause.each(steps):
+        async for step in self._limits.pause.each(steps):
             for what, path in self._manifests(step):
                 key = what.namespace, step.owner or what.source
                 # Two manifests without a name are two workloads, but the steps of a custom object are one.
@@ -63,14 +65,18 @@ class ExistingPods:
 
     async def find_existing(self, *, updates: bool) -> None:
         """Collect the items of each workload, before any step is placed."""
-        pause = self._budget.pause
-        async for item in pause.each(list(self._fork.items.values()) if self._by_owner else ()):
+        pause = self._limits.pause
+        if not self._by_owner:
+            return
+        async for item in pause.each(list(self._fork.items.values())):
             if item.stage is not Stage.TERMINAL and (workload := self._workload_of(item)):
                 workload.existing.append(item)
         for workload in self._workloads.values():
-            async for what, path in pause.each(workload.manifests if updates or workload.existing else ()):
+            if not (updates or workload.existing):
+                continue
+            async for what, path in pause.each(workload.manifests):
                 workload.templates.append(self._creator.copy(what, path))
-                check_created(self._budget.created, path)
+                check_created(self._limits.created, path)
 
     def with_existing(self, result: StepResult) -> StepResult:
         """Add to the result of a step that is no update how many running Pods it was placed beside."""
@@ -89,7 +95,7 @@ class ExistingPods:
     async def remove(self, step: Step) -> None:
         """Remove the items of a step that has no rollout."""
         workload = self._workloads.get(step.field) or _Workload()
-        async for item in self._budget.pause.each(workload.existing):
+        async for item in self._limits.pause.each(workload.existing):
             self._creator.admission.release(item, workload.templates)
             self._fork.delete(item.uid)
 
@@ -98,7 +104,9 @@ class ExistingPods:
         workload = self._workloads.get(result.step.field)
         if workload is None or not workload.running:
             return result
-        caveats = [*result.caveats, _ALL_AT_ONCE, *[OLD_LIMITS] * self._creator.admission.is_in_doubt]
+        caveats = [*result.caveats, _ALL_AT_ONCE]
+        if self._creator.admission.is_in_doubt:
+            caveats.append(OLD_LIMITS)
         return replace(result, existing=len(workload.running), caveats=caveats)
 
     def _manifests(self, step: Step) -> list[tuple[HypotheticalItem, str]]:

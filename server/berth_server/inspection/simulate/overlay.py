@@ -12,16 +12,24 @@ from berth_server.api.simulation import Step, StepName, StepResult
 from berth_server.kinds.pod.simulation.changes import applied_over
 from berth_server.objects.admission import APPLIED, Admitted
 from berth_server.objects.followed import Role
-from berth_server.objects.related import Related
+from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.steps import ShortSteps
+from berth_server.objects.updates import hooks_of
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.admission import Admission
 
 
 async def apply_objects(
-    reader: Reader, objects: Sequence[HypotheticalItem], admission: Admission, pause: ShortSteps
+    reader: Reader,
+    objects: Sequence[HypotheticalItem],
+    admission: Admission,
+    pause: ShortSteps,
+    earlier: dict[RelatedKey, Related | None],
 ) -> list[StepResult]:
-    """Apply a request's objects, as `kubectl apply` would. Return a result for each one that would be refused."""
+    """Apply a request's objects, as `kubectl apply` would. Return a result for each one that would be refused.
+
+    `earlier` gets what the pre-upgrade hooks see in place of each object.
+    """
     state, followed, refused = reader.state, reader.kinds.followed, []
     known = [(f"objects[{index}]", what) for index, what in enumerate(objects) if what.kind in followed]
     # The admission of a claim reads classes, LimitRanges and quotas, wherever they are in the request.
@@ -33,6 +41,8 @@ async def apply_objects(
                 continue
             admission.charge((), [admitted])
             before = state.related.get(new.key)
+            if "pre-upgrade" not in hooks_of(msgspec.json.decode(what.manifest)):
+                earlier.setdefault(new.key, before)
             state.put_related(new if before is None else applied_over(new, before))
     state.take_events()
     return refused
@@ -54,7 +64,9 @@ async def create_missing(
 
 def _admitted(reader: Reader, what: HypotheticalItem, field: str) -> Iterator[tuple[Admitted, Related]]:
     """Yield what each kind of item that follows the object makes of it."""
-    for kind, role in reader.kinds.followers(what.kind) if what.kind in reader.kinds.followed else ():
+    if what.kind not in reader.kinds.followed:
+        return
+    for kind, role in reader.kinds.followers(what.kind):
         if role is not Role.RELATED:
             continue
         admitted = reader.admit(kind, what, field)

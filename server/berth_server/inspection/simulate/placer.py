@@ -20,8 +20,8 @@ from berth_server.framework.engine import Engine
 from berth_server.groups.model.assembly import seat_of
 from berth_server.groups.model.outcome import Placed
 from berth_server.inspection.hints import hints
-from berth_server.inspection.simulate.budget import LimitReachedError, SimulationLimits, limit_reached
 from berth_server.inspection.simulate.creator import Creator
+from berth_server.inspection.simulate.limits import LimitReachedError, SimulationLimits, limit_reached
 from berth_server.inspection.simulate.preemptor import Preemptor
 from berth_server.kinds.pod.simulation.changes import daemon_candidates
 from berth_server.objects.conditions import SCHEDULER_ERROR
@@ -42,7 +42,7 @@ class Placer:
         fork: Fork,
         engines: Mapping[str, Engine],
         creator: Creator,
-        budget: SimulationLimits,
+        limits: SimulationLimits,
         preemptor: Preemptor | None,
     ) -> None:
         """`reader` must read the fork."""
@@ -50,7 +50,7 @@ class Placer:
         self._fork = fork
         self._engines = engines
         self._creator = creator
-        self._budget = budget
+        self._limits = limits
         self._preemptor = preemptor
 
     async def run(self, step: Step, subject: Item) -> StepResult:
@@ -72,7 +72,7 @@ class Placer:
 
     async def begun(self, result: StepResult, item: Item) -> StepResult:
         """Prepare for placing copies of an item, and add its caveats to the result."""
-        await self._budget.pause()
+        await self._limits.pause()
         await self._reader.warm_up(item)
         caveats = self.evaluation(item).caveats()
         of_admission = () if item.admitted is None else item.admitted.caveats
@@ -98,10 +98,10 @@ class Placer:
             self._engines[daemon.kind],
             self._reader.kind(daemon).simulation.recreated(daemon),
         )
-        await self._budget.pause()
+        await self._limits.pause()
         await self._reader.warm_up(item)
         presence, reserves = presence_of(item), bool(engine.cycle(item, fork.view(item)).reservers())
-        async for uid in self._budget.pause.each(candidate for candidate in candidates if candidate in fork.candidates):
+        async for uid in self._limits.pause.each(candidate for candidate in candidates if candidate in fork.candidates):
             if reserves:
                 cycle = engine.cycle(item, fork.view(item))
                 fork.place_copy(presence, uid, cycle.reserve_if_possible(cycle.view.columns.row_of_uid[uid]))
@@ -143,13 +143,13 @@ class Placer:
         for number in count() if step.fill else range(step.requested):
             if number:
                 item = await self._next_copy(step, item)
-            await self._budget.check()
+            await self._limits.check()
             evaluation = self.evaluation(item)
             if obstacle := evaluation.obstacle():
                 return replace(result, last=obstacle)
             verdict = evaluation.by_filters()
             if verdict.is_negative:
-                await self._budget.pause()
+                await self._limits.pause()
                 placed = None if self._preemptor is None else await self._preemptor.for_item(result, item)
                 if placed is None:
                     return self._rejected(result, item, has_preempted=self._preemptor is not None)
@@ -183,7 +183,7 @@ class Placer:
         """Place one copy on each of the rows that a DaemonSet selects."""
         failed = []
         for row in rows:
-            await self._budget.check()
+            await self._limits.check()
             evaluation = self.evaluation(item)
             if obstacle := evaluation.obstacle():
                 return replace(result, last=obstacle)
@@ -215,7 +215,7 @@ class Placer:
         else:
             self._fork.place_copy(presence_of(placed.item), placed.candidate, placed.assumed)
         self._creator.admission.charge([placed.item])
-        self._budget.placed += 1
+        self._limits.placed += 1
 
 
 def _diagnose_rows(evaluation: Evaluation, rows: Sequence[int]) -> Diagnosis:

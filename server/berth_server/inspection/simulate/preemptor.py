@@ -20,7 +20,7 @@ from berth_server.groups.algorithm.filling import Explain
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Outcome, OutcomeCode, Placed
 from berth_server.groups.model.tree import Leaf, Tree, leaves
-from berth_server.inspection.simulate.budget import SimulationLimits
+from berth_server.inspection.simulate.limits import SimulationLimits
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.preemption.planner import PreemptionPlanner
@@ -39,11 +39,11 @@ class Preemptor:
         reader: Reader,
         fork: Fork,
         engines: Mapping[str, Engine],
-        budget: SimulationLimits,
+        limits: SimulationLimits,
     ) -> None:
         """`planner` is the server's, and provides the options. `reader` must read the fork."""
         self.is_enabled = bool(planner.config.enabled)
-        """Whether this server really evicts."""
+        """Whether the scheduler really evicts."""
         self.is_overdue = planner.is_overdue
         flight = planner.in_flight()
         self._spent = Counter(flight.spent)
@@ -52,7 +52,7 @@ class Preemptor:
         self._planner = replace(planner, reader=reader, in_flight=lambda: replace(flight, spent=self._spent))
         self._fork = fork
         self._engines = engines
-        self._budget = budget
+        self._limits = limits
         self._summaries: dict[str, EvictionSummary] = {}
         """By step, across all copies."""
         self._priorities: dict[str, int] = {}
@@ -78,7 +78,7 @@ class Preemptor:
         sparing = replace(flight, protects=lambda victim: victim.uid in spared or flight.protects(victim))
         config = PreemptionConfig() if by_defaults else self._planner.config
         planner = replace(self._planner, config=config, in_flight=lambda: sparing)
-        return await planner.for_item(replace(item, uid=item.uid or "simulation:preemptor"), pause=self._budget.check)
+        return await planner.for_item(replace(item, uid=item.uid or "simulation:preemptor"), pause=self._limits.check)
 
     async def carry_out(self, step: StepResult, item: Item, plan: Preemption | NoPreemption) -> Placed | None:
         """Evict the victims of a plan, and return the item's placement. Without a plan, only note the reason."""
@@ -96,7 +96,7 @@ class Preemptor:
             return before
         if len(before.placed) == sum(len(leaf.pending) for leaf in leaves(ready.tree)):
             return before
-        plan = await self._planner.for_tree(ready, pause=self._budget.check, after=before)
+        plan = await self._planner.for_tree(ready, pause=self._limits.check, after=before)
         if not self._is_possible(step, ready.objects[ready.tree.uid].priority, plan):
             return before
         assert isinstance(plan, Preemption)
@@ -132,12 +132,12 @@ class Preemptor:
     def _without(self, plan: Preemption) -> PlacementContext:
         """Return a context without the victims, which stay in the fork until the placement is certain."""
         trial = Trial(self._fork, (item.uid for item in (*plan.items, *plan.awaited)), plan.departed)
-        return PlacementContext(self._fork, self._engines, self._reader.kinds, trial, self._budget.check)
+        return PlacementContext(self._fork, self._engines, self._reader.kinds, trial, self._limits.check)
 
     async def _evict(self, step: StepResult, plan: Preemption) -> None:
-        await self._summaries[_key(step)].add(self._fork, plan, self._budget.pause)
+        await self._summaries[_key(step)].add(self._fork, plan, self._limits.pause)
         self._spent.update({(use.budget.uid, use.budget.version): use.evictions for use in plan.budgets})
-        async for item in self._budget.pause.each([*plan.items, *plan.awaited]):
+        async for item in self._limits.pause.each([*plan.items, *plan.awaited]):
             self._fork.delete(item.uid)
 
 

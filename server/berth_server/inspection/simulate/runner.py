@@ -6,12 +6,12 @@ from berth_server.api.requests import HypotheticalItem, InlineGroup
 from berth_server.api.results import SnapshotInfo
 from berth_server.api.simulation import SimulateRequest, SimulateResult, Step, StepResult
 from berth_server.groups.model.assembly import IncompleteTree
-from berth_server.inspection.simulate.budget import SimulationLimits
 from berth_server.inspection.simulate.changes import Editor
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.existing import ExistingPods
 from berth_server.inspection.simulate.forecast.forecaster import Forecaster
 from berth_server.inspection.simulate.forecast.survey import Survey
+from berth_server.inspection.simulate.limits import SimulationLimits
 from berth_server.inspection.simulate.overlay import apply_objects
 from berth_server.inspection.simulate.placer import Placer
 from berth_server.inspection.simulate.preemptor import Preemptor
@@ -35,7 +35,7 @@ class Runner:
         fork: Fork,
         snapshot: SnapshotInfo,
         request: SimulateRequest,
-        budget: SimulationLimits,
+        limits: SimulationLimits,
         planner: PreemptionPlanner,
     ) -> None:
         """`reader` must read the fork."""
@@ -43,28 +43,30 @@ class Runner:
         # Use new engines. The server's engines would trace these cycles, and simulated items would evict the results
         # that they have cached for real items.
         engines = {kind: engine.fresh() for kind, engine in reader.engines_of(read.profile).items()}
-        creator = Creator(reader, budget, fork.is_running)
-        self._preemptor = Preemptor(planner, reader, fork, engines, budget)
+        creator = Creator(reader, limits, fork.is_running)
+        self._preemptor = Preemptor(planner, reader, fork, engines, limits)
         preemptor = self._preemptor if request.preempt else None
-        self._items = Placer(reader, fork, engines, creator, budget, preemptor)
-        self._trees = TreePlacer(reader, fork, engines, creator, budget, snapshot, read, preemptor)
-        self._existing = ExistingPods(reader, fork, creator, budget)
-        self.survey = Survey(reader, fork, creator, self._items, self._preemptor, budget, request.preempt)
+        self._items = Placer(reader, fork, engines, creator, limits, preemptor)
+        self._trees = TreePlacer(reader, fork, engines, creator, limits, snapshot, read, preemptor)
+        self._existing = ExistingPods(reader, fork, creator, limits)
+        self.survey = Survey(reader, fork, creator, self._items, self._preemptor, limits, request.preempt)
         self._reader = reader
         self._admission = creator.admission
         self._refused: list[StepResult] = []
         self._snapshot = snapshot
-        self._budget = budget
+        self._limits = limits
 
     async def apply(self, objects: Sequence[HypotheticalItem]) -> None:
         """Apply the related objects of the request. Call it before the changes and `run`."""
-        self._refused = await apply_objects(self._reader, objects, self._admission, self._budget.pause)
+        self._refused = await apply_objects(
+            self._reader, objects, self._admission, self._limits.pause, self.survey.earlier
+        )
 
     async def run(
         self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], editor: Editor
     ) -> SimulateResult:
         """Place everything. With `request.copies` or `fill`, repeat the steps that are not DaemonSets."""
-        existing, each = self._existing, self._budget.pause.each
+        existing, each = self._existing, self._limits.pause.each
         await existing.name_workloads([] if request.repeats else [step for step, _ in steps])
         for daemon, candidates in editor.daemons:
             if not (request.update and existing.owns(daemon)):
@@ -108,7 +110,7 @@ class Runner:
                 return last, copies
 
     async def _step(self, step: Step, subject: Subject) -> StepResult:
-        await self._budget.pause()
+        await self._limits.pause()
         return await (self._items.run(step, subject) if isinstance(subject, Item) else self._trees.run(step, subject))
 
     async def _forecast(

@@ -7,7 +7,7 @@ a metric, record a decision, or touch the queue.
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, closing
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 from berth_server.api.errors import invalid_field
@@ -24,12 +24,13 @@ from berth_server.api.simulation import CandidateKey, Change, SimulateRequest, S
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.assembly import IncompleteTree, members_below
 from berth_server.groups.model.objects import follows
-from berth_server.inspection.simulate.budget import SimulationLimits
 from berth_server.inspection.simulate.changes import Editor
 from berth_server.inspection.simulate.forecast.survey import Survey
+from berth_server.inspection.simulate.limits import SimulationLimits
 from berth_server.inspection.simulate.runner import Runner, Subject
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.followed import Role
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
@@ -45,8 +46,7 @@ SHARE_OF_DEADLINE: Final = 0.8
 """A simulation stops after this share of the caller's remaining time, so that a partial result arrives in time."""
 
 
-@dataclass(frozen=True, slots=True)
-class Simulation:
+class Simulation(Frozen):
     """A fork with the objects and changes of a request, on which nothing is placed yet. `reader` reads the fork."""
 
     fork: Fork
@@ -67,7 +67,7 @@ class Simulation:
 
 
 class Simulator:
-    """Runs simulations on the event loop, yielding to other tasks at intervals. Not thread-safe."""
+    """Runs simulations on the event loop, yielding to other tasks at intervals."""
 
     def __init__(self, reader: Reader, planner: Callable[[], PreemptionPlanner] | None = None) -> None:
         """`planner` returns the server's planner, for requests that preempt, update or drain."""
@@ -100,8 +100,8 @@ class Simulator:
                 snapshot = self._reader.snapshot_of_all()
                 reader = self._reader.on(fork)
                 reader.kinds = self._kinds
-                budget = SimulationLimits(reader.clock, pause, self._until(read))
-                runner = Runner(reader, fork, snapshot, request, budget, self._planner())
+                limits = SimulationLimits(reader.clock, pause, self._until(read))
+                runner = Runner(reader, fork, snapshot, request, limits, self._planner())
                 namespaces = set(_namespaces([*subjects, *targets]))
                 async for _ in pause.each(fork.copy_from(self._reader.state, namespaces, only)):
                     pass

@@ -16,8 +16,8 @@ from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree
 from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.tree import leaves
-from berth_server.inspection.simulate.budget import LimitReachedError, SimulationLimits, limit_reached
 from berth_server.inspection.simulate.creator import Creator
+from berth_server.inspection.simulate.limits import LimitReachedError, SimulationLimits, limit_reached
 from berth_server.inspection.simulate.preemptor import Preemptor
 from berth_server.objects.assumptions import of_copy
 from berth_server.objects.group import Group
@@ -40,7 +40,7 @@ class TreePlacer:
         fork: Fork,
         engines: Mapping[str, Engine],
         creator: Creator,
-        budget: SimulationLimits,
+        limits: SimulationLimits,
         snapshot: SnapshotInfo,
         read: ReadOptions,
         preemptor: Preemptor | None,
@@ -50,7 +50,7 @@ class TreePlacer:
         self._fork = fork
         self._engines = engines
         self._creator = creator
-        self._budget = budget
+        self._limits = limits
         self._snapshot = snapshot
         self._read = read
         self._preemptor = preemptor
@@ -86,27 +86,27 @@ class TreePlacer:
         self, subject: Group | IncompleteTree | InlineGroup
     ) -> tuple[ReadyTree | IncompleteTree | InvalidTree, Draft]:
         if isinstance(subject, InlineGroup):
-            return await self._trees.resolved(await self._creator.tree(subject), self._read, self._budget.pause)
-        return await self._trees.assembled_in_steps(subject, self._budget.pause), Draft(self._fork, subject)
+            return await self._trees.resolved(await self._creator.tree(subject), self._read, self._limits.pause)
+        return await self._trees.assembled_in_steps(subject, self._limits.pause), Draft(self._fork, subject)
 
     async def _copies(self, result: StepResult, ready: ReadyTree, draft: Draft) -> StepResult:
-        fork, step, budget = self._fork, result.step, self._budget
+        fork, step, limits = self._fork, result.step, self._limits
         inline = step.what if isinstance(step.what, InlineGroup) else None
         placed, placements, outcome, verdict = 0, Counter[str](), None, FITS
         try:
             while step.fill or placed < step.requested:
-                await budget.check()
+                await limits.check()
                 if placed and inline is not None and any(given.what.has_claims for given in inline.objects):
                     again, draft = await self._assembled(inline)  # each copy needs claims of its own
                     ready = again if isinstance(again, ReadyTree) else ready
                 if refusal := self._refusal(draft):
                     verdict = refusal
                     break
-                context = PlacementContext(fork, self._engines, self._reader.kinds, Trial(fork), budget.check)
+                context = PlacementContext(fork, self._engines, self._reader.kinds, Trial(fork), limits.check)
                 if outcome is None and inline is not None:
                     await check_size(context, ready.tree, step.field)
                 outcome = await self._decide(context, result, ready)
-                verdict = await self._planner.verdict(ready, outcome, self._read.profile, budget.pause)
+                verdict = await self._planner.verdict(ready, outcome, self._read.profile, limits.pause)
                 placed += not verdict.is_negative
                 if not outcome.placed:
                     break
@@ -137,16 +137,17 @@ class TreePlacer:
 
     async def _keep(self, ready: ReadyTree, outcome: Outcome, *, as_copy: bool) -> None:
         """Apply a decision to the fork. Unless `as_copy` is set, add the groups too, so later steps can join them."""
-        for group in () if as_copy else ready.objects.values():
-            self._fork.put_group(group)
-        async for member in self._budget.pause.each(outcome.placed):
+        if not as_copy:
+            for group in ready.objects.values():
+                self._fork.put_group(group)
+        async for member in self._limits.pause.each(outcome.placed):
             if as_copy:
                 self._fork.place_copy(
-                    presence_of(member.item), member.candidate, of_copy(member.assumed, self._budget.placed)
+                    presence_of(member.item), member.candidate, of_copy(member.assumed, self._limits.placed)
                 )
             else:
                 self._fork.place(member.item, member.candidate, member.assumed)
-        self._budget.placed += len(outcome.placed)
+        self._limits.placed += len(outcome.placed)
 
 
 def _domains_in(outcome: Outcome) -> int:

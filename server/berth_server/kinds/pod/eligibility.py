@@ -4,9 +4,10 @@ The checks run in this order: permanent conditions, the Pod's scheduler, tempora
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Final
 
+import msgspec
 from typing_extensions import override
 
 from berth.manifests.gangs import LABEL
@@ -28,8 +29,10 @@ from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.default_spread import spread_caveats
+from berth_server.kinds.pod.router import Router
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.faults import InvalidSpec, UnsupportedField, shown
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Stage, is_waiting
 from berth_server.state.view import View
 
@@ -39,8 +42,7 @@ _RUNTIME_POD: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Ownership:
+class Ownership(Frozen):
     """Selects the Pods that this server schedules.
 
     Attributes:
@@ -50,14 +52,16 @@ class Ownership:
         allocates_devices: Whether the server allocates devices to its Pods.
         unsupported: For each scheduler name, the parts of its profile that Berth cannot run. They are caveats.
         accepts_split: Whether it places Pods that declare a gang which it cannot honour.
+        router: Which new Pods get one of `schedulers` at their admission.
     """
 
     schedulers: frozenset[str] = frozenset()
     runtime_pods: bool = False
     extended: frozenset[str] = frozenset()
     allocates_devices: bool = True
-    unsupported: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    unsupported: Mapping[str, Sequence[str]] = msgspec.field(default_factory=dict)
     accepts_split: bool = False
+    router: Router = msgspec.field(default_factory=Router)
 
 
 class PodEligibility(KindEligibility):
@@ -104,6 +108,14 @@ class PodEligibility(KindEligibility):
     @override
     def is_ours(self, item: Item) -> bool:
         return _not_ours(item, self._ownership) is None
+
+    @override
+    def next_scheduler(self, item: Item) -> str:
+        return self._ownership.router.scheduler_of(item.scheduler, item.namespace, item.priority)
+
+    @override
+    def is_exempt(self, item: Item) -> bool:
+        return self._ownership.router.is_exempt(item.scheduler, item.namespace, item.priority)
 
     @override
     def is_independent(self, item: Item) -> bool:
@@ -178,6 +190,18 @@ def with_ownership(item: Item, ownership: Ownership) -> Item:
         return item
     allocates = ownership.allocates_devices
     return replace(item, status=replace(routing_of(item), allocates=allocates, holds_devices=allocates))
+
+
+def with_routing(copy: Item, ownership: Ownership) -> Item:
+    """Give the copy of a Pod to this server, if its admission would."""
+    scheduler = PodEligibility(ownership).next_scheduler(copy)
+    if scheduler == copy.scheduler:
+        return copy
+    needs = replace(needs_of(copy), scheduler_name=scheduler)
+    if copy.declaration is not None:
+        needs = replace(needs, caveats=(*needs.caveats, "Gang (it forms only when its Pods are created again)"))
+    routing = replace(routing_of(copy), scheduler=scheduler, is_ours=True)
+    return with_ownership(replace(copy, spec=needs, status=routing), ownership)
 
 
 def _not_ours(item: Item, ownership: Ownership) -> Ineligible | None:

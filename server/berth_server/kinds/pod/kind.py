@@ -34,7 +34,7 @@ def pod_kind(ownership: Ownership) -> Kind:
         eligibility=PodEligibility(ownership),
         writes=PodWrites(),
         messages=MESSAGES,
-        simulation=PodSimulation(),
+        simulation=PodSimulation(ownership),
         advice=PodAdvice(),
         schedulers=ownership.schedulers,
     )

@@ -18,9 +18,10 @@ from berth_server.kinds.pod.model.controllers import (
 )
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.objects import Namespace
-from berth_server.kinds.pod.model.pod_selectors import DaemonSet, Replicating, Selecting
+from berth_server.kinds.pod.model.owners import parent_of
+from berth_server.kinds.pod.model.pod_selectors import DaemonSet, ReplicaSet, Replicating, Selecting
 from berth_server.kinds.pod.model.revisions import revision_of
-from berth_server.kinds.pod.model.stored import stored_controller
+from berth_server.kinds.pod.model.stored import deleted_controller, stored_controller
 from berth_server.kinds.pod.volumes.facts import storage_value
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.declarations import ForeignGroup, declaration_of_group
@@ -68,13 +69,18 @@ def related_of(resource: Resource) -> Related | None:
         return device_related_of(resource)
     missing = missing_replicas(resource) if isinstance(resource, Replicating) else None
     gang = template_gang(resource) if isinstance(resource, Replicating) else None
-    return _with_template(Related(NODES, *identity, value, missing, gang=gang), resource)
+    parent = parent_of(resource.metadata) if isinstance(resource, Replicating) else None
+    return _with_template(Related(NODES, *identity, value, missing, gang=gang, parent=parent), resource)
 
 
 def _with_template(related: Related, resource: Resource) -> Related:
     """Most ReplicaSets are history and have no Pods, so their template is not worth its time and memory."""
-    if not isinstance(resource, Replicating) or resource.spec is None or resource.spec.replicas == 0:
+    if not isinstance(resource, Replicating) or resource.spec is None:
         return related
+    if isinstance(resource, ReplicaSet) and resource.spec.replicas == 0:
+        return related
+    if resource.metadata.deletion_timestamp:
+        return replace(related, controller=deleted_controller(resource))
     digest = revision_of(resource.spec.template, is_stored=True)
     return replace(related, revision=digest, controller=stored_controller(resource, resource.spec))
 

@@ -20,6 +20,9 @@ from berth_server.objects.writes import Binding, Deletion, EvictionWrites, Statu
 
 POD_SCHEDULED: Final = "PodScheduled"
 UNSCHEDULABLE: Final = "Unschedulable"
+RESERVED_BY_CALLER: Final = "Reserved"
+RECORD_PREFIX: Final = "a controller has reserved its Node: "
+"""In the message of that reason, this precedes the record of the reservation."""
 DISRUPTION_TARGET: Final = "DisruptionTarget"
 _PREEMPTION: Final = "PreemptionByScheduler"
 _CONDITIONS: Final = msgspec.json.Decoder(list[PodCondition])
@@ -45,14 +48,15 @@ class PodWrites(KindWrites):
         return self.waiting(f"{reason}: {message}", reason, nominated="")
 
     @override
-    def invalidate(self, sent: int) -> StatusPatch:
+    def invalidate(self, sent: int, message: str = "") -> StatusPatch:
         """Return a patch that bumps the Pod's resourceVersion, so that a binding sent at version `sent` fails.
 
         Only a real change bumps the version. The message includes `sent`, so it differs from that of any earlier call.
         """
-        return self.waiting(
-            f"the outcome of a binding at version {sent} was unknown: scheduling again", SCHEDULER_ERROR
-        )
+        unknown = f"the outcome of a binding at version {sent} was unknown"
+        if record := message.partition(RECORD_PREFIX)[2]:
+            return self.waiting(f"{unknown}; {RECORD_PREFIX}{record}", RESERVED_BY_CALLER)
+        return self.waiting(f"{unknown}: scheduling again", SCHEDULER_ERROR)
 
     @override
     def eviction(self, member: Item | None, preemptor: str, mark: str) -> EvictionWrites:

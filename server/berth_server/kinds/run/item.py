@@ -1,14 +1,16 @@
 """Translates a Run to an Item, so that the rest of the scheduler does not depend on the kruntimes API."""
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
 import msgspec
 
+from berth_server.kinds.run.messages import WAITING_SUFFIX
 from berth_server.kinds.run.objects import GROUP_ANNOTATION, RUN, Run, RunSpec, RunStatus
 from berth_server.kinds.run.spec import ParsedSpec, parse_spec, parsed
 from berth_server.objects.candidate import shared_pool
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.read_only import read_only
 from berth_server.objects.resources import Condition
 from berth_server.objects.timestamps import micros
 
@@ -29,7 +31,7 @@ _STAGE_OF_PHASE: Final = {
 _conditions = msgspec.json.Decoder(list[Condition])
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class Retry:
     """The state of a Run that is waiting to be retried."""
 
@@ -79,7 +81,7 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
         assigned_uid=status.assigned_pod_uid or "",
         group=(metadata.annotations or {}).get(GROUP_ANNOTATION),
         terms=spec.required_anti,
-        message=status.message or "",
+        message=(status.message or "").removesuffix(WAITING_SUFFIX),  # or it would differ from every diagnosis
         conditions=conditions,
         generation=metadata.generation,
         max_run_time=spec.timeout_seconds,

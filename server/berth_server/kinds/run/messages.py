@@ -9,6 +9,8 @@ from berth_server.objects.changes import ChangeKind
 
 INVALID_RESOURCES: Final = "InvalidResources"
 INVALID_WORKSPACE_REFERENCE: Final = "InvalidWorkspaceReference"
+WAITING_SUFFIX: Final = "; waiting for available runtime pods"
+"""Follows a diagnosis in a Run's status, because the tests of kruntimes wait for these words."""
 
 
 class Availability(IntEnum):

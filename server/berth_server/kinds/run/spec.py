@@ -10,7 +10,6 @@ This module does not decide eligibility or placement.
 
 import dataclasses
 from collections.abc import Callable
-from dataclasses import dataclass
 from fractions import Fraction
 from functools import lru_cache
 from typing import Final, TypeVar
@@ -21,6 +20,7 @@ from berth_server.kinds.run.objects import RunSpec
 from berth_server.objects.faults import INVALID_AFFINITY, Fault, Faults, shown
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_REQUEST, parse_quantity
+from berth_server.objects.read_only import read_only
 from berth_server.objects.selectors import Selector, compile_selector
 from berth_server.objects.sensitive import PSEUDONYM
 
@@ -42,7 +42,7 @@ _MAX_TERMS: Final = 32
 _MAX_WEIGHT: Final = 100
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class ParsedSpec:
     """The parsed spec of a Run. Equal specs share one object through a bounded cache.
 
@@ -103,7 +103,7 @@ def parse_spec(spec: RunSpec) -> ParsedSpec:
             workspace_name=workspace_name,
             cancel_requested=cancel_requested,
             timeout_seconds=timeout or None,
-            retry_backoff_seconds=DEFAULT_BACKOFF_SECONDS if backoff is None else backoff,
+            retry_backoff_seconds=backoff or DEFAULT_BACKOFF_SECONDS,  # the Go type writes "0s" for "not set"
             fault=faults.first(),
         )
     )

@@ -1,14 +1,12 @@
 """Translates a PersistentWorkspace to the fields that placement uses."""
 
-from dataclasses import dataclass
-
 from berth_server.kinds.run.objects import RUN, PersistentWorkspace
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.related import Related
 
 
-@dataclass(frozen=True, slots=True)
-class Workspace:
+class Workspace(Frozen):
     """A PersistentWorkspace as last observed."""
 
     name: str

@@ -3,16 +3,19 @@
 A patch lists only Berth's own conditions. The writer merges them into `status.conditions` and preserves the others.
 """
 
+import re
 from typing import Final
 
 from typing_extensions import override
 
 from berth_server.framework.kind import KindWrites
+from berth_server.kinds.run.messages import MESSAGES, WAITING_SUFFIX
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.conditions import OwnCondition
 from berth_server.objects.writes import NOW, StatusPatch
 
 _MAX_MESSAGE_BYTES: Final = 1024
+_DIAGNOSIS: Final = re.compile(rf"0/\d+ {MESSAGES.candidates}: ")
 
 
 class RunWrites(KindWrites):
@@ -28,6 +31,8 @@ class RunWrites(KindWrites):
     @override
     def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
         """A Run has one reason for waiting, and no nomination."""
+        if _DIAGNOSIS.match(message):
+            message += WAITING_SUFFIX
         return StatusPatch({"phase": "Pending", "message": _cut(message)})
 
     @override
@@ -46,7 +51,7 @@ class RunWrites(KindWrites):
         return StatusPatch(status, [OwnCondition("Scheduled", "False", reason, message)])
 
     @override
-    def invalidate(self, sent: int) -> StatusPatch:
+    def invalidate(self, sent: int, message: str = "") -> StatusPatch:
         # The message includes the version, because a patch that changes nothing would not bump it.
         return StatusPatch({"message": f"the outcome of an assignment at version {sent} was unknown: scheduling again"})
 

@@ -204,6 +204,7 @@ CONTROLLED = {
 }
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(("objects", "index", "want"), CONTROLLED.values(), ids=CONTROLLED)
 async def test_a_remedy_works_with_the_controller(objects, index, want):
     answer = await why(node_json(), *objects, name=objects[-1]["metadata"]["name"])

@@ -7,13 +7,17 @@ import pytest
 
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import ExistingItem
-from testkit.builders import Json, ago, pod, run
+from testkit.builders import Json, ago, run, runtime_pod
 from testkit.harness import Harness, new_metrics
 from testkit.pods import node_json, pod_json, stage
 from tests.unit.cli.test_why import FAR
 
 ROOM = {"runs": 9, "gpu": 4}
-P1, P2, DOWN = pod("p1", capacity=ROOM), pod("p2", capacity=ROOM), pod("p3", capacity=ROOM, ready="False")
+P1, P2, DOWN = (
+    runtime_pod("p1", capacity=ROOM),
+    runtime_pod("p2", capacity=ROOM),
+    runtime_pod("p3", capacity=ROOM, ready="False"),
+)
 
 
 def job(name: str, gpu: int, minutes: int | None, *, ran: int = 0, **more: Any) -> Json:

@@ -8,10 +8,10 @@ from berth_server.api.explanation import ExplainRequest, ExplainResult
 from berth_server.api.paging import ListQuery
 from berth_server.api.requests import Consistency, ExistingItem, HypotheticalItem, ReadOptions
 from berth_server.api.results import Fits, Unschedulable
-from testkit.builders import ago, pod, run
+from testkit.builders import ago, run, runtime_pod
 from testkit.harness import Harness
 
-FREE = pod("p1", capacity={"runs": 2, "gpu": 4})
+FREE = runtime_pod("p1", capacity={"runs": 2, "gpu": 4})
 GROUP = {"berth.dev/pod-group-name": "g"}
 
 
@@ -36,13 +36,13 @@ async def explain(harness: Harness, name: str = "r", **more: Any) -> ExplainResu
             id="invalid-before-membership",
         ),
         pytest.param(
-            [run("r", requests={"gpu": 9}), FREE, pod("p2", stamp=ago(60)), pod("p3", stamp=ago(60))],
+            [run("r", requests={"gpu": 9}), FREE, runtime_pod("p2", stamp=ago(60)), runtime_pod("p3", stamp=ago(60))],
             "StaleHeartbeat",
             "Run ns/r fits on 0 of 3 runtime pods: 2 StaleHeartbeat, 1 InsufficientCapacity.",
             id="the-most-frequent",
         ),
         pytest.param(
-            [run("r", requests={"gpu": 9}), FREE, pod("p2", stamp=ago(60))],
+            [run("r", requests={"gpu": 9}), FREE, runtime_pod("p2", stamp=ago(60))],
             "StaleHeartbeat",
             "Run ns/r fits on 0 of 2 runtime pods: 1 StaleHeartbeat, 1 InsufficientCapacity.",
             id="of-equals-the-first-that-is-asked",

@@ -8,7 +8,7 @@ from berth_server.framework.profile import build
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
-from testkit.builders import ago, avoids, pod, run, term
+from testkit.builders import ago, avoids, run, runtime_pod, term
 from testkit.harness import Harness
 from tests.unit.inspection.explain.test_explainer import explain
 
@@ -38,30 +38,30 @@ def test_every_reason_has_a_remedy(kind) -> None:
     [
         pytest.param([], ["a Runtime Pod of runtime py"], id="nobody"),
         pytest.param(
-            [pod("p1", capacity=LARGE), run("a", on=pod("p1"), requests={"gpu": 5})],
+            [runtime_pod("p1", capacity=LARGE), run("a", on=runtime_pod("p1"), requests={"gpu": 5})],
             ["1 more gpu free on p1 (one Run there uses that much)", "another Runtime Pod like p1"],
             id="one-that-ends",
         ),
         pytest.param(
             [
-                pod("p1", capacity=LARGE),
-                *(run(name, on=pod("p1"), requests={"gpu": 2}) for name in "abcd"),
+                runtime_pod("p1", capacity=LARGE),
+                *(run(name, on=runtime_pod("p1"), requests={"gpu": 2}) for name in "abcd"),
             ],
             ["4 more gpu free on p1", "another Runtime Pod like p1"],
             id="several-that-end",
         ),
         pytest.param(
-            [pod("p1", capacity=SMALL)],
+            [runtime_pod("p1", capacity=SMALL)],
             ["another Runtime Pod of runtime py with gpu=4"],
             id="larger-than-any",
         ),
         pytest.param(
-            [pod("p1", capacity=LARGE, stamp=ago(60)), pod("p2", capacity=SMALL, stamp=ago(60))],
+            [runtime_pod("p1", capacity=LARGE, stamp=ago(60)), runtime_pod("p2", capacity=SMALL, stamp=ago(60))],
             ["a fresh heartbeat from a stale Runtime Pod (check its runtimed)"],
             id="silent",
         ),
         pytest.param(
-            [pod("p1", capacity=SMALL, stamp=ago(60)), pod("p2", capacity=SMALL)],
+            [runtime_pod("p1", capacity=SMALL, stamp=ago(60)), runtime_pod("p2", capacity=SMALL)],
             ["another Runtime Pod of runtime py with gpu=4"],
             id="silent-and-too-small",
         ),
@@ -75,7 +75,7 @@ async def test_each_is_enough(objects: list[Any], want: list[str]) -> None:
 
 async def test_what_must_go_together() -> None:
     """If every candidate has several reasons, the remedies for the one with the fewest are combined."""
-    there = pod("p1", capacity=SMALL)
+    there = runtime_pod("p1", capacity=SMALL)
     other = run("other", on=there, labels={"app": "loud"}, requests={"gpu": 1})
     asks = run("r", requests={"gpu": 2}, affinity=avoids(term(app="loud")))
     told = await explain(await Harness(asks, there, other).start())

@@ -16,7 +16,7 @@ from berth_server.inspection.replay.encoding import Encoder, decode
 from berth_server.objects import steps
 from berth_server.objects.faults import InvalidSpec
 from berth_server.state.journal import Journal
-from testkit.builders import ago, pod, run
+from testkit.builders import ago, run, runtime_pod
 from testkit.group_objects import member_run, pod_group, stage
 from testkit.harness import Harness
 from testkit.pods import node_json, pod_json
@@ -52,7 +52,7 @@ async def test_redaction_hides_what_tenants_wrote(tmp_path: Path) -> None:
     node["status"]["images"] = [{"names": ["secret-3"], "sizeBytes": 1}]
     harness = await stage(
         node,
-        pod(),
+        runtime_pod(),
         pod_json("x", affinity=affinity, containers=[{"name": "c", "image": "secret-4"}]),
         run("a", labels={"secret-5": "secret-6"}, status={"message": "secret-7", "conditions": [{"type": "secret-8"}]}),
         run("b", requests={"gpu": "secret-9"}),
@@ -69,7 +69,7 @@ async def test_redaction_hides_what_tenants_wrote(tmp_path: Path) -> None:
 
 async def test_a_dump_is_of_one_moment() -> None:
     """Changes made while the dump is being sent are not included."""
-    harness = await Harness(run("a"), pod()).start()
+    harness = await Harness(run("a"), runtime_pod()).start()
     held = await harness.reserve("a")
     chunks = await harness.inspector.dump(redact=True)
     await harness.bind(held.id)
@@ -80,7 +80,7 @@ async def test_a_dump_is_of_one_moment() -> None:
 
 async def test_heartbeats_are_logged_only_when_they_matter(tmp_path: Path) -> None:
     """A routine heartbeat adds no entry to the undo log, but an expiry can be rewound."""
-    harness = await Harness(run("a"), run("b"), pod(), standing=False).start()
+    harness = await Harness(run("a"), run("b"), runtime_pod(), standing=False).start()
     await harness.plan("a")
     before = len(harness.service.state.journal)
     await harness.set_ready("p1", stamp=ago(0))
@@ -93,7 +93,7 @@ async def test_heartbeats_are_logged_only_when_they_matter(tmp_path: Path) -> No
 
 async def test_a_reservation_of_a_deleted_item_is_rewound(tmp_path: Path) -> None:
     """The replay needs it, because it blocked another Run at the time."""
-    harness = await Harness(run("a"), run("b"), pod(capacity={"runs": 1})).start()
+    harness = await Harness(run("a"), run("b"), runtime_pod(capacity={"runs": 1})).start()
     await harness.reserve("a")
     await harness.plan("b")
     await harness.delete("Run", "a")
@@ -103,7 +103,7 @@ async def test_a_reservation_of_a_deleted_item_is_rewound(tmp_path: Path) -> Non
 
 async def test_decisions_before_the_undo_log_are_skipped(tmp_path: Path) -> None:
     """They are never replayed on a wrong state."""
-    harness = await Harness(*map(run, "abcdef"), pod(capacity={"runs": 6})).start()
+    harness = await Harness(*map(run, "abcdef"), runtime_pod(capacity={"runs": 6})).start()
     harness.service.state.journal = Journal(3)
     for name in "abcdef":
         await harness.plan(name)
@@ -118,7 +118,7 @@ async def test_a_group_that_saw_several_states(
 ) -> None:
     """The state changed during the decision, so the replay cannot reproduce it exactly and reports that."""
     monkeypatch.setattr(steps, "STEP_SECONDS", 0.0)
-    harness = await stage(pod(capacity={"runs": room}), pod_group("g"), member_run("a"), member_run("b"))
+    harness = await stage(runtime_pod(capacity={"runs": room}), pod_group("g"), member_run("a"), member_run("b"))
     deciding = asyncio.create_task(
         harness.service.reserve_group(ReserveGroupRequest(GroupRef("PodGroup", "ns", "g"), "me"))
     )
@@ -132,7 +132,7 @@ async def test_a_group_that_saw_several_states(
 
 async def test_a_named_candidate_is_filtered_again(tmp_path: Path) -> None:
     """If the dump is edited to remove the capacity, the replay reports the reservation as different."""
-    harness = await Harness(run("a"), pod(capacity={"runs": 7})).start()
+    harness = await Harness(run("a"), runtime_pod(capacity={"runs": 7})).start()
     await harness.reserve("a")
     path = await dump_of(harness, tmp_path)
     path.write_text(path.read_text().replace('"runs":7', '"runs":0'))

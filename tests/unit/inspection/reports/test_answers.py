@@ -78,6 +78,7 @@ async def pending(workload, *things):
         pytest.param(CREATING, [UNKNOWN._replace(type="Normal")], [], id="no-warning"),
         pytest.param(CREATING, [NO_SECRET, NO_MAP, NO_SECRET], [NO_SECRET, NO_MAP], id="two-volumes"),
         pytest.param(CREATING, [NO_SECRET, NO_ADDRESS], [NO_ADDRESS], id="mounted-since"),
+        pytest.param(CREATING, [NO_SECRET, UNKNOWN, NO_ADDRESS], [NO_ADDRESS, UNKNOWN], id="mounted-two-events-ago"),
         pytest.param(CREATING, [NO_ADDRESS._replace(message="old"), NO_ADDRESS], [NO_ADDRESS], id="last-attempt"),
         pytest.param(CREATING, [ATTACHED_ELSEWHERE, attached("pv-1")], [], id="attached-since"),
         pytest.param(CREATING, [ATTACHED_ELSEWHERE, attached("pv-2")], [ATTACHED_ELSEWHERE], id="other-attached"),
@@ -161,6 +162,16 @@ async def test_claims_and_owners_report_too(other, said, want):
         pytest.param(in_order(LARGE, [NOMINATED, AT_MAXIMUM]), ["NodeComing", "NodeRefused"], id="two-autoscalers"),
         pytest.param([event_json(LARGE, SCALE_UP, 901)], ["NodeOverdue"], id="overdue"),
         pytest.param([event_json(LARGE, nominated_to("new"), firstTimestamp=ago(901))], ["NodeOverdue"], id="stuck"),
+        pytest.param([event_json(LARGE, SCALE_UP, firstTimestamp=ago(901))], ["NodeOverdue"], id="repeated"),
+        *(
+            pytest.param(
+                [event_json(LARGE, said, 901), event_json(LARGE, said)], ["NodeOverdue", "Progress"], id=said.source
+            )
+            for said in (NOMINATED, SCALE_UP)
+        ),
+        pytest.param(
+            [event_json(LARGE, nominated_to("n1"), 901), event_json(LARGE, NOMINATED)], ["NodeComing"], id="first-claim"
+        ),
     ],
 )
 async def test_only_a_coming_node_leads_and_ends_the_advice_to_cut_requests(events, want):
@@ -171,6 +182,14 @@ async def test_only_a_coming_node_leads_and_ends_the_advice_to_cut_requests(even
     assert (answer.cause.reason == "NodeComing") == is_coming
     assert (RemedyKind.REQUESTS in [remedy.kind for remedy in answer.remedies]) != is_coming
     assert bool(answer.would_fit_if) != is_coming
+
+
+@pytest.mark.parametrize("pool", ["gpus", "gpu"], ids=["selector", "toleration"])
+async def test_no_edit_is_advised_while_a_node_is_coming(pool):
+    taints = [{"key": "gpu", "effect": "NoSchedule"}] if pool == "gpu" else []
+    node, pod = node_json("n2", labels={"pool": "gpu"}, taints=taints), pod_json("p", nodeSelector={"pool": pool})
+    assert (await explained(node, pod)).remedies
+    assert not (await explained(node, pod, event_json(pod, NOMINATED))).remedies
 
 
 async def test_no_node_is_said_to_come_once_the_pod_fits():

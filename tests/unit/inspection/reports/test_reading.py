@@ -14,9 +14,11 @@ from berth_server.kube.lookup import ClusterLookup
 from berth_server.kube.memory.lookup import FileLookup
 from berth_server.objects.access import Right
 from berth_server.objects.reports import CORE_EVENTS
-from testkit.pods import named, pod_json
+from testkit.pods import named, node_json, pod_json
 from testkit.reports import NOMINATED, UNKNOWN, event_json, workload_json
 from tests.unit.auth.test_redaction import Granting
+from tests.unit.cli.test_why_stuck import LOST, SET, replica
+from tests.unit.cli.test_why_workloads import CRASHING, running
 from tests.unit.inspection.reports.asking import CREATING, GATED, NO_QUOTA, explained, inspector_of, thing
 
 HELD = GATED, workload_json(GATED, NO_QUOTA), event_json(GATED, UNKNOWN)
@@ -129,3 +131,26 @@ async def test_an_invalid_event_hides_no_other(field, want_note):
 async def test_a_name_in_a_request_changes_neither_the_path_nor_the_selector():
     assert await ClusterLookup(connection=None).find(CORE_EVENTS, "a/../b", {}) == Found(())
     assert reading.field_selector("name", "a,b=c") == {"fieldSelector": r"name=a\,b\=c"}
+
+
+@pytest.mark.parametrize("is_allowed", [True, False])
+async def test_a_workload_and_the_node_of_its_unready_pod_need_the_callers_rights(is_allowed):
+    inspector = await inspector_of(SET, LOST, replica("lost", phase="Unknown"))
+    granted = [rights.CANDIDATES, Right("list", "statefulsets", "ns", "apps")] if is_allowed else []
+    request = ExplainPendingRequest("ns", workload="statefulset/web")
+    answer = await AuthorizingInspection(inspector, Granting(EVENTS, *granted)).explain_pending(request)
+    assert answer.unready == 1
+    assert {bool(answer.workload), not answer.notes, "Ready=" in str(answer), "unreach" in str(answer)} == {is_allowed}
+
+
+@pytest.mark.parametrize("state", [{}, {"phase": "Pending"}, {"phase": "Failed"}, {"terminating": True}], ids=str)
+@pytest.mark.parametrize(("condition", "status"), [("MemoryPressure", "True"), ("Ready", "Unknown")])
+async def test_hiding_the_conditions_of_a_node_keeps_the_facts_of_the_pod(state, condition, status):
+    node = node_json("bad")
+    node["status"]["conditions"] = [{"type": condition, "status": status}]
+    inspector = await inspector_of(node, running(CRASHING, on="bad", **state))
+    answer = await AuthorizingInspection(inspector, Granting()).explain_pending(ExplainPendingRequest("ns"))
+    (cause,) = (*answer.causes, *answer.unready_causes)
+    assert "137 (OOMKilled)" in str(cause.example.cause.facts)
+    assert cause.summary != "Assigned"
+    assert [text for text in (f"{condition}=", "unreachable", "delete node") if text in str(answer)] == []

@@ -107,7 +107,7 @@ async def test_copies_of_all_steps_leave_room_for_a_daemon_set():
 async def test_a_drain_places_the_evicted_pods(cpu, want):
     running = pod_json("a", cpu=cpu, on="n1"), pod_json("b", cpu="2", on="n2")
     answer = await ask(cluster=running, changes=[pb.ClusterChange(drain=whatif.node("n1"))])
-    assert (answer.fits, [each.title for each in answer.evicted]) == (want, ["Pod ns/a"])
+    assert (answer.evicted[0].fits, [each.title for each in answer.evicted]) == (want, ["Pod ns/a"])
 
 
 async def test_a_runtime_class_does_not_narrow_the_nodes_of_a_daemon_set():

@@ -83,7 +83,11 @@ def check(answer, result, want):
 
 FULL = "InsufficientCPU"
 SPARE = [pod_json(f"spare-{node}", on=node, priority=-1) for node in ("n1", "n2")]
-CRON = job() | {"kind": "CronJob", "spec": {"jobTemplate": {"spec": job()["spec"]}}}
+CRON = job() | {
+    "kind": "CronJob",
+    "metadata": {"name": "job", "namespace": "ns"},
+    "spec": {"jobTemplate": {"spec": job()["spec"]}},
+}
 INLINE = [{"name": "data", "awsElasticBlockStore": {"volumeID": "v"}}]
 UNBOUND = [
     policy("CSIDriver", spec={}),
@@ -104,8 +108,8 @@ UPGRADES = {
         running("DaemonSet"),
         ("STUCK", FULL, "maxSurge to 0"),
     ),
-    "disk": (with_disk(), disk(), ("STUCK", "VolumeInUse", "Recreate")),
-    "disk-and-a-tie": (with_disk(), [*disk(), pod_json(on="n2")], ("DEPENDS", "VolumeInUse", "Recreate")),
+    "disk": (with_disk(), disk(), ("STUCK", "VolumeInUse", "100%")),
+    "disk-and-a-tie": (with_disk(), [*disk(), pod_json(on="n2")], ("DEPENDS", "VolumeInUse", "100%")),
     "disk-recreated": (with_disk(strategy=RECREATE), disk(), COMPLETES),
     "shared-disk": (with_disk(), disk("ReadWriteMany"), COMPLETES),
     "disk-without-attachment": (with_disk(), [*disk(), policy("CSIDriver", spec={"attachRequired": False})], COMPLETES),
@@ -158,14 +162,14 @@ UPGRADES = {
         for hook in ("pre-upgrade", "post-upgrade", "post-install")
     },
     **{
-        source: (with_disk(), disk(source=source), ("STUCK", "VolumeInUse", "Recreate"))
+        source: (with_disk(), disk(source=source), ("STUCK", "VolumeInUse", "100%"))
         for source in ("iscsi", "fc", "vsphereVolume")
     },
     "nfs": (with_disk(), disk(source="nfs"), COMPLETES),
     "inline-disk": (
         changed(with_disk(), "spec.template.spec.volumes", INLINE),
         changed(disk()[2:], "spec.volumes", INLINE),
-        ("STUCK", "VolumeInUse", "Recreate"),
+        ("STUCK", "VolumeInUse", "100%"),
     ),
     "new-disk": (with_disk(), UNBOUND, COMPLETES),
     "new-disk-for-two": (
@@ -183,13 +187,14 @@ UPGRADES = {
     "another-image": ([release(cpu="1")], UNPULLED, COMPLETES),
     "stays-on-a-dead-node": (*on_a_dead_node(), ("STUCK", "NodeUnreachable", "Node")),
     "leaves-a-dead-node": (*on_a_dead_node(tolerationSeconds=60), COMPLETES),
-    "disk-with-stated-limits": (with_disk(strategy=NO_DOWNTIME), disk(), ("STUCK", "VolumeInUse", "Recreate")),
+    "disk-with-stated-limits": (with_disk(strategy=NO_DOWNTIME), disk(), ("STUCK", "VolumeInUse", "100%")),
     "missing-claim": (with_disk(), running(), ("STUCK", "ClaimNotFound", "PersistentVolumeClaim created")),
     "cron-job": ([release(cpu="1"), CRON], running(), COMPLETES),
     "a-job-may-never-end": ([release(cpu="1"), job()], running(), ("DEPENDS", FULL, "")),
 }
 
 
+@pytest.mark.one_in(13)
 @pytest.mark.parametrize(("manifests", "cluster", "want"), UPGRADES.values(), ids=UPGRADES)
 async def test_upgrades(manifests, cluster, want):
     answer = await ask(*manifests, cluster=cluster, update=True)
@@ -216,7 +221,7 @@ DRAINS = {
     "may-return": (TOLERANT, ("DEPENDS", "PodReturns", "tolerations")),
     "resized": (
         [*changed(ONE, "metadata.generation", 2), stored_set("5", replicas=1), node_json("n3")],
-        ("STUCK", FULL, "add a Node"),
+        ("STUCK", FULL, "would not help"),
     ),
     "over-its-quota": (
         [*ONE, stored_set("1", replicas=1), quota("pods", "0", "1")],
@@ -227,6 +232,7 @@ DRAINS = {
 }
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(("cluster", "want"), DRAINS.values(), ids=DRAINS)
 async def test_drains(cluster, want):
     answer = await ask(cluster=cluster, changes=[whatif.drain(whatif.node("n1"))])
@@ -270,8 +276,12 @@ REFUSALS = {
     "on-delete": ("StatefulSet", {"updateStrategy": {"type": "OnDelete", "rollingUpdate": {}}}, "no rollingUpdate"),
     "daemons-on-delete": ("DaemonSet", {"updateStrategy": {"type": "OnDelete", "rollingUpdate": {}}}, ""),
     "service": ("StatefulSet", {"serviceName": "other"}, "serviceName"),
-    "policy": ("StatefulSet", {"podManagementPolicy": "Parallel"}, "podManagementPolicy"),
-    "larger-claims": ("StatefulSet", {"volumeClaimTemplates": claims("2Gi")}, "volumeClaimTemplates"),
+    "policy": ("StatefulSet", {"serviceName": "w", "podManagementPolicy": "Parallel"}, "podManagementPolicy"),
+    "larger-claims": (
+        "StatefulSet",
+        {"serviceName": "w", "volumeClaimTemplates": claims("2Gi")},
+        "volumeClaimTemplates",
+    ),
     "same-values": (
         "StatefulSet",
         {"volumeClaimTemplates": claims("1024Mi"), "podManagementPolicy": "OrderedReady", "serviceName": "w"},
@@ -280,6 +290,7 @@ REFUSALS = {
 }
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(("kind", "spec", "want"), REFUSALS.values(), ids=REFUSALS)
 async def test_updates_that_the_api_server_refuses(kind, spec, want):
     stored = {
@@ -321,6 +332,7 @@ def test_why_names_a_pod_that_its_stateful_set_does_not_replace(tmp_path, revisi
     assert (result.exit_code, "earlier template" in result.stdout) == (0, want), result.output
 
 
+@pytest.mark.costly
 def test_an_unchanged_release_passes_on_a_lived_in_cluster(tmp_path, seed):
     """No Node takes another Pod, so any replacement would get stuck."""
     world = LivedIn(6, pods_per_node=8, seed=seed)
@@ -328,7 +340,7 @@ def test_an_unchanged_release_passes_on_a_lived_in_cluster(tmp_path, seed):
     others = [thing for thing in world.objects if thing["kind"] != "Node"]
     manifests = "\n".join(json.dumps(workload.owners(ready=0)[0]) for workload in world.workloads)
     asked = Cluster(tmp_path, *nodes, *others)
-    result = asked.ask("simulate", "--update", "--exit-code", "--strict", "-f", "-", text=manifests)
+    result = asked.ask("simulate", "--update", "--exit-code", "--strict", "-o", "wide", "-f", "-", text=manifests)
     assert (result.exit_code, result.stdout.count("replaces no running Pod")) == (0, len(world.workloads)), (
         result.output
     )

@@ -11,12 +11,12 @@ import berth
 from berth import whatif
 from berth.v1 import simulation_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.inspection.simulate import budget
+from berth_server.inspection.simulate import limits
 from berth_server.inspection.simulate.simulator import AT_ONCE
 from berth_server.objects.steps import STEP_SECONDS
 from berth_server.rpc.codec.simulation import simulate_question
 from berth_server.state.fork import Fork
-from testkit.builders import Json, pod, run
+from testkit.builders import Json, run, runtime_pod
 from testkit.fakes.clock import no_pause
 from testkit.group_objects import composite, member_pod, pod_group, stage
 from testkit.harness import Harness
@@ -24,7 +24,7 @@ from testkit.pods import node_json, pod_json
 from testkit.sampling import sampled
 from testkit.simulating import placements, simulate
 
-P1, ROOMY = pod("p1", node="n1"), pod("p1", capacity={"runs": 50})
+P1, ROOMY = runtime_pod("p1", node="n1"), runtime_pod("p1", capacity={"runs": 50})
 CLUSTER = (
     *(node_json("n1", cpu="4"), P1, run("busy", on=P1), run("waits")),
     *(composite("top", 1), pod_group("old", 1, parent="top"), member_pod("old-0", "old", on="n1")),
@@ -88,7 +88,7 @@ async def test_reserved_room_is_taken_until_its_candidate_goes() -> None:
 @pytest.mark.parametrize("what", [pytest.param(pod_json(), id="items"), pytest.param(GANG, id="trees")])
 async def test_limits_give_a_lower_bound(what: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """Covers both the size limit and the deadline."""
-    monkeypatch.setattr(budget, "MAX_PLACED", 6)
+    monkeypatch.setattr(limits, "MAX_PLACED", 6)
     harness = await stage(node_json(cpu="99"))
     full, later = await simulate(harness, whatif.step(what, "max"), what)
     (late,) = await simulate(harness, what, deadline=harness.clock.monotonic())

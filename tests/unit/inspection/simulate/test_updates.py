@@ -87,6 +87,7 @@ CASES = {
 }
 
 
+@pytest.mark.one_in(11)
 @pytest.mark.parametrize(("manifest", "cluster", "want"), CASES.values(), ids=CASES)
 async def test_rollouts(manifest, cluster, want):
     answer = await ask(manifest, cluster=cluster, update=True)
@@ -105,6 +106,7 @@ async def test_a_constraint_that_is_not_evaluated_gives_no_plain_fit(kind, updat
     assert answer.verdict.code == VERDICT_CODE_NOT_JUDGED
 
 
+@pytest.mark.costly
 async def test_a_rollout_goes_on_once_another_has_freed_capacity():
     cluster = [*running(cpu="2"), *running(cpu="2", name="v")]
     answer = await ask(release(cpu="2"), release(name="v", replicas=0), cluster=cluster, update=True)
@@ -117,6 +119,7 @@ async def test_a_new_workload_may_take_the_capacity_for_the_surge():
     assert (answer.verdict.reason, answer.results[0].rollout.completes) == ("Depends", False)
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("manifest", "cluster", "want"),
     [
@@ -160,6 +163,7 @@ RAY = release() | {
 }
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("manifest", "flags", "want"),
     [
@@ -185,7 +189,8 @@ def test_the_verdict(tmp_path, manifest, flags, want):
 def test_an_update_says_which_workload_is_new(tmp_path):
     cluster = Cluster(tmp_path, node_json("n1", cpu="9"), node_json("n2", cpu="9"), *running(), pod_json("waits"))
     text = json.dumps(release(cpu="1")) + json.dumps(release(cpu="1", name="new"))
-    shown = cluster.ask("simulate", "pod/waits", "-f", "-", "--update", text=text).stdout
+    assert "Deployment ns/new (new)" in cluster.ask("simulate", "-f", "-", "--update", text=text).stdout
+    shown = cluster.ask("simulate", "pod/waits", "-f", "-", "--update", "-o", "wide", text=text).stdout
     before, _, after = shown.partition("Deployment ns/new:")
     assert "counts as new" not in before
     assert "  No running Pods of it were found, so it counts as new\n" in after

@@ -172,7 +172,7 @@ ALSO_DECODED = {
     objects.PodSpec: {"terminationGracePeriodSeconds", "workloadRef"},
     objects.NodeStatus: {"conditions"},
     objects.PodStatus: {"message"},
-    objects.ContainerStatus: {"lastState"},
+    objects.ContainerStatus: {"lastState", "ready", "restartCount"},
     devices.DeviceClaim: {"config"},
     devices.DeviceToleration: {"tolerationSeconds"},
     devices.AllocatedDevice: {"tolerations"},

@@ -325,6 +325,7 @@ CASES += [
 CASES[-1][1][2] = merge_patch(device_slice("n1"), {"spec": {"devices": RING}})
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize(("reason", "there", "spec", "cure"), CASES, ids=[case[0] for case in CASES])
 async def test_the_cure_wakes_the_pod(
     reason: str, there: list[Json], spec: Json, cure: Callable[[Harness], Awaitable[None]]

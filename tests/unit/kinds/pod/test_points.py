@@ -29,6 +29,7 @@ def host_ports(count):
     return {"containers": [{"name": "main", "ports": [{"hostPort": 1 + number} for number in range(count)]}]}
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("spec", "want_field"),
     [

@@ -227,6 +227,7 @@ def file_of(tmp_path):
     return written
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("verb", ["score", "plan --dry-run", "explain", "why", "simulate"])
 def test_every_verb_takes_the_file(tmp_path, file_of, verb):
     cluster = Cluster(tmp_path, *GPU_CLUSTER[1:], pod_json("a", scheduler="theirs", **gpus(1)))

@@ -42,6 +42,7 @@ def count_in_the_oracle(pod):
     return positive(requests), [oracle.assumed(pod, "cpu"), oracle.assumed(pod, "memory")]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("count", [count_in_berth, count_in_the_oracle])
 def test_filters_and_scores_count_what_kube_scheduler_counts(rows, count):
     assert len(rows) >= 800

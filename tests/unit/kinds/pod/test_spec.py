@@ -5,6 +5,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from berth_server.kinds.pod.model import spec as spec_module
 from berth_server.kinds.pod.model.objects import Pod, PodSpec, PodStatus
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.kinds.pod.model.spec import PodNeeds, parse_pod
@@ -247,3 +248,46 @@ def test_the_labels_that_a_binding_adds_do_not_cause_a_second_parse(monkeypatch)
     pending = parsed(spec)
     monkeypatch.delattr("berth_server.kinds.pod.model.spec._parse")
     assert parsed(spec | {"nodeName": "n1"}, labels={"topology.kubernetes.io/zone": "a"}) is pending
+
+
+def _on_node(name):
+    named = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]}]}
+    return affinity("nodeAffinity", {"nodeSelectorTerms": [named]})
+
+
+def _claiming(*names, more=()):
+    return {"volumes": [*({"name": "data", "persistentVolumeClaim": {"claimName": name}} for name in names), *more]}
+
+
+@pytest.mark.parametrize("own", [pytest.param(_on_node, id="DaemonSet"), pytest.param(_claiming, id="StatefulSet")])
+def test_the_template_of_siblings_is_parsed_once(own, monkeypatch):
+    spec = {"topologySpreadConstraints": [SPREAD]}
+    first = parsed(spec | own("first"), labels={"index": "0"})
+    monkeypatch.delattr("berth_server.kinds.pod.model.spec._parse")
+    assert parsed(spec | own("second"), labels={"index": "1"}) != first
+
+
+@pytest.mark.parametrize(
+    "common",
+    [
+        pytest.param({"containers": [{"image": "a", "resources": {"requests": {"cpu": "1"}}}]}, id="valid"),
+        pytest.param({"containers": [{"resources": {"requests": {"cpu": "much"}}}]}, id="an earlier error"),
+        pytest.param({"tolerations": 7}, id="a later error"),
+        pytest.param({"topologySpreadConstraints": [SPREAD | {"matchLabelKeys": ["index"]}]}, id="reads labels"),
+    ],
+)
+@pytest.mark.parametrize(
+    "own",
+    [
+        pytest.param(_on_node("n1"), id="Node"),
+        pytest.param(affinity("nodeAffinity", 7), id="malformed Node"),
+        pytest.param(_claiming("a", "b", "a") | _on_node("n1"), id="claims and Node"),
+        pytest.param(_claiming("a", "", None, 7), id="unnamed claims"),
+        pytest.param(_claiming("a", more=[{"name": "e", "ephemeral": {}}, {"image": {"reference": "i"}}]), id="mixed"),
+        pytest.param(_claiming("a") | affinity("podAffinity", [{"topologyKey": "z"}] * 255), id="too costly"),
+    ],
+)
+def test_a_running_sibling_has_the_needs_and_the_error_of_a_whole_parse(common, own):
+    raw, labels = common | own, {"index": "1"}
+    whole = spec_module._Manifest(msgspec.convert(raw, PodSpec), None, "ns", "a", labels, None)
+    assert parsed(raw | {"nodeName": "n1"}, labels=labels) == spec_module._parse(whole)

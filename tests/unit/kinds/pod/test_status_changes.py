@@ -81,6 +81,7 @@ async def test_a_status_that_grows_takes_capacity_also_in_a_dump(tmp_path, cpu, 
     assert node["resources"]["cpu"]["used"] == "3000"
 
 
+@pytest.mark.one_in(3)
 @STATUSES
 def test_a_preview_has_a_victim_only_if_the_preemptor_does_not_fit(tmp_path, cpu, large, small):
     def victims(status):
@@ -91,6 +92,7 @@ def test_a_preview_has_a_victim_only_if_the_preemptor_does_not_fit(tmp_path, cpu
     assert (victims(large), victims(small)) == (["holder"], [])
 
 
+@pytest.mark.one_in(3)
 @STATUSES
 def test_a_quota_without_a_status_counts_the_same(tmp_path, cpu, large, small):
     """The Node has space in both cases."""

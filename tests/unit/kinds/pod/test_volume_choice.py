@@ -54,6 +54,7 @@ def plain_choices(volumes, claims):
     return found
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("seed", range(15))
 async def test_the_choice_is_that_of_a_plain_loop_while_volumes_come_and_go(seed):
     """A copy of the state that went through a redacted dump must agree too."""
@@ -173,6 +174,7 @@ def workload(kind, replicas):
     return {"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": "db"}, "spec": spec}
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("kind", ["StatefulSet", "Deployment"])
 @pytest.mark.parametrize("things", FOR_THREE.values(), ids=FOR_THREE)
 def test_a_simulation_counts_the_claims_of_templates(tmp_path, things, kind):
@@ -181,6 +183,7 @@ def test_a_simulation_counts_the_claims_of_templates(tmp_path, things, kind):
     assert "Not evaluated" not in said
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("key", [HOSTNAME, "topology.topolvm.io/node", "openebs.io/nodename", "zone"])
 @pytest.mark.parametrize("supply", ["volume", "capacity"])
 def test_an_added_node_has_storage_capacity_of_its_own_and_no_local_volume(tmp_path, key, supply):

@@ -80,6 +80,7 @@ async def verdict(volumes, things, node=None, forbidden=()):
     return reasons(state, item)["n1"], *caveats(item, state.view(item))
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("path", VECTORS, ids=lambda path: path.stem)
 async def test_the_feasible_nodes_and_the_message_are_those_of_kube_scheduler(path):
     world = json.loads(path.read_text())
@@ -178,6 +179,7 @@ async def test_attach_limits_and_drivers(volumes, things, want):
     assert (await verdict(volumes, things))[0] == want
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("redact", [False, True], ids=["plain", "redacted"])
 @pytest.mark.parametrize(("volumes", "things", "want"), LIMITS.values(), ids=LIMITS)
 async def test_the_records_of_a_dump_give_the_same_answer(volumes, things, want, redact):

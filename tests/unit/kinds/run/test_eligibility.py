@@ -94,7 +94,7 @@ def test_details_name_what_is_wrong() -> None:
         pytest.param(4, "5s", 0.0, 0.0, 20.0, id="its backoff, doubled twice"),
         pytest.param(5, "10s", 0.0, 0.0, 60.0, id="at most a minute"),
         pytest.param(1000, None, 0.0, 0.0, 60.0, id="a thousand attempts"),
-        pytest.param(2, "0s", 0.0, 0.0, None, id="a backoff of nothing"),
+        pytest.param(6, "0s", 0.0, 0.0, 16.0, id="0s is not set"),
         pytest.param(2, "10s", -4.0, 0.0, 6.0, id="it ended 4 s ago by its stamp"),
         pytest.param(2, "10s", 0.0, -4.0, 6.0, id="it was first seen 4 s ago"),
         pytest.param(2, "10s", 3600.0, 0.0, 10.0, id="another machine's clock is an hour ahead"),

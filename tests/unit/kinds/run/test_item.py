@@ -15,7 +15,7 @@ from berth_server.objects.item import Item, Stage
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.resources import BasePod
 from berth_server.objects.timestamps import instant, micros
-from testkit.builders import MONOTONIC, NOW, Json, ago, decoded, pod, run, workspace
+from testkit.builders import MONOTONIC, NOW, Json, ago, decoded, run, runtime_pod, workspace
 
 ENDED = "Running"
 
@@ -66,7 +66,7 @@ def test_micros(text: str | None, want: int | None) -> None:
 
 def test_a_run() -> None:
     """Every relevant field is translated."""
-    on = pod("p9", uid="pod-uid")
+    on = runtime_pod("p9", uid="pod-uid")
     thing = run(
         "r",
         namespace="team",
@@ -177,7 +177,9 @@ def test_first_seen_is_remembered(later: Json, want_seen: float) -> None:
 
 def test_a_pod() -> None:
     """Every relevant field is translated."""
-    thing = pod("p", namespace="team", uid="u", version=7, runtime="py", capacity={"gpu": "2k", "runs": 5}, node="n1")
+    thing = runtime_pod(
+        "p", namespace="team", uid="u", version=7, runtime="py", capacity={"gpu": "2k", "runs": 5}, node="n1"
+    )
     assert candidate_from(thing) == Candidate(
         uid="u",
         kind="Pod",
@@ -196,8 +198,8 @@ def test_a_pod() -> None:
 @pytest.mark.parametrize(
     "thing",
     [
-        pytest.param(pod(runtime=None), id="no label"),
-        pytest.param(pod(runtime=""), id="an empty label"),
+        pytest.param(runtime_pod(runtime=None), id="no label"),
+        pytest.param(runtime_pod(runtime=""), id="an empty label"),
         pytest.param({"kind": "Pod", "metadata": {"name": "p", "labels": None}}, id="null labels"),
     ],
 )
@@ -227,7 +229,7 @@ def test_a_pod_that_is_no_runtime_pod(thing: Json) -> None:
 )
 def test_capacity(annotations: dict[str, str], want: dict[str, int] | None) -> None:
     """Capacity is read from annotations in whole units. One invalid annotation invalidates all of it."""
-    found = candidate_from(pod(capacity=annotations))
+    found = candidate_from(runtime_pod(capacity=annotations))
     assert found is not None
     assert found.capacity == want
 
@@ -235,23 +237,25 @@ def test_capacity(annotations: dict[str, str], want: dict[str, int] | None) -> N
 @pytest.mark.parametrize(
     ("thing", "want_ready", "want_stamp"),
     [
-        pytest.param(pod(), True, NOW - SECOND, id="up"),
-        pytest.param(pod(phase="Pending"), False, NOW - SECOND, id="not running"),
-        pytest.param(pod(phase="Unknown"), False, NOW - SECOND, id="nobody knows"),
-        pytest.param(pod(ready="False"), False, NOW - SECOND, id="Ready is False"),
-        pytest.param(pod(ready="Unknown"), False, NOW - SECOND, id="Ready is Unknown"),
-        pytest.param(pod(runtimed="False"), False, NOW - SECOND, id="runtimed is not ready"),
-        pytest.param(pod(stamp=None), True, None, id="no heartbeat"),
-        pytest.param(pod(stamp="x"), True, None, id="a heartbeat that can't be read"),
-        pytest.param(pod() | {"status": None}, False, None, id="no status"),
-        pytest.param(pod() | {"status": {"phase": "Running", "conditions": None}}, False, None, id="null conditions"),
+        pytest.param(runtime_pod(), True, NOW - SECOND, id="up"),
+        pytest.param(runtime_pod(phase="Pending"), False, NOW - SECOND, id="not running"),
+        pytest.param(runtime_pod(phase="Unknown"), False, NOW - SECOND, id="nobody knows"),
+        pytest.param(runtime_pod(ready="False"), False, NOW - SECOND, id="Ready is False"),
+        pytest.param(runtime_pod(ready="Unknown"), False, NOW - SECOND, id="Ready is Unknown"),
+        pytest.param(runtime_pod(runtimed="False"), False, NOW - SECOND, id="runtimed is not ready"),
+        pytest.param(runtime_pod(stamp=None), True, None, id="no heartbeat"),
+        pytest.param(runtime_pod(stamp="x"), True, None, id="a heartbeat that can't be read"),
+        pytest.param(runtime_pod() | {"status": None}, False, None, id="no status"),
         pytest.param(
-            pod() | {"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}},
+            runtime_pod() | {"status": {"phase": "Running", "conditions": None}}, False, None, id="null conditions"
+        ),
+        pytest.param(
+            runtime_pod() | {"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}},
             False,
             None,
             id="RuntimedReady is missing",
         ),
-        pytest.param(pod() | {"spec": None}, True, NOW - SECOND, id="no spec"),
+        pytest.param(runtime_pod() | {"spec": None}, True, NOW - SECOND, id="no spec"),
     ],
 )
 def test_readiness(thing: Json, *, want_ready: bool, want_stamp: int | None) -> None:
@@ -262,7 +266,7 @@ def test_readiness(thing: Json, *, want_ready: bool, want_stamp: int | None) -> 
 
 
 def test_a_terminating_pod() -> None:
-    found = candidate_from(pod(terminating=True))
+    found = candidate_from(runtime_pod(terminating=True))
     assert found is not None
     assert found.unavailable == Availability.TERMINATING
     assert found.silent == (Availability.TERMINATING, Availability.TERMINATING)

@@ -345,7 +345,8 @@ def test_workspace_kind_and_group_may_be_left_out(value: str | None) -> None:
     ("text", "want_timeout", "want_backoff"),
     [
         pytest.param("90s", 90.0, 90.0, id="given"),
-        pytest.param("0s", None, 0.0, id="zero is no limit and no delay"),
+        pytest.param("0s", None, 1.0, id="zero is as if absent"),
+        pytest.param("0h0m0s", None, 1.0, id="zero in other units"),
         pytest.param("-5s", None, 1.0, id="negative is as if absent"),
         pytest.param("soon", None, 1.0, id="unparsable is as if absent"),
         pytest.param("", None, 1.0, id="empty is as if absent"),
@@ -403,6 +404,7 @@ SPECS = st.builds(
 )
 
 
+@pytest.mark.costly
 @given(SPECS)
 def test_any_json_has_an_answer(spec: RunSpec) -> None:
     """Parsing never raises, and the result is hashable and has valid values."""
@@ -416,6 +418,7 @@ def test_any_json_has_an_answer(spec: RunSpec) -> None:
     assert got.uncompiled_anti == 0 or got.fault is not None
 
 
+@pytest.mark.costly
 @given(SPECS)
 def test_an_unknown_value_makes_every_spec_wait(spec: RunSpec) -> None:
     """One unsupported value takes precedence over any other error."""

@@ -9,16 +9,20 @@ from typing import Final
 
 from berth_server.api.simulation import Completion, StepForecast, StepResult
 from berth_server.api.verdict import Verdict, VerdictCode
+from berth_server.inspection.simulate.forecast.new_nodes import zones_for_new_node
 from berth_server.inspection.simulate.forecast.rehearsal import Participant, Rehearsal
-from berth_server.kinds.pod.advice.rejections import OF_CLAIMS
+from berth_server.kinds.pod.advice.rejections import OF_CLAIMS, VOLUME_REACH
 from berth_server.kinds.pod.controllers.base import OwnedPod
 from berth_server.kinds.pod.controllers.eviction import BudgetModel
 from berth_server.kinds.pod.controllers.stateful_set import StatefulSetModel
 from berth_server.kinds.pod.messages import REMEDIES
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import ClaimUse
+from berth_server.kinds.pod.plugins.culprits import listed
 from berth_server.placement.cycle.admission import EXCEEDED_QUOTA
 
 COMPLETES: Final = StepForecast(Completion.COMPLETES)
+_RELAX: Final = "relax its requests or rules"
 _BUDGET: Final = "DisruptionBudget"
 
 
@@ -73,7 +77,35 @@ def of_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
     verdict = with_rejection(rehearsal, owner.result, [pod]).last
     if verdict.reason in OF_CLAIMS:  # no Node would help
         return StepForecast(Completion.STUCK, verdict, f"the Pod needs {REMEDIES[verdict.reason]}")
-    return StepForecast(Completion.STUCK, verdict, "add a Node that the Pod fits on, or relax its requests or rules")
+    return _of_unschedulable(rehearsal, pod, verdict)
+
+
+def _of_unschedulable(rehearsal: Rehearsal, pod: OwnedPod, verdict: Verdict) -> StepForecast:
+    """Advise a new Node only if the Pod would fit on it."""
+    survey, owner = rehearsal.survey, rehearsal.owners[pod]
+    if pod.item.kind != POD:
+        return StepForecast(Completion.STUCK, verdict, "add a Runtime Pod that it fits on, or lower its requests")
+    if owner.row_of(pod) is not None:
+        return StepForecast(Completion.STUCK, verdict, f"make room on the Pod's own Node, or {_RELAX}")
+    key = owner.census.key, verdict.reason
+    if key not in survey.helpful_zones:
+        survey.helpful_zones[key] = zones_for_new_node(survey, pod.item)
+    zones = survey.helpful_zones[key]
+    if not zones:
+        fix = f"the Pod needs {REMEDIES[verdict.reason]}" if verdict.reason in VOLUME_REACH else _RELAX
+        return StepForecast(Completion.STUCK, verdict, f"{fix}; one more Node like the present ones would not help")
+    anywhere = f"add a Node that the Pod fits on, or {_RELAX}"
+    in_zone = f"add a Node in zone {listed(sorted(zones), ' or ')}, or {_RELAX}"
+    return StepForecast(Completion.STUCK, verdict, anywhere if "" in zones else in_zone, public_fix=anywhere)
+
+
+def of_first_hook(result: StepResult) -> StepResult:
+    """Say why a claim, a class or a quota of the same release does not help a pre-upgrade hook."""
+    forecast = result.forecast
+    if forecast is None or not (forecast.verdict.code is VerdictCode.REFUSED or forecast.verdict.reason in OF_CLAIMS):
+        return result
+    fix = "the hook runs before the release's claims, classes and quotas; apply those it needs in an earlier release"
+    return replace(result, forecast=replace(forecast, fix=fix))
 
 
 def with_rejection(rehearsal: Rehearsal, result: StepResult, pending: Sequence[OwnedPod]) -> StepResult:
@@ -105,6 +137,20 @@ def of_eviction(rehearsal: Rehearsal, pod: OwnedPod, budgets: Sequence[BudgetMod
     cause = of_pod(rehearsal, unavailable)
     pending = "" if unavailable.node else f"{_title(unavailable)} is Pending: "
     return _stuck(_BUDGET, f"{message}; {pending}{cause.verdict.message}", cause.fix)
+
+
+def of_bare_pod(pod: OwnedPod) -> StepForecast:
+    """Explain why `kubectl drain` does not start."""
+    message = f"kubectl drain refuses to start, because {_title(pod)} has no controller"
+    return _stuck("NoController", message, "move it by hand, or drain with --force, which deletes it for good")
+
+
+def of_failing_job(name: str) -> StepForecast:
+    """Explain a Job that does not survive its evictions."""
+    message = f"Job {name} fails, because an evicted Pod counts as a failure and no retry is left"
+    return _stuck(
+        "JobFails", message, "wait for its end; give new Jobs a podFailurePolicy that ignores DisruptionTarget"
+    )
 
 
 def of_return(pod: OwnedPod) -> StepForecast:

@@ -15,14 +15,16 @@ from berth_server.inspection.simulate.forecast.rehearsal import Participant, Reh
 from berth_server.kinds.pod.controllers.base import OwnedPod
 from berth_server.kinds.pod.controllers.census import OwnerKey
 from berth_server.kinds.pod.controllers.eviction import BudgetModel, may_evict
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.budget import BUDGET
+from berth_server.objects.gang_owners import JOB, JobProgress, progress_of
 from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
 from berth_server.objects.template import TEMPLATES
-from berth_server.objects.workload import controller_name
+from berth_server.objects.workload import controller_name, owner_of
 from berth_server.placement.preemption.summary import NO_BUDGETS
 
-_NO_CONTROLLER: Final = "it has no controller, so nothing would recreate it"
+_UNKNOWN_JOB: Final = "whether its Job survives an eviction; Berth cannot see that Job"
 
 
 @dataclass
@@ -33,6 +35,7 @@ class _Move:
     pods: list[OwnedPod] = field(default_factory=list)
     bound: set[OwnedPod] = field(default_factory=set)
     ready: int = 0
+    fails_job: bool = False
     forecast: StepForecast | None = None
 
 
@@ -60,8 +63,9 @@ class DrainRehearsal:
             owner.result = replace(owner.result, name=StepName(kind, key.namespace, name), pools=[pods[0].item.pool])
             owner.is_asked_about, owner.evicted = True, [pod.item for pod in pods]
             bound = {pod for pod in owner.model.active if pod.node and (pod.node not in dead or pod in pods)}
-            self._moves.append(_Move(owner, pods, bound, sum(pod.is_available for pod in bound)))
-            async for pod in self._survey.budget.pause.each(pods):
+            move = _Move(owner, pods, bound, sum(pod.is_available for pod in bound), self._fails_job(pods))
+            self._moves.append(move)
+            async for pod in self._survey.limits.pause.each(pods):
                 self._budgets_of[pod] = [await self._budget(found) for found in self._selecting(pod.item)]
 
     async def play(self) -> None:
@@ -71,7 +75,7 @@ class DrainRehearsal:
             return
         rehearsal.evict(self._budgets_of, lambda pod: may_evict(pod, self._budgets_of[pod]))
         await rehearsal.settle()
-        async for move in self._survey.budget.pause.each(self._moves):
+        async for move in self._survey.limits.pause.each(self._moves):
             move.forecast = self._forecast(move)
             if move.forecast is not blockers.COMPLETES and move.owner.census.key.kind == "StatefulSet":
                 move.owner.model.lift_limits()
@@ -87,6 +91,17 @@ class DrainRehearsal:
             merged[result.name] = _merged(merged[result.name], result) if result.name in merged else result
         return list(merged.values())
 
+    def _job_of(self, item: Item) -> JobProgress | None:
+        return progress_of(self._survey.fork.related.get((item.kind, JOB, item.namespace, OwnerKey.of_item(item).name)))
+
+    def _fails_job(self, pods: Sequence[OwnedPod]) -> bool:
+        item = pods[0].item
+        job = self._job_of(item) if owner_of(item).is_job else None
+        if job is None or job.evictions_left is None or len(pods) <= job.evictions_left:
+            return False
+        is_of_job_set = controller_name(item).startswith("JobSet/")
+        return not (is_of_job_set and self._rehearsal.chance.assumes("whether its JobSet restarts a failed Job"))
+
     def _selecting(self, item: Item) -> list[RelatedKey]:
         fork = self._survey.fork
         keys = sorted(fork.references.keys_to(item.kind, BUDGET, item.namespace))
@@ -95,7 +110,7 @@ class DrainRehearsal:
     async def _budget(self, key: RelatedKey) -> BudgetModel:
         if key not in self._budgets:
             budget, models = self._survey.fork.related[key], []
-            async for census in self._survey.budget.pause.each(self._survey.by_namespace[budget.namespace]):
+            async for census in self._survey.limits.pause.each(self._survey.by_namespace[budget.namespace]):
                 if any(item.kind == key[0] and budget.value.selector.matches(item.labels) for item in census.live):
                     owner = await self._rehearsal.join(census.key)
                     models.append(owner.model)
@@ -105,10 +120,14 @@ class DrainRehearsal:
     def _forecast(self, move: _Move) -> StepForecast:
         rehearsal, model = self._rehearsal, move.owner.model
         for pod in move.pods:
+            if pod.item.kind == POD and not pod.item.owners:
+                return blockers.of_bare_pod(pod)
             if not pod.is_terminating:
                 return blockers.of_eviction(rehearsal, pod, self._budgets_of[pod])
             if not pod.is_gone:
                 return blockers.of_pod(rehearsal, pod)
+        if move.fails_job:
+            return blockers.of_failing_job(move.owner.census.key.name)
         if returned := self._returned(move):
             return blockers.of_return(returned)
         if self._missing(move) or sum(pod.is_available for pod in model.pods) < min(move.ready, model.wanted):
@@ -128,7 +147,7 @@ class DrainRehearsal:
     async def _result(self, move: _Move, failure: Verdict | None) -> StepResult:
         owner, count, old = move.owner, len(move.pods), move.pods[0].item
         new = self._survey.reader.kind(old).simulation.recreated(old)
-        placed = max(count - self._missing(move), 0)
+        placed = 0 if move.fails_job else max(count - self._missing(move), 0)
         nodes = [pod.node for pod in self._elsewhere(move) if pod not in move.bound]
         result = replace(
             await self._survey.placer.begun(owner.result, new),
@@ -148,9 +167,9 @@ class DrainRehearsal:
 
     def _caveats(self, owner: Participant, item: Item) -> Iterator[str]:
         if not item.pool.namespace:
-            if not item.owners:
-                yield _NO_CONTROLLER
-            elif owner.census.key.kind not in TEMPLATES:
+            if owner.census.key.kind == JOB and self._job_of(item) is None:
+                yield _UNKNOWN_JOB
+            elif item.owners and owner.census.key.kind not in TEMPLATES:
                 yield f"what the operator of a {owner.census.key.kind} does; Berth places a copy of each Pod"
             if self._survey.fork.view(item).is_forbidden(BUDGET):
                 yield NO_BUDGETS

@@ -4,19 +4,18 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-import msgspec
-
 from berth_server.api.requests import HypotheticalItem
 from berth_server.api.simulation import Completion, Step, StepForecast, StepResult
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.framework.contracts import CustomPluginError
-from berth_server.inspection.simulate.budget import LimitReachedError, limit_reached
 from berth_server.inspection.simulate.changes import Editor
 from berth_server.inspection.simulate.forecast.drain import DrainRehearsal
 from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
 from berth_server.inspection.simulate.forecast.survey import Survey
 from berth_server.inspection.simulate.forecast.upgrade import UpgradeRehearsal
+from berth_server.inspection.simulate.limits import LimitReachedError, limit_reached
 from berth_server.kinds.pod.controllers.chance import Chance
+from berth_server.kinds.pod.controllers.refusals import ALL_AT_ONCE
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.updates import IntOrPercent, Strategy, UpdatePolicy
 
@@ -24,7 +23,8 @@ _FEWEST, _USUAL, _MOST = 4, 20, 100
 """The numbers of rehearsals. The most are for a change that has always completed, but not without a wait."""
 _MAX_CYCLES: Final = 4000
 """Bounds the rehearsals of a large change by their work, so that the answer does not depend on the machine."""
-_FEW_REHEARSALS: Final = "other ties and timings; the change is too large to try enough of them"
+_OUT_OF_TIME: Final = "other ties and timings; the time ran out before enough were tried (see --timeout)"
+_TOO_LARGE: Final = "other ties and timings; the change is too large to try enough of them"
 
 
 @dataclass(frozen=True)
@@ -79,27 +79,28 @@ class Forecaster:
         if shown is not self._last or shown.number:
             shown = await self._rehearse(shown.number, self._steps, in_full=True)
         enough = _USUAL if any(ending.was_tight for ending in endings) else min(_FEWEST, _wanted(endings))
+        why_few = _OUT_OF_TIME if len(endings) < _wanted(endings) else _TOO_LARGE
         results = []
         for key, found in shown.results.items():
             result = found
             if result.passes and key in failures:
                 result = _uncertain(result, failures[key].results[key], _difference(shown.chance, failures[key].chance))
-            elif not shown.failed and len(endings) < enough:
-                result = replace(result, caveats=[*result.caveats, _FEW_REHEARSALS])
+            elif not shown.failed and len(endings) < enough and not _is_untouched(result):
+                result = replace(result, caveats=[*result.caveats, why_few])
             if key in fixes and result.forecast is not None:
-                result = replace(result, forecast=replace(result.forecast, fix=fixes[key]))
+                result = replace(result, forecast=replace(result.forecast, fix=fixes[key], public_fix=""))
             results.append(result)
         return results
 
     def _has_time(self) -> bool:
         """Keep enough for one more rehearsal, and to repeat the one that is reported."""
-        budget = self._survey.budget
-        return budget.clock.monotonic() + 4 * self._longest < budget.until
+        limits = self._survey.limits
+        return limits.clock.monotonic() + 4 * self._longest < limits.until
 
     async def _better_strategies(self, failures: Mapping[str, Ending]) -> dict[str, str]:
         """Return the mildest change of its strategy with which each stuck rollout completes, where there is one."""
         fixes: dict[str, str] = {}
-        for loosen in (_more_unavailable, _recreating):
+        for loosen in (_more_unavailable, _all_at_once):
             offers = {key: loosen(ending.results[key]) for key, ending in failures.items() if key not in fixes}
             tried = {key: offer for key, offer in offers.items() if offer is not None}
             steps = [
@@ -113,7 +114,7 @@ class Forecaster:
 
     async def _rehearse(self, number: int, steps: Sequence[Step], *, in_full: bool = False) -> Ending:
         survey, others = self._survey, list[StepResult]()
-        started = survey.budget.clock.monotonic()
+        started = survey.limits.clock.monotonic()
         await self._reset()
         rehearsal = Rehearsal(survey, _chance(number))
         for key in survey.restless:
@@ -132,7 +133,7 @@ class Forecaster:
         by_key = {result.step.field or result.name.title: result for result in results}
         cycles = rehearsal.cycles + (sum(result.items for result in others) if rehearsal.cycles else 0)
         self._last = Ending(number, by_key, rehearsal.chance, cycles, rehearsal.was_tight, failure is not None)
-        self._longest = max(self._longest, survey.budget.clock.monotonic() - started)
+        self._longest = max(self._longest, survey.limits.clock.monotonic() - started)
         return self._last
 
 
@@ -162,6 +163,11 @@ def _wanted(endings: Sequence[Ending]) -> int:
     return max(min(_MOST if is_risky else _USUAL, _MAX_CYCLES // max(cycles, 1)), _FEWEST)
 
 
+def _is_untouched(result: StepResult) -> bool:
+    """Whether an update neither replaces nor adds a Pod of the workload."""
+    return result.rollout is not None and not result.rollout.replaces_pods and result.items <= result.existing
+
+
 def _difference(one: Chance, other: Chance) -> str:
     questions = {**one.assumed, **other.assumed}
     causes = [
@@ -189,16 +195,14 @@ def _more_unavailable(stuck: StepResult) -> tuple[UpdatePolicy, str] | None:
     policy, advice = replace(policy, max_unavailable=IntOrPercent(count)), f"set maxUnavailable to {count}"
     if stuck.step.per_candidate:
         return replace(policy, max_surge=IntOrPercent(0)), f"{advice} and maxSurge to 0"
-    return (policy, advice) if count < stuck.items else None  # otherwise Recreate says more plainly what happens
+    return (policy, advice) if count < stuck.items else None  # otherwise the advice must name the outage
 
 
-def _recreating(stuck: StepResult) -> tuple[UpdatePolicy, str] | None:
+def _all_at_once(stuck: StepResult) -> tuple[UpdatePolicy, str] | None:
     policy, what = stuck.step.update, stuck.step.what
     is_deployment = isinstance(what, HypotheticalItem) and what.source.startswith("Deployment/")
     if policy is None or not is_deployment or stuck.rollout is None or not stuck.rollout.replaces_pods:
         return None
     if policy.strategy is Strategy.RECREATE:
         return None
-    spec = msgspec.json.encode(msgspec.json.decode(policy.spec) | {"strategy": None})
-    advice = "set strategy.type to Recreate, which stops the old Pods first, and rollingUpdate to null"
-    return replace(policy, strategy=Strategy.RECREATE, spec=spec), advice
+    return replace(policy, max_surge=IntOrPercent(0), max_unavailable=IntOrPercent(100, is_percent=True)), ALL_AT_ONCE

@@ -90,7 +90,7 @@ class Rehearsal:
             self._participants[key] = owner
             if census.live or any(stored.spec.template for stored in census.stored.values()):
                 self.wake(owner)
-            async for pod in self.survey.budget.pause.each(owner.model.pods):
+            async for pod in self.survey.limits.pause.each(owner.model.pods):
                 self._adopt(owner, pod)
         return self._participants[key]
 
@@ -105,14 +105,16 @@ class Rehearsal:
 
     async def remove(self, pods: Iterable[OwnedPod]) -> None:
         """Delete Pods by force."""
-        async for pod in self.survey.budget.pause.each(list(pods)):
+        async for pod in self.survey.limits.pause.each(list(pods)):
             if not pod.is_gone:
                 await self._remove(pod)
 
     async def settle(self) -> None:
         """Go on until nothing changes any more, not even after the minutes for which Pods tolerate a dead Node."""
         await self._run()
-        async for pod in self.survey.budget.pause.each(list(self.owners) if self.dead else ()):
+        if not self.dead:
+            return
+        async for pod in self.survey.limits.pause.each(list(self.owners)):
             stored = self.owners[pod].census.stored.get(pod.revision)
             if pod.node in self.dead and kubelet.leaves_dead_node(pod.item, stored):
                 await self._delete(pod)
@@ -133,7 +135,7 @@ class Rehearsal:
             if queue is self._to_schedule:
                 batch.sort(key=lambda pod: -pod.item.priority)
             for subject in batch[: self.chance.portion(len(batch))]:
-                await self.survey.budget.check()
+                await self.survey.limits.check()
                 del queue[subject]
                 await act(subject)
 
@@ -163,7 +165,7 @@ class Rehearsal:
     # --- controllers ----------------------------------------------------------------------------------------------
 
     async def _sync(self, owner: Participant) -> None:
-        step, each = owner.model.sync(self.chance), self.survey.budget.pause.each
+        step, each = owner.model.sync(self.chance), self.survey.limits.pause.each
         owner.refusal, refused = None, set()
         async for new in each(step.create):
             if new.revision not in refused and (refusal := await self._create(owner, new)):
@@ -176,7 +178,7 @@ class Rehearsal:
             self.wake(owner)
 
     async def _create(self, owner: Participant, new: NewPod) -> Verdict | None:
-        await self.survey.budget.check()
+        await self.survey.limits.check()
         is_ordinal = owner.census.key.kind == "StatefulSet"
         item = await owner.factory.make(
             new, new.slot - owner.model.policy.first_ordinal if is_ordinal else owner.created
@@ -264,7 +266,7 @@ class Rehearsal:
         self._fork.move(
             replace(bound, stage=Stage.ACTIVE, admitted=None, nominated=""), placed.candidate, placed.assumed
         )
-        self.survey.budget.placed += 1
+        self.survey.limits.placed += 1
         pod.node = self._fork.candidates[placed.candidate].name
         self._identify(pod, bound.uid)
         self._changed(pod)
@@ -274,7 +276,7 @@ class Rehearsal:
 
     async def _retry(self, freed: str = "") -> None:
         """Queue the Pods that a change may help. A busy cluster has many that wait, so each gets a cheap check."""
-        async for likeness, pods in self.survey.budget.pause.each(list(self._unschedulable.items())):
+        async for likeness, pods in self.survey.limits.pause.each(list(self._unschedulable.items())):
             pod = pods[0]
             if self.owners[pod].is_asked_about:
                 may_fit = bool(freed) or depends_on_others(pod.item)
@@ -345,7 +347,7 @@ class Rehearsal:
         pod.is_terminating = pod.is_gone = True
         self._changed(pod)
         self.unattached.pop(pod, None)
-        async for waiting in self.survey.budget.pause.each(self.chance.ranked(self.unattached)):
+        async for waiting in self.survey.limits.pause.each(self.chance.ranked(self.unattached)):
             if self._attach(waiting):
                 self._to_start[waiting] = None
         await self._retry(pod.node or pod.item.nominated)

@@ -95,8 +95,9 @@ class RehearsedScheduler:
         needed = Counter(dict(item.requests))
         for uid in fork.occupancy.ledger.items_on(candidate.uid):
             presence = fork.occupancy.where(uid)[candidate.uid]
-            for resource, amount in presence.requests if presence.priority >= item.priority else ():
-                needed[resource] += amount
+            if presence.priority >= item.priority:
+                for resource, amount in presence.requests:
+                    needed[resource] += amount
         return all(needed[name] <= candidate.capacity.get(name, needed[name]) for name, _ in item.requests)
 
     def _is_ours(self, item: Item) -> bool:

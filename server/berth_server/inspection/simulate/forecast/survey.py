@@ -1,10 +1,11 @@
 """What all rehearsals of one simulation share: the cluster as it is before the first, and the means to change it."""
 
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
-from berth_server.inspection.simulate.budget import SimulationLimits
 from berth_server.inspection.simulate.creator import Creator
+from berth_server.inspection.simulate.limits import SimulationLimits
 from berth_server.inspection.simulate.placer import Placer
 from berth_server.inspection.simulate.preemptor import Preemptor
 from berth_server.kinds.pod.controllers.census import Census, OwnerKey, take_census
@@ -14,6 +15,7 @@ from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, needs_of
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.related import Related, RelatedKey
 from berth_server.placement.context.reader import Reader
 from berth_server.state.fork import Fork
 
@@ -27,7 +29,7 @@ class Survey:
     creator: Creator
     placer: Placer
     preemptor: Preemptor
-    budget: SimulationLimits
+    limits: SimulationLimits
     always_preempts: bool
     named: Collection[str] = ()
     """The UIDs of the items that steps place."""
@@ -46,10 +48,14 @@ class Survey:
     """The names of the schedulers that are known to run."""
     admitted: dict[tuple[bytes, str, int], Item] = field(default_factory=dict)
     """A cache of new Pods, by their manifest, its field and their index."""
+    earlier: dict[RelatedKey, Related | None] = field(default_factory=dict)
+    """What the cluster has in place of the related objects of the release."""
+    helpful_zones: dict[tuple[OwnerKey, str], set[str]] = field(default_factory=dict)
+    """A cache of where a new Node would take a Pod, by its workload and the reason why it waits."""
 
     async def take(self, namespace: str = "") -> None:
         """Read the fork, or one of its namespaces."""
-        each, worst = self.budget.pause.each, Chance(distrust=1.0)
+        each, worst = self.limits.pause.each, Chance(distrust=1.0)
         async for _ in each(take_census(self.fork, self.workloads, namespace)):
             pass
         self.unwell = {node.name: node async for node in each(self.fork.candidates.values()) if is_dead(node, worst)}
@@ -67,10 +73,30 @@ class Survey:
 
         async def reset() -> None:
             for steps in resets:
-                async for _ in self.budget.pause.each(steps() or ()):
+                async for _ in self.limits.pause.each(steps() or ()):
                     pass
 
         return reset
+
+    @asynccontextmanager
+    async def before_release(self) -> AsyncIterator[None]:
+        """Take the release's claims, classes and quotas off the fork for the block."""
+        applied = {key: self.fork.related.get(key) for key in self.earlier}
+        admitted, self.admitted = self.admitted, {}
+        await self._put_related(self.earlier)
+        try:
+            yield
+        finally:
+            self.admitted = admitted
+            await self._put_related(applied)
+
+    async def _put_related(self, objects: Mapping[RelatedKey, Related | None]) -> None:
+        async for key, related in self.limits.pause.each(objects.items()):
+            if related is None:
+                self.fork.remove_related(key)
+            else:
+                self.fork.put_related(related)
+        self.fork.take_events()
 
     def _note(self, pod: Item, key: OwnerKey) -> None:
         if not pod.assigned or pod.terminating or (pod.assigned_name in self.unwell and not pod.is_daemon):

@@ -5,6 +5,8 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+import msgspec
+
 from berth_server.api.requests import HypotheticalItem
 from berth_server.api.simulation import RolloutResult, Step, StepForecast, StepName, StepResult
 from berth_server.api.verdict import Verdict
@@ -12,14 +14,17 @@ from berth_server.inspection.simulate.creator import check_replicas
 from berth_server.inspection.simulate.existing import OLD_LIMITS
 from berth_server.inspection.simulate.forecast import blockers
 from berth_server.inspection.simulate.forecast.rehearsal import Participant, Rehearsal
-from berth_server.inspection.simulate.forecast.templates import NEW, resembles
+from berth_server.inspection.simulate.forecast.templates import NEW, pod_manifest, resembles
+from berth_server.kinds.pod.controllers.base import SlottedModel
 from berth_server.kinds.pod.controllers.census import MAX_REPLICAS, OwnerKey
 from berth_server.kinds.pod.controllers.daemon_set import DaemonSetModel
+from berth_server.kinds.pod.controllers.merging import keep_omitted
 from berth_server.kinds.pod.controllers.refusals import refusal_of_update
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.simulation.changes import daemon_candidates
 from berth_server.objects.item import Item
-from berth_server.objects.updates import ReleasePhase, Strategy, UpdatePolicy
+from berth_server.objects.template import at
+from berth_server.objects.updates import IntOrPercent, ReleasePhase, Strategy, UpdatePolicy
 
 _ON_DELETE: Final = "the new template for the Pods that run; its controller does not replace them"
 _INJECTED: Final = "the containers that a webhook adds; the running Pods have more than their template"
@@ -55,7 +60,7 @@ class UpgradeRehearsal:
     async def prepare(self, steps: Sequence[Step]) -> None:
         """Find the workloads of the steps. Raises PlacementError INVALID_FIELD."""
         taken = set()
-        async for step in self._survey.budget.pause.each(steps):
+        async for step in self._survey.limits.pause.each(steps):
             assert isinstance(step.what, HypotheticalItem)
             assert step.update is not None
             key = OwnerKey.of(step.what.namespace, (step.what.source,))
@@ -74,8 +79,8 @@ class UpgradeRehearsal:
 
     async def play(self, place_others: Callable[[], Awaitable[None]], *, in_full: bool) -> None:
         """Apply the release. `in_full` also finds out whether the result of a stuck rollout would fit."""
-        rehearsal, each = self._rehearsal, self._survey.budget.pause.each
-        await self._one_by_one(ReleasePhase.BEFORE)
+        rehearsal, each = self._rehearsal, self._survey.limits.pause.each
+        await self._run_first_hooks()
         # A DaemonSet has no other Node to go to, so it gets the free capacity first, unless the timing varies.
         rollouts = sorted(self._of_phase(ReleasePhase.ROLLOUT), key=lambda rollout: not rollout.step.per_candidate)
         async for rollout in each(rollouts):
@@ -92,7 +97,9 @@ class UpgradeRehearsal:
                 rehearsal.wake(rollout.owner)
                 await rehearsal.remove(pod for pod in model.pods if not model.keeps(pod))
         await rehearsal.settle()
-        await self._one_by_one(ReleasePhase.AFTER)
+        await self._run_last_jobs()
+        for rollout in rollouts:
+            await self._delete_old_pods(rollout)
 
     async def results(self, failure: Verdict | None) -> list[StepResult]:
         """Return the result of each step. `failure` is why `play` was broken off."""
@@ -101,11 +108,47 @@ class UpgradeRehearsal:
     def _of_phase(self, phase: ReleasePhase) -> list[_Rollout]:
         return [rollout for rollout in self._rollouts if rollout.policy.phase is phase]
 
-    async def _one_by_one(self, phase: ReleasePhase) -> None:
-        for rollout in self._of_phase(phase):
+    async def _run_first_hooks(self) -> None:
+        if hooks := self._of_phase(ReleasePhase.BEFORE):
+            async with self._survey.before_release():
+                for hook in hooks:
+                    await self._run_to_end(hook)
+                    if self._survey.earlier and hook.result is not None:
+                        hook.result = blockers.of_first_hook(hook.result)
+
+    async def _run_last_jobs(self) -> None:
+        """Run the post-upgrade hooks, and then one Job of each CronJob."""
+        for hook in self._of_phase(ReleasePhase.BEFORE):
+            if hook.policy.runs_twice and hook.forecast is blockers.COMPLETES:
+                hook.forecast = hook.result = None
+                await self._run_to_end(hook)
+        for rollout in sorted(self._of_phase(ReleasePhase.AFTER), key=lambda rollout: not rollout.policy.is_hook):
+            if not rollout.policy.is_hook:
+                await self._end_earlier_jobs(rollout.template)
+            await self._run_to_end(rollout)
+
+    async def _end_earlier_jobs(self, pod: Item) -> None:
+        """The next Job of a CronJob can wait for the capacity of the last one. `pod` has the CronJob's name."""
+        async for census in self._survey.limits.pause.each(self._survey.by_namespace.get(pod.namespace, ())):
+            if any(f"CronJob/{pod.name}" in item.owners for item in census.live):
+                await self._stop(await self._rehearsal.join(census.key))
+
+    async def _delete_old_pods(self, rollout: _Rollout) -> None:
+        """Under OnDelete, a template that does not fit shows only once somebody deletes the Pods, one at a time."""
+        if rollout.forecast is not blockers.COMPLETES or not _awaits_deletion(rollout):
+            return
+        question = "whether the Pods are deleted to get the new template, as OnDelete requires"
+        if isinstance(rollout.owner.model, SlottedModel) and not self._rehearsal.chance.assumes(question):
+            rollout.policy = replace(rollout.policy, strategy=Strategy.ROLLING, max_unavailable=IntOrPercent(1))
+            rollout.forecast = None
             self._apply(rollout)
             await self._rehearsal.settle()
-            await self._end(rollout)
+            self._judge(rollout)
+
+    async def _run_to_end(self, rollout: _Rollout) -> None:
+        self._apply(rollout)
+        await self._rehearsal.settle()
+        await self._end(rollout)
 
     async def _end_jobs(self, rollouts: Sequence[_Rollout]) -> None:
         """A rollout may only be waiting for the capacity of a Job."""
@@ -121,10 +164,28 @@ class UpgradeRehearsal:
     async def _end(self, rollout: _Rollout) -> None:
         self._judge(rollout)
         rollout.result = await self._result(rollout, None)
-        rollout.owner.model.wanted = 0
-        await self._rehearsal.remove(rollout.owner.model.pods)
+        await self._stop(rollout.owner)
+
+    async def _stop(self, owner: Participant) -> None:
+        owner.model.wanted = 0
+        await self._rehearsal.remove(owner.model.pods)
+
+    def _merge(self, rollout: _Rollout) -> None:
+        """Let chance decide whether the workload keeps the placement rules that its manifest lacks."""
+        policy, census = rollout.policy, rollout.owner.census
+        if policy.is_merged or policy.is_hook or census.newest is None:
+            return
+        template = msgspec.json.decode(policy.template)
+        omitted = ", ".join(keep_omitted(at(template, "spec"), at(census.newest.spec.template, "spec")))
+        question = f"whether {census.key.name} loses its {omitted}; an upgrade keeps what was set by hand (see --helm)"
+        if omitted and not self._rehearsal.chance.assumes(question):
+            metadata = {"name": census.key.name, "namespace": census.key.namespace}
+            spec = msgspec.json.decode(policy.spec) | {"template": template}
+            rollout.what = pod_manifest({"kind": census.key.kind, "metadata": metadata, "spec": spec}, "merged")
+            rollout.policy = replace(policy, template=msgspec.json.encode(template))
 
     def _apply(self, rollout: _Rollout) -> None:
+        self._merge(rollout)
         owner, policy, step = rollout.owner, rollout.policy, rollout.step
         model, census, target = owner.model, owner.census, NEW
         if census.key.kind not in _IMMUTABLE:
@@ -144,7 +205,8 @@ class UpgradeRehearsal:
             rollout.wanted = model.wanted
             check_replicas(rollout.what, model.wanted, step.manifest_field)
         rollout.replaces = any(pod.node and pod.revision != target and not model.keeps(pod) for pod in model.active)
-        if refusal := refusal_of_update(census, policy):  # the rehearsal goes on, to tell whether the result would fit
+        # After a refusal the rehearsal goes on, to tell whether the result would fit.
+        if refusal := refusal_of_update(census, policy, self._rehearsal.chance):
             rollout.forecast = blockers.of_refusal(*refusal)
             rollout.progress = _progress(rollout, rollout.forecast.verdict)
         self._rehearsal.wake(owner)
@@ -197,7 +259,7 @@ class UpgradeRehearsal:
         """Take those of the least certain new Pod. The Pods of a StatefulSet differ in their claims."""
         placer, item = self._survey.placer, rollout.template
         new = {id(pod.item): pod.item for pod in rollout.owner.model.pods if not pod.item.uid}
-        async for item in self._survey.budget.pause.each(new.values()):
+        async for item in self._survey.limits.pause.each(new.values()):
             if not rollout.what.has_claims or placer.evaluation(item).caveats():
                 break
         return replace(await placer.begun(result, item), last=placer.certainty(item))
@@ -205,8 +267,7 @@ class UpgradeRehearsal:
     def _caveats(self, rollout: _Rollout) -> Iterator[str]:
         owner, template, survey = rollout.owner, rollout.template, self._survey
         yield from owner.factory.caveats
-        keeps_old_pods = any(pod.revision != owner.model.target for pod in owner.model.active)
-        if rollout.policy.strategy is Strategy.ON_DELETE and keeps_old_pods:
+        if _awaits_deletion(rollout) and not isinstance(owner.model, SlottedModel):
             yield _ON_DELETE
         if not owner.created or template.kind != POD:
             return
@@ -221,6 +282,14 @@ class UpgradeRehearsal:
             yield "its scheduling gates, which another controller must remove"
         if template.scheduler not in {*survey.schedulers, *survey.reader.kind(template).schedulers}:
             yield f"whether the scheduler {template.scheduler} runs; no running Pod names it"
+
+
+def _awaits_deletion(rollout: _Rollout) -> bool:
+    """Whether the release brings a new template, which its controller does not give to the Pods that run."""
+    model = rollout.owner.model
+    keeps_old_pods = any(pod.revision != model.target for pod in model.active)
+    is_new = model.target not in rollout.owner.census.stored
+    return rollout.policy.strategy is Strategy.ON_DELETE and keeps_old_pods and is_new
 
 
 def _progress(rollout: _Rollout, verdict: Verdict) -> RolloutResult:

@@ -1,7 +1,7 @@
 """Says why a Pod waits, and proposes changes that may help."""
 
 from berth_server.framework.advice import KindAdvice
-from berth_server.kinds.pod.advice import evidence, obstacles, proposals
+from berth_server.kinds.pod.advice import evidence, obstacles, proposals, wording
 
 
 class PodAdvice(KindAdvice):
@@ -10,4 +10,5 @@ class PodAdvice(KindAdvice):
     proposes = True
     obstacle = staticmethod(obstacles.obstacle)
     with_evidence = staticmethod(evidence.with_evidence)
+    ruled_out = staticmethod(wording.ruled_out)
     ladders = staticmethod(proposals.ladders)

@@ -82,7 +82,9 @@ def selector_fixes(rejections: NodeRejections) -> Iterator[Ladder]:
     rows = np.flatnonzero(rejections.of(["NodeAffinity"]) & ~rejections.besides(["NodeAffinity", _SOON]))
     rules = [rule for term in needs.nodes or () for rule in term.requirements if rule.operator is NodeOperator.IN]
     wanted = [*((key, (value,)) for key, value in needs.selector), *((rule.key, rule.values) for rule in rules)]
-    for key, values in wanted[:_ALTERNATIVES] if len(rows) else ():
+    if not len(rows):
+        return
+    for key, values in wanted[:_ALTERNATIVES]:
         if view.domains(key).values.keys().isdisjoint(values) and values[0] not in _PLATFORMS.get(key, ()):
             for label in _similar_labels(rejections, rows, key, values[0])[:_ALTERNATIVES]:
                 yield Ladder([SelectorFix(key, values[0], *label)], _selecting)

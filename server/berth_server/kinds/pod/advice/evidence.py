@@ -26,6 +26,7 @@ from berth_server.kinds.pod.volumes.facts import claim_of, drivers_on
 from berth_server.kinds.pod.volumes.slots import planned_slots, slots_of
 from berth_server.objects.advice import Cause, Mention
 from berth_server.objects.item import Item
+from berth_server.objects.plural import counted
 from berth_server.state.cluster import ClusterState
 
 _NOT_MEANT: Final = (wording.NO_RESOURCE, wording.CONTROL_PLANE, wording.OTHER_PLATFORM, *SELECTION)
@@ -107,12 +108,12 @@ def _of_node(rejections: NodeRejections, row: int, reason: str) -> Iterator[str]
     node = view.pool.candidates()[row]
     if reason in CAPACITY and any(lack.resource == PODS for lack in rejections.lacks(row)):
         limit = (node.capacity or {}).get(PODS, 0)
-        yield f"{node.name} has reached its limit of {limit} Pod{'s' * (limit != 1)}, the kubelet's maxPods."
+        yield f"{node.name} has reached its limit of {counted(limit, 'Pod')}, the kubelet's maxPods."
     elif reason == "TooManyVolumes" and (drivers := drivers_on(view, node.name)):
         wanted = slots_of(view, (*needs.claims, *needs.disks)) | planned_slots(rejections.item, view)
         for driver in sorted({slot.driver for slot in wanted} & drivers.limits.keys()):
             limit = drivers.limits[driver]
-            yield f"{node.name} can attach at most {limit} volume{'s' * (limit != 1)} of {driver}."
+            yield f"{node.name} can attach at most {counted(limit, 'volume')} of {driver}."
     elif reason == TAINT:
         if any(taint.key == _UNINITIALIZED for taint in rejections.taints(row)):
             yield "The cloud controller manager removes that taint: check that it runs."
@@ -135,7 +136,8 @@ def _origins(rejections: NodeRejections, lack: Lack) -> Iterator[str]:
     if source and source.is_limit and units not in defaults.values():
         yield f"Its {source.title} requests {shown}, which is its limit: a missing request defaults to the limit."
     elif source:
-        yield f"Its {source.title} requests {shown}{', which the Pod keeps while it runs' * source.is_init}."
+        kept = ", which the Pod keeps while it runs" if source.is_init else ""
+        yield f"Its {source.title} requests {shown}{kept}."
     is_defaulted = resource in routing_of(item).defaulted
     for name, default in defaults.items():
         if is_defaulted or default == units:

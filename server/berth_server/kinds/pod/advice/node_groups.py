@@ -33,10 +33,11 @@ def like(view: View, row: int, keys: Iterable[str]) -> str:
     node = view.pool.candidates()[row]
     labels, group = node.labels or {}, node_group_of(node)
     traits = [labels[key] for key in _INSTANCE_TYPES if labels.get(key)][:1]
-    for key in sorted((labels.keys() & keys) - {HOSTNAME, *_INSTANCE_TYPES}) if group else ():
-        values = view.domains(key).codes
-        if (values != values[row]).any() and labels[key] != group:
-            traits.append(f"{key}={labels[key]}")
+    if group:
+        for key in sorted((labels.keys() & keys) - {HOSTNAME, *_INSTANCE_TYPES}):
+            values = view.domains(key).codes
+            if (values != values[row]).any() and labels[key] != group:
+                traits.append(f"{key}={labels[key]}")
     where = f"in node group {group}" if group else f"like {node.name}"
     return f"{where} ({', '.join(traits)})" if traits else where
 

@@ -27,6 +27,7 @@ from berth_server.kinds.pod.volumes.facts import CLAIM, SELECTED_NODE, ClaimFact
 from berth_server.kinds.pod.volumes.objects import StorageClass
 from berth_server.objects.advice import ClaimFix, Remedy, RemedyKind
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.plural import counted
 from berth_server.objects.related import Related
 
 _MAX_ADDED: Final = 5000
@@ -86,7 +87,8 @@ def _additions(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladde
     if shortage.domain is not None:
         key, value = shortage.domain
         of_group = rejections.view.domains(key)
-        against += 3 * (of_group.codes[rows] != of_group.values.get(value, -2))  # the group's domain comes first
+        is_elsewhere = of_group.codes[rows] != of_group.values.get(value, -2)
+        against[is_elsewhere] += 3  # the group's domain comes first
     rows = rows[np.argsort(against, kind="stable")]
     keys = {rule.topology_key for rule in rejections.needs.spreads}
     affinities = rejections.needs.affinities
@@ -105,7 +107,7 @@ def _additions(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladde
 
 def _added(like: str, described: str, counts: Sequence[int]) -> Proposal:
     count = counts[-1]
-    return Proposal(Remedy(RemedyKind.ADD, f"{count} more Node{'s' * (count > 1)} {described}", like=like, count=count))
+    return Proposal(Remedy(RemedyKind.ADD, f"{counted(count, 'more Node')} {described}", like=like, count=count))
 
 
 def _claim_fixes(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladder]:

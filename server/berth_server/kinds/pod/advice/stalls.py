@@ -1,17 +1,14 @@
-"""The causes that are not about fitting: the kubelet, a provisioner, a scheduler or a controller has yet to act."""
+"""The causes that are not about fitting: a provisioner, a scheduler or a controller has yet to act."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from berth_server.kinds.pod.advice.wording import conditions_of
 from berth_server.kinds.pod.devices.pod_claims import pod_claims
 from berth_server.kinds.pod.devices.reasons import WORDS, DeviceRefusal
 from berth_server.kinds.pod.devices.stored import ResourceClaim
 from berth_server.kinds.pod.model.controllers import SUSPENDED
 from berth_server.kinds.pod.model.disks import DRIVER_OF_PLUGIN
-from berth_server.kinds.pod.model.node import facts_of
-from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.model.pod import INIT_RUNNING, routing_of
+from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, needs_of
 from berth_server.kinds.pod.plugins.culprits import listed, term_text
 from berth_server.kinds.pod.plugins.nodes import selected, tolerated
@@ -23,31 +20,11 @@ from berth_server.kinds.pod.volumes.facts import claim_of
 from berth_server.objects.advice import REFUSED, Cause
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
-from berth_server.objects.workload import revision_name
 from berth_server.state.view import View
 
 PROVISIONING: Final = "ClaimProvisioning"
 SCHEDULER_SILENT: Final = "SchedulerSilent"
 SCHEDULER_MESSAGE: Final = "SchedulerMessage"
-
-
-def stalled(item: Item, view: View) -> Cause | None:
-    """Return what a Pod waits for although it is bound, or fits."""
-    return _on_its_node(item, view) if item.assigned else _provisioning(item, view)
-
-
-def is_stalled(item: Item) -> bool:
-    """Whether a running Pod waits for a resize."""
-    return item.kind == POD and item.status.stall is not None and item.phase == "Running" and not item.terminating
-
-
-def trouble_of(item: Item) -> str:
-    """Return what is wrong with a Pod that does not count as Pending, or ""."""
-    if item.phase == "Failed":
-        return "Failed"
-    if item.terminating:
-        return "terminating"
-    return "Running but not ready" if item.phase == "Running" and item.unready else ""
 
 
 def unserved(item: Item) -> Cause | None:
@@ -123,58 +100,8 @@ def _usage(quotas: Mapping[str, JSON]) -> Iterator[str]:
             yield f"ResourceQuota {name} has used {listed(limits, most=8)}."
 
 
-def _on_its_node(item: Item, view: View) -> Cause | None:
-    stall, name = routing_of(item).stall, item.assigned_name
-    if item.phase == "Failed":
-        return _failed(item)
-    if item.terminating:
-        return _terminating(item, view)
-    if stall is None and item.phase not in ("", "Pending"):
-        return None
-    facts = [stall.message] if stall and stall.message else []
-    if stall is not None and item.phase == "Running":
-        return Cause(stall.reason, f"its resize on {name} is {stall.reason.lower()}", facts)
-    node = view.candidate_named(name)
-    if node is None and len(view.columns):
-        return Cause("NodeGone", f"it is bound to {name}, which does not exist", summary="bound to a Node that is gone")
-    if stall is None:
-        clause = f"it is bound to {name}, whose kubelet has not started it"
-        facts = [] if node is None else list(conditions_of(node))
-        return Cause("NotStarted", clause, facts, summary="bound, but not started by the kubelet", public=clause)
-    state = "has not finished" if stall.reason == INIT_RUNNING else f"is in {stall.reason}"
-    if stall.last_exit:
-        facts.append(f"Its last exit code was {stall.last_exit}.")
-    if stall.last_exit or stall.reason == INIT_RUNNING:
-        facts.append(f"See `kubectl logs {item.name} -c {stall.container} -n {item.namespace}`.")
-    container = f"{'init ' * (stall.is_init or stall.reason == INIT_RUNNING)}container {stall.container}".rstrip()
-    clause = f"it is on {name}, and its {container} {state}"
-    return Cause(stall.reason, clause, facts, summary=f"bound, but a container {state}")
-
-
-def _failed(item: Item) -> Cause:
-    stall = routing_of(item).stall
-    if stall is None:
-        fact = f"See `kubectl logs {item.name} --all-containers -n {item.namespace}`."
-        return Cause("Terminal", f"it ended on {item.assigned_name}", [fact])
-    clause = f"it ended on {item.assigned_name} with {stall.reason}"
-    return Cause(stall.reason, f"{clause}: {stall.message}" if stall.message else clause)
-
-
-def _terminating(item: Item, view: View) -> Cause:
-    name = item.assigned_name
-    node, clause = view.candidate_named(name), f"it is terminating on {name}"
-    facts = ["It stays until its kubelet has stopped it and its metadata.finalizers are empty."]
-    if revision_name(item).startswith("StatefulSet/"):
-        facts.append("Its StatefulSet creates no replacement until then.")
-    if node is None or not any(condition.startswith("Ready=Unknown") for condition in facts_of(node).conditions):
-        return Cause("Terminating", clause, [*facts, *(conditions_of(node) if node else ())], public=clause)
-    advice = f"Bring {name} back or, only if its machine is shut down, run `kubectl delete node {name}`."
-    return Cause(
-        "Terminating", f"{clause}, which is unreachable", [*conditions_of(node), *facts, advice], public=clause
-    )
-
-
-def _provisioning(item: Item, view: View) -> Cause | None:
+def provisioning(item: Item, view: View) -> Cause | None:
+    """Return the cause of a Pod that fits, and waits for a new volume."""
     for use in needs_of(item).claims:
         claim = claim_of(view, use)
         storage_class = None if claim is None else waiting_class(view, claim)

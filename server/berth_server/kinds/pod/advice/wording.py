@@ -32,6 +32,7 @@ from berth_server.kinds.pod.volumes.facts import claim_of, volume_of
 from berth_server.kinds.pod.volumes.templates import existing_claims
 from berth_server.objects.advice import Cause
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.plural import counted
 from berth_server.state.view import Rows
 
 NO_RESOURCE: Final = "ResourceNotOffered"
@@ -186,10 +187,16 @@ def cause(rejections: NodeRejections, last: RuledOut, row: int, earlier: Sequenc
 
 def _other(rejections: NodeRejections, some: RuledOut) -> str:
     """Return a sentence about Nodes that were ruled out before the cause."""
-    nodes, values = f"{some.nodes} other Node{'s' * (some.nodes > 1)}", _values(some)
+    nodes, values = counted(some.nodes, "other Node"), _values(some)
     if plugin := _custom_plugin(rejections, some.reason):
         return f"{nodes} {values['are']} rejected by plugin {plugin} ({some.reason})."
     return f"{nodes} {_WORDS.get(some.reason, _DEFAULT).ruled_out.format_map(values)}."
+
+
+def ruled_out(reason: str, count: int) -> str:
+    """Return what follows `2 Nodes` for a filter's reason, or "" if only kube-scheduler's phrase describes it."""
+    words = _WORDS.get(reason, _DEFAULT).ruled_out
+    return "" if words == _DEFAULT.ruled_out else words.format_map(_values(RuledOut(reason, count)))
 
 
 def _custom_plugin(rejections: NodeRejections, reason: str) -> str:

@@ -3,7 +3,7 @@
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import NamedTuple
 
 from typing_extensions import override
@@ -11,12 +11,12 @@ from typing_extensions import override
 from berth_server.kinds.pod.controllers.chance import Chance
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.objects.updates import Strategy, UpdatePolicy
 
 
-@dataclass(eq=False, slots=True)
-class OwnedPod:
+class OwnedPod(Mutable, eq=False):
     """A Pod as its controller sees it. Call `ControllerModel.observe` after each change."""
 
     item: Item
@@ -101,7 +101,7 @@ class ControllerModel(ABC):
 
     @property
     def is_complete(self) -> bool:
-        """Whether `kubectl rollout status` would end."""
+        """Whether `kubectl rollout status` would end. Follows `DeploymentComplete`."""
         return self.updated == self.wanted == len(self.active)
 
     def awaited(self) -> OwnedPod | None:
@@ -115,7 +115,7 @@ class ControllerModel(ABC):
         return is_outdated and self.policy.strategy is Strategy.ON_DELETE
 
     def _surplus(self, pods: list[OwnedPod], size: int, chance: Chance) -> list[OwnedPod]:
-        """Return those of the Pods that a ReplicaSet of this size deletes."""
+        """Return those of the Pods that a ReplicaSet of this size deletes. Follows `getPodsToDelete`."""
         if len(pods) <= size:
             return []
         on_node = Counter(pod.node for pod in self.active)

@@ -22,8 +22,10 @@ from berth_server.kinds.pod.model.stored import StoredController
 from berth_server.kinds.pod.plugins.nodes import selected
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related
+from berth_server.objects.selectors import Selector
 from berth_server.objects.template import REVISION_LABEL, at, no_complaint
 from berth_server.objects.updates import REPLICA_SETS, IntOrPercent, Strategy, UpdatePolicy, update_of
+from berth_server.objects.workload import direct_owner
 from berth_server.state.cluster import ClusterState
 
 MAX_REPLICAS: Final = 50_001
@@ -43,7 +45,7 @@ class OwnerKey(NamedTuple):
     @classmethod
     def of(cls, namespace: str, owners: tuple[str, ...]) -> "OwnerKey":
         """`owners` are like `Item.owners`."""
-        owner = next((owner for owner in owners if owner.startswith("Deployment/")), owners[-1])
+        owner = next((owner for owner in owners if owner.startswith("Deployment/")), direct_owner(owners))
         kind, _, name = owner.partition("/")
         return cls(namespace, kind, name)
 
@@ -61,6 +63,8 @@ class Census:
     items: list[Item] = field(default_factory=list)
     """Also those that have ended."""
     controllers: list[Related] = field(default_factory=list)
+    idle_selector: Selector | None = None
+    """That of an empty ReplicaSet. Nothing else is known of a Deployment with 0 replicas."""
 
     @cached_property
     def live(self) -> list[Item]:
@@ -73,6 +77,12 @@ class Census:
         """By the revision of their template, in the order of `controllers`."""
         decoded = (msgspec.json.decode(related.controller, type=StoredController) for related in self.controllers)
         return {self._revision_of_stored(controller): controller for controller in decoded}
+
+    @property
+    def newest(self) -> StoredController | None:
+        """The controller with the latest template, unless that is being deleted."""
+        present = (stored for stored in self.stored.values() if stored.spec.selector or stored.spec.template)
+        return max(present, key=lambda stored: stored.serial, default=None)
 
     @cached_property
     def by_revision(self) -> dict[str, list[Item]]:
@@ -93,10 +103,10 @@ class Census:
         """Identify the template of an item. Each Pod of a Job or of an operator may have its own."""
         if self.key.kind in _SLOTTED:
             return item.labels.get(REVISION_LABEL) or next(iter(self.stored), _STORED)
-        return item.owners[-1] if self.key.kind in ("Deployment", *REPLICA_SETS) else item.uid
+        return direct_owner(item.owners) if self.key.kind in ("Deployment", *REPLICA_SETS) else item.uid
 
     def revision_with(self, template: bytes) -> str:
-        """Return the revision that is known to have this template of a manifest, or ""."""
+        """Return the revision that is known to have this template of a manifest, or "". Follows `FindNewReplicaSet`."""
         digest = revisions.revision_of(msgspec.json.decode(template)) if self.controllers else ""
         pairs = zip(self.stored, self.controllers, strict=True)
         return next((revision for revision, related in pairs if digest and related.revision == digest), "")
@@ -149,12 +159,12 @@ class Census:
         # Nothing shows that a rollout is under way, unless the Deployment has annotated its ReplicaSet.
         is_paused = newest is None or newest.desired is None
         policy = UpdatePolicy(Strategy.ROLLING, surge, IntOrPercent(max(unavailable, 0)), is_paused=is_paused)
-        sets = {revision: SetSize(size, wanted, allowed) for revision, size in sizes.items()}
+        sets = {revision: SetSize(size, wanted, allowed) for revision, size in sizes.items() if size}
         return DeploymentModel(policy, wanted, target, sets)
 
     def _revision_of_stored(self, stored: StoredController) -> str:
         if self.key.kind not in _SLOTTED:
-            return stored.owners[-1]
+            return direct_owner(stored.owners)
         if stored.status.update_revision:
             return stored.status.update_revision
         for item in self.live:
@@ -174,6 +184,7 @@ class Census:
         return OwnedPod(item, self.revision_of(item), slot, node, has_started, is_ready, item.terminating)
 
     def _slot(self, item: Item, node: str, state: ClusterState) -> int:
+        """Follows `getOrdinal` and `GetTargetNodeName`."""
         if self.key.kind == "StatefulSet":
             ordinal = item.name.rpartition("-")[2]
             return int(ordinal) if ordinal.isdecimal() else self.live.index(item)
@@ -213,10 +224,12 @@ def take_census(state: ClusterState, found: dict[OwnerKey, Census], namespace: s
         census = census_of(OwnerKey.of_item(item))
         census.items.append(item)
         if item.owners and item.kind == POD:
-            of_direct_owner[item.namespace, item.owners[-1]] = census
+            of_direct_owner[item.namespace, direct_owner(item.owners)] = census
         yield
     for related in [related for related in state.related.values() if namespace in ("", related.namespace)]:
         if related.controller and (owners := msgspec.json.decode(related.controller, type=_Owners).owners):
-            known = of_direct_owner.get((related.namespace, owners[-1]))
+            known = of_direct_owner.get((related.namespace, direct_owner(owners)))
             (known or census_of(OwnerKey.of(related.namespace, owners))).controllers.append(related)
+        elif related.parent is not None and related.parent.kind == "Deployment":
+            census_of(OwnerKey(related.namespace, "Deployment", related.parent.name)).idle_selector = related.value
         yield

@@ -1,4 +1,8 @@
-"""The model of a DaemonSet. A slot is the row of a Node."""
+"""The model of a DaemonSet. A slot is the row of a Node.
+
+A sync first gives each Node the Pods that it should have. Only then does a rolling update take its next step: with a
+surge it starts new Pods beside old ones, and without one it deletes old Pods, which a later sync replaces.
+"""
 
 from collections.abc import Iterable
 
@@ -8,15 +12,21 @@ from berth_server.kinds.pod.controllers.base import NewPod, NextStep, OwnedPod, 
 from berth_server.kinds.pod.controllers.chance import Chance
 from berth_server.objects.updates import Strategy
 
+_PodsByNode = dict[int, list[OwnedPod]]
+"""The Pods that are not terminating, for each Node on which something goes on."""
+
 
 class DaemonSetModel(SlottedModel):
-    """Call `select` after `apply`."""
+    """Keeps one Pod on each selected Node. Call `select` after `apply`."""
 
     _selected: frozenset[int] = frozenset()
     _allowed: frozenset[int] = frozenset()
 
     def select(self, rows: Iterable[int], allowed: Iterable[int]) -> None:
-        """Set the Nodes that get a Pod, and those on which one may stay: a NoSchedule taint removes none."""
+        """Set the Nodes that get a Pod, and those on which one may stay: a NoSchedule taint removes none.
+
+        Follows `NodeShouldRunDaemonPod`.
+        """
         self._selected, self._allowed = frozenset(rows), frozenset(allowed)
         self.wanted = len(self._selected)
         self._classify({*self._by_slot, *self._selected})
@@ -24,32 +34,49 @@ class DaemonSetModel(SlottedModel):
     @property
     @override
     def limits(self) -> tuple[int, int]:
+        """Follows `updatedDesiredNodeCounts`."""
         if self.policy.strategy is not Strategy.ROLLING:
             return 0, 0
         surge = self.policy.max_surge.of(self.wanted, round_up=True)
-        return surge, self.policy.max_unavailable.of(self.wanted, round_up=True) or int(not surge)
+        unavailable = self.policy.max_unavailable.of(self.wanted, round_up=True)
+        if not surge and not unavailable:
+            return 0, 1
+        return surge, unavailable
 
     @property
     @override
     def is_complete(self) -> bool:
+        """Follows `updateDaemonSetStatus`."""
         # The status describes the oldest Pod of each Node, even while it terminates.
         return not self._outdated and self._selected.isdisjoint(self._unsettled)
 
     @override
     def sync(self, chance: Chance) -> NextStep:
-        busy = {
-            slot: [pod for pod in self._by_slot[slot] if not pod.is_terminating] for slot in sorted(self._unsettled)
-        }
-        surge, unavailable = self.limits
-        # Without a surge, a new Pod waits until the old one is gone.
-        empty = [slot for slot, pods in busy.items() if not (pods if surge else self._by_slot[slot])]
+        """Follows `updateDaemonSet`."""
+        busy = {slot: self._active_on(slot) for slot in sorted(self._unsettled)}
+        step = self._manage(busy, chance)
+        if step.create or step.delete or self.policy.strategy is not Strategy.ROLLING:
+            return step
+        max_surge, max_unavailable = self.limits
+        if max_surge:
+            return self._start_beside_old(busy, max_surge, chance)
+        return self._delete_old(busy, max_unavailable, chance)
+
+    def _active_on(self, slot: int) -> list[OwnedPod]:
+        return [pod for pod in self._by_slot[slot] if not pod.is_terminating]
+
+    def _manage(self, busy: _PodsByNode, chance: Chance) -> NextStep:
+        """Create the missing Pods, and delete the superfluous ones. Follows `manage`."""
+        max_surge, _ = self.limits
+        empty = [slot for slot, pods in busy.items() if not pods]
+        if not max_surge:  # a new Pod waits until the old one is gone
+            empty = [slot for slot in empty if not self._by_slot[slot]]
         create = [NewPod(self.target, slot) for slot in chance.raced(empty) if self._is_wanted(slot)]
         delete = [pod for slot, pods in busy.items() for pod in self._superfluous(slot, pods)]
-        if create or delete or self.policy.strategy is not Strategy.ROLLING:
-            return NextStep(create, delete)
-        return self._surge(busy, surge, chance) if surge else self._replace(busy, unavailable, chance)
+        return NextStep(create, delete)
 
     def _superfluous(self, slot: int, pods: list[OwnedPod]) -> list[OwnedPod]:
+        """A Node keeps its oldest Pod or, during a surge, one old and one new Pod. Follows `podsShouldBeOnNode`."""
         if slot not in self._allowed:
             return pods
         if not self.policy.max_surge.amount:
@@ -57,33 +84,46 @@ class DaemonSetModel(SlottedModel):
         new = [pod for pod in pods if pod.revision == self.target]
         old = [pod for pod in pods if pod.revision != self.target]
         is_replaced = new and old and (new[0].is_available or not old[0].is_ready)
-        return new[1:] + (old if is_replaced else old[1:])
+        if is_replaced:
+            return new[1:] + old
+        return new[1:] + old[1:]
 
-    def _replace(self, busy: dict[int, list[OwnedPod]], limit: int, chance: Chance) -> NextStep:
-        """A Node counts as unavailable while it has a terminating Pod, even if it is to get no new one."""
-        unavailable = sum(not (pods and pods[0].is_available) for pods in busy.values())
+    def _delete_old(self, busy: _PodsByNode, max_unavailable: int, chance: Chance) -> NextStep:
+        """Delete all broken old Pods, and working ones up to the limit. Follows `rollingUpdate` without a surge."""
+        # A Node counts as unavailable while it has a terminating Pod, even if it is to get no new one.
+        unavailable = [slot for slot, pods in busy.items() if not pods or not pods[0].is_available]
         old = self._lone_old_pods(busy)
         broken = [pod for pod in old if not pod.is_available]
-        return NextStep(delete=broken + self._next(old, limit - unavailable, chance))
+        working = self._pick_working(old, max_unavailable - len(unavailable), chance)
+        return NextStep(delete=broken + working)
 
-    def _surge(self, busy: dict[int, list[OwnedPod]], limit: int, chance: Chance) -> NextStep:
-        surging = sum(len(pods) > 1 for pods in busy.values())
+    def _start_beside_old(self, busy: _PodsByNode, max_surge: int, chance: Chance) -> NextStep:
+        """Give successors to all broken old Pods, and to working ones up to the limit. Follows `rollingUpdate`."""
+        surging = [slot for slot, pods in busy.items() if len(pods) > 1]
         old = self._lone_old_pods(busy)
         wanted = [pod for pod in old if self._is_wanted(pod.slot)]
-        replaced = [pod for pod in wanted if not pod.is_available] + self._next(wanted, limit - surging, chance)
         unwanted = [pod for pod in old if not self._is_wanted(pod.slot)]
-        return NextStep([NewPod(self.target, pod.slot) for pod in replaced], unwanted)
+        broken = [pod for pod in wanted if not pod.is_available]
+        working = self._pick_working(wanted, max_surge - len(surging), chance)
+        successors = [NewPod(self.target, pod.slot) for pod in broken + working]
+        return NextStep(create=successors, delete=unwanted)
 
-    def _lone_old_pods(self, busy: dict[int, list[OwnedPod]]) -> list[OwnedPod]:
-        return [pods[0] for pods in busy.values() if len(pods) == 1 and pods[0].revision != self.target]
+    def _lone_old_pods(self, busy: _PodsByNode) -> list[OwnedPod]:
+        """Return the old Pods that have no successor yet. Follows `findUpdatedPodsOnNode`."""
+        lone = [pods[0] for pods in busy.values() if len(pods) == 1]
+        return [pod for pod in lone if pod.revision != self.target]
 
-    def _next(self, old: list[OwnedPod], count: int, chance: Chance) -> list[OwnedPod]:
-        """Return available old Pods. The controller takes the Nodes in no particular order."""
+    def _pick_working(self, old: list[OwnedPod], count: int, chance: Chance) -> list[OwnedPod]:
+        """Pick available old Pods, of `old` and of the quiet Nodes. The controller takes the Nodes in no order."""
         if count <= 0:
             return []
-        slots = sorted([*self._outdated, *(pod.slot for pod in old if pod.is_available)])
-        chosen = [slots.pop(chance.one_of(range(len(slots)))) for _ in slots[:count]]
-        return [pod for slot in chosen for pod in self._by_slot[slot] if pod.is_available]
+        of_busy_nodes = [pod.slot for pod in old if pod.is_available]
+        slots = sorted([*self._outdated, *of_busy_nodes])
+        picked = []
+        for _ in range(min(count, len(slots))):
+            slot = slots.pop(chance.one_of(range(len(slots))))
+            picked += [pod for pod in self._by_slot[slot] if pod.is_available]
+        return picked
 
     @override
     def _is_wanted(self, slot: int) -> bool:

@@ -1,17 +1,16 @@
 """The model of a Deployment and its ReplicaSets. Each revision is one ReplicaSet."""
 
 from collections import Counter
-from dataclasses import dataclass
 
 from typing_extensions import override
 
 from berth_server.kinds.pod.controllers.base import ControllerModel, NewPod, NextStep, OwnedPod
 from berth_server.kinds.pod.controllers.chance import Chance
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.updates import Strategy, UpdatePolicy
 
 
-@dataclass(frozen=True, slots=True)
-class SetSize:
+class SetSize(Frozen):
     """The replicas of a ReplicaSet, and what its Deployment wanted and allowed when it last scaled it."""
 
     size: int
@@ -29,6 +28,7 @@ class DeploymentModel(ControllerModel):
     @property
     @override
     def limits(self) -> tuple[int, int]:
+        """Follows `ResolveFenceposts`."""
         if self.policy.strategy is not Strategy.ROLLING:
             return 0, 0
         surge = self.policy.max_surge.of(self.wanted, round_up=True)
@@ -43,6 +43,7 @@ class DeploymentModel(ControllerModel):
 
     @override
     def sync(self, chance: Chance) -> NextStep:
+        """Follows `syncDeployment` and `manageReplicas`."""
         has_scaled = self._scale()
         while has_scaled and chance.is_early():  # the ReplicaSets lag behind
             has_scaled = self._scale()
@@ -56,7 +57,10 @@ class DeploymentModel(ControllerModel):
         return NextStep(chance.raced(create), delete, has_scaled)
 
     def _scale(self) -> bool:
-        """Resize the ReplicaSets once. Return whether one has changed."""
+        """Resize the ReplicaSets once. Return whether one has changed.
+
+        Follows `syncDeployment` and `isScalingEvent`.
+        """
         before = dict(self._sets)
         if self.policy.is_paused or any(known.desired != self.wanted for known in before.values()):
             self._follow_replicas()
@@ -67,7 +71,10 @@ class DeploymentModel(ControllerModel):
         return self._sets != before
 
     def _follow_replicas(self) -> None:
-        """A change of `replicas` goes to the ReplicaSets that have Pods, before a new template is looked at."""
+        """A change of `replicas` goes to the ReplicaSets that have Pods, before a new template is looked at.
+
+        Follows `scale`.
+        """
         if len(self._sets) == 1:
             (only,) = self._sets
             if self._size(only) != self.wanted:
@@ -76,6 +83,7 @@ class DeploymentModel(ControllerModel):
             self._scale_in_proportion()
 
     def _scale_in_proportion(self) -> None:
+        """Follows `scale` and `GetReplicaSetProportion`."""
         allowed = self._allowed if self.wanted else 0
         left = allowed - self._total
         bounded = min if left > 0 else max
@@ -93,12 +101,14 @@ class DeploymentModel(ControllerModel):
             self._resize(revision, size)
 
     def _recreate(self) -> None:
+        """Follows `rolloutRecreate`."""
         for revision in self._old:
             self._resize(revision, 0)
         if all(pod.revision == self.target for pod in self.pods):
             self._resize(self.target, self.wanted)
 
     def _roll(self) -> None:
+        """Follows `reconcileNewReplicaSet` and `reconcileOldReplicaSets`."""
         size = self._size(self.target)
         grown = min(size + max(self._allowed - self._total, 0), self.wanted)
         if grown != size:
@@ -112,6 +122,7 @@ class DeploymentModel(ControllerModel):
         self._shrink_old(available.total() - needed, down_to=Counter())
 
     def _shrink_old(self, count: int, down_to: Counter[str]) -> None:
+        """Follows `cleanupUnhealthyReplicas` and `scaleDownOldReplicaSetsForRollingUpdate`."""
         for revision in self._old:
             removed = min(count, self._size(revision) - down_to[revision])
             if removed > 0:
@@ -119,6 +130,7 @@ class DeploymentModel(ControllerModel):
                 count -= removed
 
     def _resize(self, revision: str, size: int) -> None:
+        """Follows `scaleReplicaSet`."""
         self._sets[revision] = SetSize(size, self.wanted, self._allowed)
         if size <= 0:
             del self._sets[revision]

@@ -11,6 +11,7 @@ class BudgetModel:
     """One budget, with the models of the workloads whose Pods it selects. Build it before any of them changes."""
 
     def __init__(self, name: str, budget: Budget, workloads: Sequence[ControllerModel]) -> None:
+        """Follows `getExpectedPodCount`."""
         self.name = name
         self.budget = budget
         self._workloads = workloads
@@ -24,23 +25,26 @@ class BudgetModel:
 
     @property
     def pods(self) -> list[OwnedPod]:
-        """The Pods that it selects now."""
+        """The Pods that it selects now. Follows `getPodsForPdb`."""
         selects = self.budget.selector.matches
         return [pod for workload in self._workloads for pod in workload.active if selects(pod.item.labels)]
 
     @property
     def healthy(self) -> int:
-        """The number of its Pods that are available."""
+        """The number of its Pods that are available. Follows `countHealthyPods`."""
         return sum(pod.is_available for pod in self.pods)
 
     def allows(self, pod: OwnedPod) -> bool:
-        """Whether a Pod that has started may be evicted."""
+        """Whether a Pod that has started may be evicted. Follows `EvictionREST.Create` and `checkAndDecrement`."""
         healthy = self.healthy
         if not pod.is_ready and (self.budget.evicts_unready or 0 < self.needed <= healthy):
-            return True
+            return True  # an unready Pod uses none of the budget
         return healthy > self.needed and not self.budget.is_failing
 
 
 def may_evict(pod: OwnedPod, budgets: Sequence[BudgetModel]) -> bool:
-    """Whether the Eviction API deletes a Pod that these budgets select. It refuses any Pod that has several."""
+    """Whether the Eviction API deletes a Pod that these budgets select. It refuses any Pod that has several.
+
+    Follows `EvictionREST.Create` and `canIgnorePDB`.
+    """
     return not pod.has_started or not budgets or (len(budgets) == 1 and budgets[0].allows(pod))

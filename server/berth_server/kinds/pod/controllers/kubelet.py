@@ -7,7 +7,8 @@ from berth_server.kinds.pod.controllers.chance import Chance
 from berth_server.kinds.pod.model.disks import InlineDisk
 from berth_server.kinds.pod.model.node import NODES, facts_of
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.model.pod import INIT_RUNNING, routing_of
+from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.kinds.pod.model.readiness import INIT_RUNNING
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.model.stored import StoredController
 from berth_server.kinds.pod.model.taints import NO_EXECUTE, NO_SCHEDULE, Taint, parse_tolerations, tolerated
@@ -26,7 +27,10 @@ _SHARED_MODES: Final = frozenset(("ReadWriteMany", "ReadOnlyMany"))
 
 
 def is_dead(candidate: Candidate, chance: Chance) -> bool:
-    """Whether no Pod starts or stops on a Node. The Pods of one that is out of service are deleted by force."""
+    """Whether no Pod starts or stops on a Node. The Pods of one that is out of service are deleted by force.
+
+    Follows `monitorNodeHealth` and `gcTerminating`.
+    """
     if candidate.pool != NODES:
         return False
     facts = facts_of(candidate)
@@ -39,7 +43,7 @@ def is_dead(candidate: Candidate, chance: Chance) -> bool:
 
 
 def leaves_dead_node(item: Item, controller: StoredController | None) -> bool:
-    """Whether Kubernetes deletes the Pod some minutes after its Node has died."""
+    """Whether Kubernetes deletes the Pod some minutes after its Node has died. Follows `processPodOnNode`."""
     # Only the template says for how long a toleration lasts.
     stated = at(controller and controller.spec.template, "spec").get("tolerations")
     lasting = [one for one in stated if at(one).get("tolerationSeconds") is None] if isinstance(stated, list) else []
@@ -76,6 +80,7 @@ def is_unbound(use: VolumeUse, view: View) -> bool:
 
 
 def _is_exclusive(use: ClaimUse, view: View) -> bool:
+    """Follows `IsMultiAttachAllowed` and `CanAttach`."""
     claim = claim_of(view, use)
     if volume := volume_of(view, claim):
         attaches = driver_named(view, volume.driver).attaches if volume.driver else volume.is_attachable

@@ -24,6 +24,7 @@ class PlainModel(ControllerModel):
 
     @override
     def sync(self, chance: Chance) -> NextStep:
+        """Follows `manageReplicas` and `manageJob`."""
         active = self.active
         if self.policy.strategy is Strategy.RECREATE and any(pod.revision != self.target for pod in self.pods):
             return NextStep(delete=[pod for pod in active if not self.keeps(pod)])

@@ -5,51 +5,93 @@ from typing import Any, Final
 import msgspec
 
 from berth_server.kinds.pod.controllers.census import Census
+from berth_server.kinds.pod.controllers.chance import Chance
+from berth_server.kinds.pod.model.stored import StoredController
 from berth_server.objects.faults import Faults
 from berth_server.objects.quantity import parse_quantity
-from berth_server.objects.selectors import compile_selector
+from berth_server.objects.selectors import Requirement, Selector, compile_selector
 from berth_server.objects.template import JSON, at
 from berth_server.objects.updates import Strategy, UpdatePolicy
 
 _STRATEGIES: Final = {"Deployment": "strategy", "StatefulSet": "updateStrategy"}
 """A DaemonSet may have `rollingUpdate` with any strategy."""
+ALL_AT_ONCE: Final = "set maxSurge to 0 and maxUnavailable to 100%, which stops all old Pods at once"
+"""Unlike a change to Recreate, every way of applying accepts this."""
 
 
-def refusal_of_update(census: Census, policy: UpdatePolicy) -> tuple[str, str] | None:
-    """Return the problem and its fix, or None if Berth knows of none."""
+def refusal_of_update(census: Census, policy: UpdatePolicy, chance: Chance) -> tuple[str, str] | None:
+    """Return the problem and its fix, or None if Berth knows of none.
+
+    Follows `ValidateDeploymentSpec` and `ValidateStatefulSetSpec`.
+    """
     kind = census.key.kind
     if kind not in (*_STRATEGIES, "DaemonSet", "ReplicaSet"):
         return None
     spec, key = msgspec.json.decode(policy.spec), _STRATEGIES.get(kind)
     if key and policy.strategy is not Strategy.ROLLING and at(spec, key).get("rollingUpdate") is not None:
-        return f"{policy.strategy.value} allows no rollingUpdate", f"set spec.{key}.rollingUpdate to null"
+        return f"{policy.strategy.value} allows no rollingUpdate", f"remove spec.{key}.rollingUpdate"
     selector = compile_selector(at(spec, "selector"), "", Faults())
     labels = at(msgspec.json.decode(policy.template), "metadata", "labels")
     if selector is not None and not selector.matches({name: str(value or "") for name, value in labels.items()}):
         return "spec.selector does not match the template", "give the template the labels of the selector"
-    newest = max(census.stored.values(), key=lambda stored: stored.serial, default=None)
-    if newest is None or policy.is_hook:
+    if policy.is_hook:
         return None
-    before, after = _immutable(newest.manifest("")["spec"]), _immutable(spec)
-    # Applying a manifest may keep the fields that it leaves out.
-    if changed := next((name for name in after if spec.get(name) and before[name] != after[name]), None):
+    if changed := _changed_immutable(census, spec):
         return f"spec.{changed} cannot be changed", f"keep its present value, or delete the {kind} first"
+    leaves_rolling = key and policy.strategy is not Strategy.ROLLING and _has_rolling_update(census.newest)
+    question = "whether the upgrade removes the default rollingUpdate, which server-side apply does not"
+    if leaves_rolling and not policy.is_merged and not chance.assumes(question):
+        fix = f"keep RollingUpdate, and {ALL_AT_ONCE}" if kind == "Deployment" else f"patch spec.{key} by hand first"
+        return f"{policy.strategy.value} allows no rollingUpdate", fix
     return None
 
 
+def _has_rolling_update(stored: StoredController | None) -> bool:
+    if stored is None:
+        return False
+    # Berth stores no Deployments. Only a rolling one allows its ReplicaSet more Pods than it desires.
+    has_surge = (stored.allowed or 0) > (stored.desired or 0)
+    return has_surge or bool(at(stored.spec.update_strategy, "rollingUpdate"))
+
+
+def _changed_immutable(census: Census, spec: JSON) -> str | None:
+    """Name the first immutable field that changes. An upgrade also resets one that the manifest no longer has.
+
+    Follows `ValidateStatefulSetUpdate`, `ValidateDeploymentUpdate` and `ValidateDaemonSetUpdate`.
+    """
+    if census.newest is None:
+        before: JSON = {"selector": _without_hash(census.idle_selector)}
+    else:
+        before = _immutable(census.newest.manifest("")["spec"])
+    after = _immutable(spec)
+    if not (before["selector"] and after["selector"]):  # a file that was written by hand may lack it
+        del before["selector"]
+    return next((name for name in before if before[name] != after[name]), None)
+
+
 def _immutable(spec: JSON) -> JSON:
-    """Return those fields in a form that defaults and controllers do not affect."""
-    selector, claims = at(spec, "selector"), spec.get("volumeClaimTemplates")
-    labels = at(selector, "matchLabels") | {"pod-template-hash": ""}
+    """Return the immutable fields in a form that defaults and controllers do not affect."""
+    claims = spec.get("volumeClaimTemplates")
     return {
-        "selector": compile_selector(selector | {"matchLabels": labels}, "", Faults()),
-        "serviceName": spec.get("serviceName"),
+        "selector": _without_hash(compile_selector(at(spec, "selector"), "", Faults())),
+        "serviceName": spec.get("serviceName") or "",
         "podManagementPolicy": spec.get("podManagementPolicy") == "Parallel",
         "volumeClaimTemplates": list(map(_claim, claims)) if isinstance(claims, list) else [],
     }
 
 
-def _claim(template: Any) -> tuple[object, ...]:
+def _without_hash(selector: Selector | None) -> set[Requirement]:
+    if selector is None:
+        return set()
+    return {requirement for requirement in selector.requirements or () if requirement.key != "pod-template-hash"}
+
+
+def _claim(template: Any) -> JSON:
     metadata, spec = at(template, "metadata"), at(template, "spec")
-    size = parse_quantity(str(at(spec, "resources", "requests").get("storage")))
-    return metadata.get("name"), at(metadata, "labels"), size, spec.get("accessModes"), spec.get("storageClassName")
+    return {
+        **{key: metadata.get(key) or None for key in ("name", "labels", "annotations")},
+        **{key: spec.get(key) or None for key in ("accessModes", "selector", "dataSource", "volumeName")},
+        "storageClassName": spec.get("storageClassName"),
+        "volumeMode": spec.get("volumeMode") or "Filesystem",
+        "size": parse_quantity(str(at(spec, "resources", "requests").get("storage"))),
+    }

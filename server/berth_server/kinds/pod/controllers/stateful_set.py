@@ -27,6 +27,7 @@ class StatefulSetModel(SlottedModel):
     @property
     @override
     def limits(self) -> tuple[int, int]:
+        """Follows `getStatefulSetMaxUnavailable`."""
         if self.policy.strategy is not Strategy.ROLLING:
             return 0, 0
         unavailable = self.policy.max_unavailable.of(len(self._replaced), round_up=False)
@@ -54,6 +55,7 @@ class StatefulSetModel(SlottedModel):
 
     @override
     def sync(self, chance: Chance) -> NextStep:
+        """Follows `updateStatefulSet` and `recreateDeleteAndWait`."""
         if self.policy.strategy is Strategy.RECREATE and any(pod.revision != self.target for pod in self.pods):
             return NextStep(delete=[pod for pod in self.active if pod.revision != self.target])
         if not self.policy.is_parallel:
@@ -75,7 +77,10 @@ class StatefulSetModel(SlottedModel):
         return self.policy.is_parallel and new.revision != self.target and new.slot in self._replaced
 
     def _in_order(self) -> NextStep:
-        """Create the lowest missing Pod, or delete the highest surplus one. Any unavailable Pod before it blocks."""
+        """Create the lowest missing Pod, or delete the highest surplus one. Any unavailable Pod before it blocks.
+
+        Follows `processReplica` and `processCondemned`.
+        """
         first = next(filter(self._is_wanted, sorted(self._unsettled)), None)
         if first is not None:
             return NextStep(() if self._by_slot[first] else [self._new_pod(first)])
@@ -84,7 +89,10 @@ class StatefulSetModel(SlottedModel):
         return NextStep(delete=[last] if may_go else ())
 
     def _update(self) -> NextStep:
-        """Delete the highest outdated Pods. Those that are not available do not count against the limit."""
+        """Delete the highest outdated Pods. Those that are not available do not count against the limit.
+
+        Follows `updateStatefulSetAfterInvariantEstablished`.
+        """
         unavailable = sorted(slot for slot in self._unsettled if slot in self._replaced)
         if self._is_serial:
             slots = sorted({*unavailable, *self._outdated})[-1:]
@@ -94,6 +102,7 @@ class StatefulSetModel(SlottedModel):
         return NextStep(delete=[pod for pod in pods if not pod.is_terminating and not self.keeps(pod)])
 
     def _new_pod(self, slot: int) -> NewPod:
+        """Follows `newVersionedStatefulSetPod`."""
         kept = self.policy.partition
         if kept is None:  # the controller then takes the number of Pods that it has not updated
             is_updating = self._current not in ("", self.target)
@@ -102,6 +111,7 @@ class StatefulSetModel(SlottedModel):
 
     @override
     def _is_wanted(self, slot: int) -> bool:
+        """Follows `podInOrdinalRange`."""
         return slot in self._ordinals
 
     @property

@@ -18,6 +18,7 @@ from berth_server.kinds.pod.devices.inventory import SKIPS_OPERATIONS, Counters,
 from berth_server.kinds.pod.devices.objects import DeviceConstraint
 from berth_server.kinds.pod.devices.selectors import first_objection
 from berth_server.kinds.pod.devices.uses import Share, Uses
+from berth_server.objects.frozen import Frozen
 
 _PLAIN_STEPS: Final = 8
 """Counting starts after this many steps. Most searches end sooner, and counting looks at every device."""
@@ -99,8 +100,7 @@ class Site:
     """Whether the kubelet can do without a driver's plugin. It is False where no device asks for that."""
 
 
-@dataclass(frozen=True, slots=True)
-class Pick:
+class Pick(Frozen):
     """One device that the search chose."""
 
     claim: int

@@ -4,8 +4,8 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from berth_server.kinds.pod.devices import extended
-from berth_server.kinds.pod.devices.budget import first_limitation, is_oversized, selectors_of
 from berth_server.kinds.pod.devices.claims import Claim, Class
+from berth_server.kinds.pod.devices.cost_limit import first_limitation, is_oversized, selectors_of
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.pod_claims import is_hypothetical, pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal

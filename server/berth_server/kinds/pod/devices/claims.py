@@ -19,6 +19,7 @@ from berth_server.kinds.pod.devices.objects import (
 )
 from berth_server.kinds.pod.devices.stored import DeviceObject, StoredClaim, StoredClass
 from berth_server.objects.assumptions import ClaimKey
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.related import Related
 
 MAX_DEVICES: Final = 32
@@ -123,8 +124,7 @@ class Claim:
         return uid in ("", self.uid)
 
 
-@dataclass(frozen=True, slots=True)
-class Class:
+class Class(Frozen):
     """A DeviceClass."""
 
     name: str

@@ -55,7 +55,9 @@ def unready_devices(claim: Claim) -> list[DeviceId]:
 
 def _reported(claim: Claim) -> Iterator[tuple[AllocatedDevice, set[str]]]:
     """Yield each result that has binding conditions, with the conditions of its device that are true."""
-    for result in claim.allocation.results if claim.allocation is not None else ():
+    if claim.allocation is None:
+        return
+    for result in claim.allocation.results:
         if result.binding_conditions:
             conditions = [
                 condition

@@ -5,18 +5,17 @@ Each bound is an upper one: it may miss that there is no solution, but it never 
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
-from dataclasses import dataclass
 from itertools import accumulate
 from typing import Any
 
 from berth_server.kinds.pod.devices.amounts import Amount
 from berth_server.kinds.pod.devices.inventory import Device
+from berth_server.objects.frozen import Frozen
 
 Amounts = Mapping[Any, Amount]
 
 
-@dataclass(frozen=True, slots=True)
-class Need:
+class Need(Frozen):
     """The least that one request still needs."""
 
     count: int
@@ -35,8 +34,7 @@ class Need:
         return Need(min(option.count for option in options), devices, distinct)
 
 
-@dataclass(frozen=True, slots=True)
-class Stock:
+class Stock(Frozen):
     """What is left on a Node, at one point of the search."""
 
     capacity: Callable[[Device], Amounts]

@@ -32,6 +32,7 @@ from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.refusals import Refusals
@@ -46,8 +47,7 @@ _MAX_OPTIONS: Final = 8
 """The API's limit on the length of a prioritized list."""
 
 
-@dataclass(frozen=True, slots=True)
-class Variant:
+class Variant(Frozen):
     """The claims of the Pod on some Nodes. Nodes differ only in the extended resources that they advertise."""
 
     rows: Mask | None
@@ -63,8 +63,7 @@ class Variant:
     """Why Berth does not evaluate the selectors of the pending claims, or empty."""
 
 
-@dataclass(frozen=True, slots=True)
-class DeviceSolution:
+class DeviceSolution(Frozen):
     """The result of the search on one Site."""
 
     code: int
@@ -85,6 +84,8 @@ class Demand:
     variants: list[Variant] = field(default_factory=list)
     invalid: DeviceRefusal | None = None
     """The last error that `filter` met."""
+    first: Sequence[DeviceId] = ()
+    """The devices that `reserve` tries before all others."""
 
     def __post_init__(self) -> None:
         self.index = self.view.index(DeviceIndex)
@@ -100,11 +101,12 @@ class Demand:
         if extra is not None and made is None and is_hypothetical(self.item):
             extra = replace(extra, name=unused_name(self.item, "", self._assumed))
         extra = made or extra
-        allocations = [(claim, self._allocation(claim)) for claim in (*claims, *(() if extra is None else (extra,)))]
+        all_claims = claims if extra is None else [*claims, extra]
+        allocations = [(claim, self._allocation(claim)) for claim in all_claims]
         pending = [claim for claim, allocation in allocations if allocation is None]
         allocated = [(claim, allocation) for claim, allocation in allocations if allocation is not None]
         self.refusal = self.refusal or next(filter(None, map(self._refusal, pending)), None)
-        declined = self.index.layout(self.view).budget.excess(pending, self.index.classes) if pending else ""
+        declined = self.index.layout(self.view).cost_limit.excess(pending, self.index.classes) if pending else ""
         name = "" if extra is None else extra.name
         self.variants.append(Variant(rows, pending, allocated, (name, spec), declined=declined))
 
@@ -135,7 +137,9 @@ class Demand:
     def score(self, rows: Rows) -> Int64s:
         """Return the sum of the ranks of the chosen options of prioritized lists, for rows that are feasible."""
         scores = np.zeros(len(rows), np.int64)
-        for variant in self.variants if self.refusal is None else ():
+        if self.refusal is not None:
+            return scores
+        for variant in self.variants:
             options = [alternatives for claim in variant.pending for alternatives in claim.requests.options]
             known = _rank(option for pair in variant.allocated for option in chosen_options(*pair))
             if (
@@ -157,9 +161,9 @@ class Demand:
         """Search one Node, and try the devices that have failed this Pod last."""
         refusals = self.view.index(Refusals).of(self.item, self.item.claim_names)
         failed = [device for place in refusals for device in place.devices]
-        solution = self.solve(row, last=failed)
+        solution = self.solve(row, first=self.first, last=failed)
         # In another order, the search may reach its limit where the filter's did not.
-        return self.solve(row) if failed and solution.code else solution
+        return self.solve(row) if (self.first or failed) and solution.code else solution
 
     def assumptions(self, row: int, picks: Sequence[Pick]) -> Assumptions:
         """Return an assumption for each of the Pod's claims, if the pending ones get these devices."""
@@ -199,14 +203,20 @@ class Demand:
             yield claims, site, DeviceSearch([claim.requests for claim in claims], classes, site, uses, NODE_STEPS)
 
     def solve(
-        self, row: int, *, last: Sequence[DeviceId] = (), released: frozenset[ClaimKey] = frozenset()
+        self,
+        row: int,
+        *,
+        first: Sequence[DeviceId] = (),
+        last: Sequence[DeviceId] = (),
+        released: frozenset[ClaimKey] = frozenset(),
     ) -> DeviceSolution:
-        """Search one Node without the cache. The devices `last` are tried last, and the claims `released` are free."""
+        """Search one Node without the cache. `first` and `last` order the devices. The claims `released` are free."""
         index, claims = self.index, self.variant(row).pending
         index.usage.show(self._assumed, self._released | released)
         site = index.layout(self.view).site(row)
-        if last:
+        if first or last:
             rank = {device: position for position, device in enumerate(last)}
+            rank |= {device: position for position, device in enumerate(first, -1 - len(first))}
             site = replace(site, devices=tuple(sorted(site.devices, key=lambda device: rank.get(device.id, -1))))
         search = DeviceSearch([claim.requests for claim in claims], index.classes, site, index.usage.uses, NODE_STEPS)
         return _solved(search, claims, site)

@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
@@ -15,6 +14,7 @@ from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.inventory import SKIPS_OPERATIONS
 from berth_server.kinds.pod.devices.layout import selected
 from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
+from berth_server.objects.frozen import Frozen
 from berth_server.state.view import Rows
 
 _MAX_EXPRESSION: Final = 120
@@ -22,8 +22,7 @@ _MAX_CHECKS: Final = 100_000
 """How many pairs of a request and a device are compared to find the nearest Node, which happens without yielding."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Supply:
+class _Supply(Frozen):
     """The devices that one option finds on one Node, without the Pod's other requests."""
 
     claim: Claim

@@ -9,8 +9,8 @@ from typing import Final
 import msgspec
 import numpy as np
 
-from berth_server.kinds.pod.devices.budget import first_limitation
 from berth_server.kinds.pod.devices.claims import Claim, Class, Requests, requests_of
+from berth_server.kinds.pod.devices.cost_limit import first_limitation
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.objects import DeviceClaim, DeviceRequest, ExactRequest
 from berth_server.kinds.pod.devices.resources import unlisted, unwritable, without_extended
@@ -119,7 +119,9 @@ def _claim(asked: Sequence[ExtendedRequest], classes: Collection[tuple[str, str]
         extra = [replace(request, count=count) for request, count in short.items() if count > 0]
         largest = [max(extra, key=lambda request: request.count)] if extra else []
         for borrower, others in borrowed.items():
-            uses += [(borrower, other) for other in (*others, *(largest if short[borrower] > 0 else ()))]
+            uses += [(borrower, other) for other in others]
+            if short[borrower] > 0:
+                uses += [(borrower, other) for other in largest]
         requests += [
             DeviceRequest(_name(request), ExactRequest("", owner, allocation_mode="ExactCount", count=request.count))
             for request in (*lasting, *largest)

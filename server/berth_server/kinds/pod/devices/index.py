@@ -129,7 +129,9 @@ class DeviceIndex:
         users: dict[DeviceId, list[Claim]] = {
             device: [] for device, uses in self.usage.uses.items() if len(uses) > 1 and None in uses
         }
-        for _, claim in sorted(self.claims.items()) if users else ():
+        if not users:
+            return {}
+        for _, claim in sorted(self.claims.items()):
             for device in users.keys() & {device for device, _ in uses_of(claim.allocation)}:
                 users[device].append(claim)
         return {device: claims for device, claims in users.items() if len(claims) > 1}

@@ -19,6 +19,7 @@ from berth_server.kinds.pod.devices.objects import (
     Value,
 )
 from berth_server.kinds.pod.devices.semver import Version, parse_version
+from berth_server.objects.frozen import Frozen
 
 PoolId = tuple[str, str]
 """(driver, pool)."""
@@ -34,8 +35,7 @@ SKIPS_OPERATIONS: Final = "DRAOptionalNodeOperations"
 _BLOCKING: Final = ("NoSchedule", "NoExecute")
 
 
-@dataclass(frozen=True, slots=True)
-class Capacity:
+class Capacity(Frozen):
     """One capacity of a device, with the policy for shares of it."""
 
     name: str

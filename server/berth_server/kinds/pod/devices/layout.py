@@ -5,21 +5,21 @@ reach its pools, so the next Pod of the same shape usually searches one Node.
 """
 
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass
 from typing import Any, Final
 
 import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.kinds.pod.devices.allocator import Site
-from berth_server.kinds.pod.devices.budget import SelectorBudget
 from berth_server.kinds.pod.devices.claims import Requests
+from berth_server.kinds.pod.devices.cost_limit import SelectorCostLimit
 from berth_server.kinds.pod.devices.inventory import SKIPS_OPERATIONS, Device, DevicePool, PoolId
 from berth_server.kinds.pod.devices.objects import Reach
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.node_masks import any_term
 from berth_server.kinds.pod.model.node_selectors import compile_node_selector
 from berth_server.objects.faults import Faults
+from berth_server.objects.frozen import Frozen
 from berth_server.state.view import Rows, View
 
 UNKNOWN: Final = -1
@@ -30,8 +30,7 @@ _SiteKey = tuple[tuple[tuple[DevicePool, int], ...], bool]
 """The pools that a Node reaches, each with an index into its `parts`, and `Site.skips_operations`."""
 
 
-@dataclass(frozen=True, slots=True)
-class SiteResults:
+class SiteResults(Frozen):
     """The results of one shape, with one entry for each Site."""
 
     codes: NDArray[np.int8]
@@ -59,7 +58,7 @@ class Layout:
         self.sites: list[Site] = []
         self.site_of: Rows = np.zeros(0, np.intp)
         """Each row's index in `sites`."""
-        self.budget = SelectorBudget(())
+        self.cost_limit = SelectorCostLimit(())
         self._numbers: dict[_SiteKey, int] = {}
         self._reaching: dict[PoolId, list[int]] = {}
         self._results: dict[Shape, SiteResults] = {}
@@ -84,7 +83,7 @@ class Layout:
             for pool in site.pools:
                 self._reaching.setdefault(pool.id, []).append(number)
         self._results = {shape: results.renumbered(old) for shape, results in self._results.items()}
-        self.budget = SelectorBudget(tuple(pools))
+        self.cost_limit = SelectorCostLimit(tuple(pools))
 
     def site(self, row: int) -> Site:
         """Return the devices of one Node."""

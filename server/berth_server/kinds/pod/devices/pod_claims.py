@@ -1,7 +1,7 @@
 """Finds the ResourceClaims of a Pod. For a Pod that does not exist yet, it imagines the claims of its templates."""
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import count
 
 from berth_server.kinds.pod.devices.claims import MAX_CONSUMERS, Claim, Requests, requests_of_template
@@ -11,13 +11,13 @@ from berth_server.kinds.pod.devices.stored import ResourceClaimTemplate
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
 from berth_server.objects.assumptions import OF_GROUP, Assumption, ClaimKey
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import ClaimEntry, Group
 from berth_server.objects.item import Item
 from berth_server.state.view import View
 
 
-@dataclass(frozen=True, slots=True)
-class PodClaim:
+class PodClaim(Frozen):
     """A claim that a Pod uses."""
 
     claim: Claim

@@ -1,8 +1,9 @@
 """The reasons for which DynamicResources rejects a Node."""
 
-from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
+
+from berth_server.objects.frozen import Frozen
 
 
 class DeviceReason(IntEnum):
@@ -76,8 +77,7 @@ INVALID_REQUEST: Final = WORDS[DeviceReason.INVALID][0]
 REMEDIES: Final = {name: remedy for name, _, remedy in WORDS.values()}
 
 
-@dataclass(frozen=True, slots=True)
-class DeviceRefusal:
+class DeviceRefusal(Frozen):
     """A reason that applies to every Node, with a message that names the claim, class or selector."""
 
     reason: DeviceReason

@@ -1,11 +1,11 @@
 """Evaluates device selectors and caches the results. The CEL library is optional, and `cel` hides it.
 
-Nothing here limits the cost of an evaluation. Callers first ask `budget` whether a claim's selectors may be evaluated.
+Nothing here limits the cost of an evaluation. Callers first ask `cost_limit` about a claim's selectors.
 """
 
 import re
+import sys
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import cache, lru_cache
 from importlib.util import find_spec
 from math import inf
@@ -13,6 +13,7 @@ from typing import Final
 
 from berth.extras import missing
 from berth_server.kinds.pod.devices.inventory import Extent, Properties
+from berth_server.objects.frozen import Frozen
 
 Selectors = tuple[str, ...]
 """The expressions that a device must all pass: those of a class, and then those of a request."""
@@ -26,12 +27,15 @@ _PLAIN_READ: Final = re.compile(
     r"""\bdevice\.(?:driver\b|allowMultipleAllocations\b"""
     r"""|(?:attributes|capacity)\[["']([\w.-]+)["']\]\.\??(\w+)\b(?!\s*[(/]))"""
 )
-NO_LIBRARY: Final = missing("a device selector", "devices")
+NO_LIBRARY: Final = (
+    missing("a device selector", "devices")
+    if sys.version_info < (3, 15)
+    else "a device selector needs the CEL library, which runs only on Python 3.11 to 3.14: install Berth there"
+)
 UNKNOWN_FUNCTION: Final = "a selector uses a CEL function that Berth does not have"
 
 
-@dataclass(frozen=True, slots=True)
-class CompiledSelector:
+class CompiledSelector(Frozen):
     """A compiled expression."""
 
     evaluate: Callable[[Properties], bool | str]

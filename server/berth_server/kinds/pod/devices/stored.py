@@ -1,7 +1,7 @@
 """The resources of resource.k8s.io, and their translation to related objects."""
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from fractions import Fraction
 from typing import ClassVar, Final
 
@@ -19,6 +19,7 @@ from berth_server.kinds.pod.devices.objects import (
     SliceSpec,
 )
 from berth_server.kinds.pod.model.node import NODES
+from berth_server.objects.read_only import read_only
 from berth_server.objects.related import DEVICE_CLASS, Related
 from berth_server.objects.resources import ObjectMeta, Resource
 from berth_server.objects.sensitive import OMITTED
@@ -127,7 +128,7 @@ class StoredCounters(Fields, frozen=True):
     """Each device's counter sets, counters and exact amounts."""
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class DeviceObject:
     """The value of a related object of this API group."""
 

@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import cast
 
 from berth_server.kinds.pod.devices.amounts import amount_of, qualified
@@ -12,12 +11,12 @@ from berth_server.kinds.pod.devices.inventory import DeviceId, PoolId
 from berth_server.kinds.pod.devices.objects import AllocatedDevice, Allocation
 from berth_server.kinds.pod.devices.uses import Share, Uses
 from berth_server.objects.assumptions import Assumption, ClaimKey
+from berth_server.objects.frozen import Frozen
 
 _Use = tuple[DeviceId, Share | None]
 
 
-@dataclass(frozen=True, slots=True)
-class AssumedDevices:
+class AssumedDevices(Frozen):
     """The value of an assumption about a ResourceClaim."""
 
     uid: str
@@ -94,7 +93,9 @@ class Usage:
 
 def uses_of(allocation: Allocation | None) -> Iterator[_Use]:
     """Yield the devices that an allocation takes. Admin access takes none."""
-    for result in allocation.results if allocation is not None else ():
+    if allocation is None:
+        return
+    for result in allocation.results:
         if not result.admin_access:
             yield result.device_id, _share(result)
 

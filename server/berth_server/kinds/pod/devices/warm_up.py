@@ -12,8 +12,8 @@ import numpy as np
 
 from berth_server.kinds.pod.devices import extended
 from berth_server.kinds.pod.devices.allocator import DeviceSearch, Site
-from berth_server.kinds.pod.devices.budget import is_oversized, selectors_of
 from berth_server.kinds.pod.devices.claims import Claim, Option
+from berth_server.kinds.pod.devices.cost_limit import is_oversized, selectors_of
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.layout import ALL_DEVICES, COLD, FIRST_FREE
 from berth_server.kinds.pod.devices.pod_claims import pod_claims
@@ -58,13 +58,13 @@ def _of_claims(claims: Sequence[Claim], current_view: Callable[[], View]) -> Ite
     chains = selectors_of(claims, classes)
     if is_oversized(chains) or any(option.device_class not in classes for option in options):
         return
-    budget, warmth = layout.budget, layout.results(shape).warmth
+    cost_limit, warmth = layout.cost_limit, layout.results(shape).warmth
     if any(chains):
         compiled("true")  # loads the library, which must not count as this Pod's work
     for expression in frozenset().union(*chains):
         yield
         compiled(expression)
-    if budget.excess(claims, classes):
+    if cost_limit.excess(claims, classes):
         return
 
     # Without constraints, the search stops on a Node once each request has found this many free devices.

@@ -6,13 +6,15 @@ matching Pods is left to the plugins.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from enum import Enum
+from functools import cached_property
 from typing import Any, Final
 
 from typing_extensions import override
 
 from berth_server.objects.faults import INVALID_AFFINITY, Faults
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.read_only import read_only
 from berth_server.objects.selectors import NOTHING, Operator, Requirement, SelectingTerm, Selector, compile_selector
 
 INVALID_SPREAD: Final = "InvalidTopologySpread"
@@ -21,8 +23,7 @@ MAX_WEIGHT: Final = 100
 _MAX_TERMS: Final = 64
 
 
-@dataclass(frozen=True, slots=True)
-class Term:
+class Term(Frozen):
     """One PodAffinityTerm. It covers the listed `namespaces` and those that `namespace_selector` matches."""
 
     selector: Selector
@@ -47,7 +48,7 @@ class TermRole(Enum):
     PREFERS = "preferred affinity, or with a negative weight anti-affinity"
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class PlacedTerm(SelectingTerm):
     """A term of an already placed Pod, which affects Pods that are scheduled later. Stored in `Item.terms`."""
 
@@ -67,8 +68,7 @@ class PlacedTerm(SelectingTerm):
         return min(names) if len(names) == 1 and self.term.namespace_selector == NOTHING else None
 
 
-@dataclass(frozen=True, slots=True)
-class Spread:
+class Spread(Frozen):
     """One topology spread constraint."""
 
     topology_key: str
@@ -81,8 +81,7 @@ class Spread:
     """Count only the Nodes whose taints the Pod tolerates (nodeTaintsPolicy: Honor)."""
 
 
-@dataclass(frozen=True, slots=True)
-class Affinities:
+class Affinities(Frozen, dict=True):
     """The inter-pod affinity and anti-affinity terms of one Pod."""
 
     required: tuple[Term, ...] = ()
@@ -92,7 +91,7 @@ class Affinities:
     preferred: tuple[tuple[int, Term], ...] = ()
     """The preferred terms with their weights, which are negative for anti-affinity."""
 
-    @property
+    @cached_property
     def bearings(self) -> tuple[PlacedTerm, ...]:
         """All terms, in the form in which they affect other Pods once this Pod is placed."""
         if not (self.repelled or self.required or self.preferred):
@@ -104,8 +103,7 @@ class Affinities:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class TermOwner:
+class TermOwner(Frozen):
     """The namespace and labels of the Pod whose terms are being parsed."""
 
     namespace: str

@@ -21,6 +21,7 @@ from berth_server.objects.declarations import Declaration, declaration_of_pod
 from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.gang_owners import JOB, GangOwner, JobProgress, job_set_of
 from berth_server.objects.resources import ObjectMeta, Resource
+from berth_server.objects.template import at
 from berth_server.objects.timestamps import micros
 
 SUSPENDED: Final = "Suspended"
@@ -29,6 +30,9 @@ _SUCCESS: Final = frozenset({"Complete", "SuccessCriteriaMet"})
 _ENDING: Final = _SUCCESS | {"Failed", "FailureTarget"}
 _INDEXES: Final = re.compile(r"([0-9]{1,9})(?:-([0-9]{1,9}))?")
 _DELEGATION: Final = frozenset({"scheduling.k8s.io/workload-name", "scheduling.k8s.io/group-template-name"})
+_DEFAULT_BACKOFF_LIMIT: Final = 6
+_EXIT_CODES_OF_SIGNALS: Final = (137, 143)
+"""An evicted container ends by SIGKILL or SIGTERM."""
 _REVISION: Final = "deployment.kubernetes.io/revision"
 
 
@@ -59,6 +63,9 @@ class JobSpec(msgspec.Struct, frozen=True, rename="camel"):
     completions: int | None = None
     template: JobPodTemplate | None = None
     scheduling: Any = None
+    backoff_limit: int | None = None
+    backoff_limit_per_index: int | None = None
+    pod_failure_policy: Any = None
 
 
 class JobStatus(msgspec.Struct, frozen=True, rename="camel"):
@@ -143,7 +150,36 @@ def progress_of_job(job: Job) -> JobProgress:
     ended = min((micros(str(ending.last_transition_time)) or created for ending in endings), default=None)
     group, declaration = _group_of(spec, metadata)
     target = f"{metadata.namespace}/{group}" if group else ""
-    return JobProgress(target, _as_owner(metadata), size, 0 if endings else owed, done, created, ended, declaration)
+    if endings:
+        owed = 0
+    evictions = _evictions_left(spec, status)
+    return JobProgress(target, _as_owner(metadata), size, owed, done, created, ended, declaration, evictions)
+
+
+def _evictions_left(spec: JobSpec, status: JobStatus) -> int | None:
+    actions = {_action_on_eviction(spec.pod_failure_policy, code) for code in _EXIT_CODES_OF_SIGNALS}
+    if actions == {"Ignore"}:
+        return None
+    if actions & {"FailJob", "FailIndex"} or spec.backoff_limit_per_index == 0:
+        return 0
+    limit = _DEFAULT_BACKOFF_LIMIT if spec.backoff_limit is None else spec.backoff_limit
+    return max(limit - (status.failed or 0), 0)
+
+
+def _action_on_eviction(policy: Any, exit_code: int) -> str:
+    """Follows matchPodFailurePolicy: the first rule that matches decides."""
+    rules = at(policy).get("rules")
+    if not isinstance(rules, list):
+        return "Count"
+    for rule in rules:
+        match rule:
+            case {"action": str(action), "onExitCodes": {"operator": operator, "values": list(codes)}}:
+                if (exit_code in codes) == (operator == "In"):
+                    return action
+            case {"action": str(action), "onPodConditions": list(patterns)}:
+                if any(at(pattern).get("type") == "DisruptionTarget" for pattern in patterns):
+                    return action
+    return "Count"
 
 
 def _count_done(status: JobStatus) -> int:

@@ -1,6 +1,5 @@
 """Parses the parts of a Pod that ask for devices."""
 
-from dataclasses import dataclass
 from math import ceil
 from typing import Any
 
@@ -8,11 +7,11 @@ from berth_server.kinds.pod.model.affinity import mapping
 from berth_server.kinds.pod.model.objects import PodSpec
 from berth_server.kinds.pod.model.requests import requests_of
 from berth_server.objects.faults import Faults
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import ClaimEntry
 
 
-@dataclass(frozen=True, slots=True)
-class ExtendedRequest:
+class ExtendedRequest(Frozen):
     """One container's request for an extended resource, which a DeviceClass may back."""
 
     resource: str

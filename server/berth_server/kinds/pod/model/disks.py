@@ -5,11 +5,13 @@ driver, and the zone in its node affinity is read from the driver's own topology
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Any, Final
 
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.model.objects import INLINE_DISKS, PersistentVolumeSpec, Volume
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import PSEUDONYM
 
 ZONE: Final = "topology.kubernetes.io/zone"
@@ -18,8 +20,7 @@ BETA_ZONE: Final = "failure-domain.beta.kubernetes.io/zone"
 BETA_REGION: Final = "failure-domain.beta.kubernetes.io/region"
 
 
-@dataclass(frozen=True, slots=True)
-class Migration:
+class Migration(Frozen):
     """An in-tree plugin and the CSI driver that replaces it."""
 
     plugin: str
@@ -43,7 +44,7 @@ _MIGRATIONS: Final = {
 DRIVER_OF_PLUGIN: Final = {migration.plugin: migration.driver for migration in _MIGRATIONS.values()}
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class InlineDisk:
     """A disk that a Pod names in its own spec. Stored in `Item.terms`."""
 

@@ -11,7 +11,6 @@ from berth_server.objects.workload import controller_name
 
 AUTOSCALED: Final = "berth.dev/autoscaled"
 """A label of a Node, `true` or `false`. It overrides what Berth infers."""
-CLUSTER_AUTOSCALER: Final = "cluster-autoscaler"
 VOLCANO_SCHEDULER: Final = "volcano-scheduler"
 _OF_KARPENTER: Final = "karpenter.sh/nodepool"
 _OF_NODE_GROUPS: Final = (
@@ -34,12 +33,22 @@ def is_admitted_by_kueue(labels: Mapping[str, str]) -> bool:
     return not _OF_KUEUE.isdisjoint(labels)
 
 
-def is_autoscaled(candidate: Candidate, *, has_cluster_autoscaler: bool) -> bool:
-    """Whether an autoscaler manages a candidate. Cluster Autoscaler marks no Node, so it is taken to manage all."""
+def runs_autoscaler(item: Item) -> bool:
+    """Whether a Pod runs Cluster Autoscaler or Karpenter."""
+    return runs_program(item, "cluster-autoscaler") or runs_program(item, "karpenter")
+
+
+def is_of_karpenter(candidate: Candidate) -> bool:
+    """Whether Karpenter has added a Node. That is its only sign if it runs outside the cluster."""
+    return _OF_KARPENTER in (candidate.labels or {})
+
+
+def is_autoscaled(candidate: Candidate, *, has_autoscaler: bool) -> bool:
+    """Whether an autoscaler counts a candidate's free capacity. It also counts the Nodes that it does not manage."""
     labels = candidate.labels or {}
     if candidate.kind != BaseNode.kind or labels.get(AUTOSCALED) == "false":
         return False
-    return has_cluster_autoscaler or _OF_KARPENTER in labels or labels.get(AUTOSCALED) == "true"
+    return has_autoscaler or labels.get(AUTOSCALED) == "true"
 
 
 def is_being_set_up(node: Candidate) -> bool:
@@ -58,5 +67,6 @@ def node_group_of(node: Candidate) -> str:
 
 def runs_program(item: Item, program: str) -> bool:
     """Whether a Pod runs a program or is about to. A chart puts the name of its release before the program's."""
-    is_named = item.labels.get("app") == program or (program in item.name and controller_name(item).endswith(program))
+    is_labelled = program in (item.labels.get("app"), item.labels.get("k8s-app"))
+    is_named = is_labelled or (program in item.name and controller_name(item).endswith(program))
     return is_named and item.kind == BasePod.kind and item.stage is not Stage.TERMINAL

@@ -1,7 +1,7 @@
 """Translates a Node's allocatable resources, taints and images to a Candidate."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import IntEnum
 from math import ceil
 from sys import intern
@@ -14,6 +14,7 @@ from berth_server.kinds.pod.model.taints import Taint, parse_taints
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.faults import Fault, Faults
 from berth_server.objects.quantity import MAX_UNITS
+from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
 _MAX_IMAGE: Final = 2**40
@@ -30,7 +31,7 @@ class Unavailable(IntEnum):
     """The Node's allocatable resources or taints are malformed."""
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class NodeFacts:
     """The Node-specific fields of a candidate, stored in `Candidate.status`."""
 

@@ -6,11 +6,11 @@ and an empty term selects nothing. The plugins decide what a match means for pla
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Final
 
 from berth_server.objects.faults import INVALID_AFFINITY, Faults
+from berth_server.objects.frozen import Frozen
 
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,19}")
 _NAME_FIELD: Final = "metadata.name"
@@ -30,8 +30,7 @@ class NodeOperator(StrEnum):
 _OPERATORS: Final = {operator.value: operator for operator in NodeOperator}
 
 
-@dataclass(frozen=True, slots=True)
-class NodeRequirement:
+class NodeRequirement(Frozen):
     """One condition on one label of a Node."""
 
     key: str
@@ -56,8 +55,7 @@ class NodeRequirement:
                 return number > bound if self.operator is NodeOperator.GT else number < bound
 
 
-@dataclass(frozen=True, slots=True)
-class NodeTerm:
+class NodeTerm(Frozen):
     """One NodeSelectorTerm. All its requirements must hold."""
 
     requirements: tuple[NodeRequirement, ...] = ()

@@ -144,6 +144,8 @@ class ContainerStatus(msgspec.Struct, frozen=True, gc=False, rename="camel", omi
     resources: Any = None
     state: ContainerState | None = None
     last_state: ContainerState | None = None
+    ready: Any = None
+    restart_count: Any = None
 
 
 class ExtraResources(msgspec.Struct, frozen=True, rename="camel"):

@@ -9,6 +9,8 @@ from functools import lru_cache
 from typing import Final
 
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
+from berth_server.objects.gang_owners import NAMESAKE
+from berth_server.objects.related import ParentRef
 
 _OF_CRON_JOB: Final = re.compile(r"(.+)-[2-9][0-9]{7}")
 """A CronJob names a Job after itself and the scheduled time, in minutes since 1970."""
@@ -16,6 +18,7 @@ _LABELS: Final = {
     "jobset.sigs.k8s.io/jobset-name": "JobSet",
     "leaderworkerset.sigs.k8s.io/name": "LeaderWorkerSet",
 }
+_OF_APPS: Final = ("StatefulSet", "DaemonSet", "ReplicaSet")
 _READ: Final = ("pod-template-hash", *_LABELS)
 
 
@@ -29,7 +32,19 @@ def owners_of(metadata: PodMeta) -> tuple[str, ...]:
 
 def owner_uid_of(metadata: PodMeta) -> str:
     """Return the UID of a Pod's direct controller, or ""."""
-    return next((reference.uid or "" for reference in metadata.owner_references or () if reference.controller), "")
+    for reference in metadata.owner_references or ():
+        if reference.controller and reference.uid:
+            is_namesake = reference.kind in _OF_APPS and not (reference.api_version or "apps/").startswith("apps/")
+            return NAMESAKE + reference.uid if is_namesake else reference.uid
+    return ""
+
+
+def parent_of(metadata: PodMeta) -> ParentRef | None:
+    """Return the controlling owner of a controller, if it has one."""
+    for reference in metadata.owner_references or ():
+        if reference.controller and reference.uid:
+            return ParentRef(reference.kind or "", reference.name or "", reference.uid)
+    return None
 
 
 def owners_above(kind: str, metadata: PodMeta) -> tuple[str, ...]:

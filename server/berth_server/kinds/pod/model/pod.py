@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Container, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import lru_cache
 from typing import Final
 
@@ -14,7 +14,6 @@ from berth_server.kinds.pod.model.node_selectors import integer
 from berth_server.kinds.pod.model.objects import (
     POD,
     RESIZE_PENDING,
-    ContainerStatus,
     Pod,
     PodCondition,
     PodSpec,
@@ -23,11 +22,13 @@ from berth_server.kinds.pod.model.objects import (
 )
 from berth_server.kinds.pod.model.owners import owner_uid_of, owners_of
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
-from berth_server.kinds.pod.model.reports import ContainerState, Stall, shortened
+from berth_server.kinds.pod.model.readiness import obstacles_of
+from berth_server.kinds.pod.model.reports import Stall, shortened
 from berth_server.kinds.pod.model.requests import INFEASIBLE
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of, parse_pod
 from berth_server.kinds.pod.model.taints import IGNORES_PREEMPTING, Toleration
 from berth_server.objects.conditions import TRUE
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Requests, Stage
 from berth_server.objects.resources import ObjectMeta
 from berth_server.objects.timestamps import micros
@@ -35,9 +36,6 @@ from berth_server.objects.timestamps import micros
 GROUP_EVICTION: Final = "berth.dev/GroupEviction"
 """Carries the mark of an `all` unit. DisruptionTarget cannot, because Kubernetes resets it after two minutes."""
 _MARK: Final = re.compile(r".*\(([0-9]{1,12}-[0-9a-f]{16})\)")
-
-INIT_RUNNING: Final = "InitContainerRunning"
-_INITIALIZING: Final = "PodInitializing"
 
 RUNTIME_LABEL: Final = "runtime"
 """The label of kruntimes' Runtime Pods, which are the candidates for Runs."""
@@ -51,8 +49,7 @@ _STAGE_OF_PHASE: Final = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class Routing:
+class Routing(Frozen):
     """The Pod fields that decide which scheduler places it, and when."""
 
     scheduler: str
@@ -75,6 +72,8 @@ class Routing:
     """A ReplicaSet deletes the Pods with the lowest cost first."""
     defaulted: frozenset[str] = frozenset()
     """For explanations: the resources of a Pending Pod whose request a LimitRange has set."""
+    obstacles: tuple[Stall, ...] = ()
+    """For explanations: all that keeps a bound Pod from being ready."""
 
 
 def routing_of(item: Item) -> Routing:
@@ -123,6 +122,7 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
         generation=metadata.generation,
         max_run_time=_max_run_time(spec),
         started=micros(status.start_time),
+        ended=_ended(status) if stage is Stage.TERMINAL and not owners_of(metadata) else None,
         owners=owners_of(metadata),
         owner_uid=owner_uid_of(metadata) if grouped else "",
         had_its_turn=is_admitted_by_kueue(metadata.labels or {}),
@@ -137,6 +137,14 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
 def _stage(phase: str, *, assigned: bool) -> Stage:
     stage = _STAGE_OF_PHASE.get(phase, Stage.ACTIVE if assigned else Stage.UNKNOWN)
     return Stage.ACTIVE if assigned and stage is Stage.PENDING else stage
+
+
+def _ended(status: PodStatus) -> int | None:
+    """The kubelet marks a Pod as not ready when its containers end."""
+    for condition in status.conditions or ():
+        if condition.type == "Ready" and condition.status != TRUE:
+            return micros(condition.last_transition_time)
+    return None
 
 
 def _max_run_time(spec: PodSpec) -> int | None:
@@ -178,8 +186,11 @@ def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus, scheduler
     routing = _shared_routing(needs.scheduler_name, needs.gates, is_runtime, needs.scheduler_name in schedulers)
     if status.phase == "Failed" and status.reason and status.reason != "DeadlineExceeded":
         routing = replace(routing, failed_by_node=True)
-    if (stall := _stall(status)) is not None:
-        routing = replace(routing, stall=stall)
+    is_fine = status.phase == "Succeeded" or (status.phase == "Running" and not _is_unready(status.conditions or ()))
+    has_containers = status.container_statuses or status.init_container_statuses
+    obstacles = obstacles_of(status) if has_containers and not is_fine else ()
+    if (stall := _stall(status, obstacles)) or obstacles:
+        routing = replace(routing, stall=stall, obstacles=obstacles)
     if metadata.annotations and (cost := metadata.annotations.get("controller.kubernetes.io/pod-deletion-cost")):
         routing = replace(routing, deletion_cost=integer(cost) or 0)
     if status.phase != "Running" and (said := (metadata.annotations or {}).get("kubernetes.io/limit-ranger")):
@@ -200,7 +211,7 @@ def _defaulted(annotation: str) -> frozenset[str]:
     return frozenset(name for names, is_request, _ in entries if is_request for name in names.split(", "))
 
 
-def _stall(status: PodStatus) -> Stall | None:
+def _stall(status: PodStatus, obstacles: tuple[Stall, ...]) -> Stall | None:
     """Return what the kubelet reports about a Pod that has not started, has failed, or waits for a resize."""
     if status.phase == "Running":
         for condition in status.conditions or ():
@@ -209,30 +220,7 @@ def _stall(status: PodStatus) -> Stall | None:
         return None
     if status.phase == "Failed" and status.reason:
         return Stall(shortened(status.reason), message=shortened(status.message))
-    if status.phase != "Pending":
-        return None
-    inits = status.init_container_statuses or ()
-    for index, container in enumerate((*inits, *(status.container_statuses or ()))):
-        if stall := _container_stall(container, is_init=index < len(inits)):
-            return stall
-    # Init containers start in order, so any earlier one that still runs is a sidecar.
-    running = [container for container in inits if container.state and container.state.running]
-    return Stall(INIT_RUNNING, shortened(running[-1].name)) if running else None
-
-
-def _container_stall(container: ContainerStatus, *, is_init: bool) -> Stall | None:
-    state = container.state or ContainerState()
-    ended = state.terminated or (container.last_state or state).terminated
-    ending = shortened(ended.reason or "Error") if ended and ended.exit_code else ""
-    # PodInitializing says only that an earlier container is at fault.
-    if state.waiting and state.waiting.reason and state.waiting.reason != _INITIALIZING:
-        reason, message = shortened(state.waiting.reason), shortened(state.waiting.message)
-    elif is_init and state.terminated and ending:
-        reason, message = ending, ""
-    else:
-        return None
-    last_exit = f"{shortened(ended.exit_code)} ({ending})" if ended and ending else ""
-    return Stall(reason, shortened(container.name), message, is_init, last_exit)
+    return obstacles[0] if obstacles and status.phase == "Pending" else None
 
 
 def _group(spec: PodSpec) -> str | None:

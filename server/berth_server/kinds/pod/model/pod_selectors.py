@@ -3,13 +3,13 @@
 The state stores one Selector for each object. An object that selects nothing, or everything, is not stored.
 """
 
-from dataclasses import dataclass
 from typing import Any, ClassVar, Final
 
 import msgspec
 
 from berth_server.objects.faults import Faults
 from berth_server.objects.followed import Api, Followed, Role
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.resources import ObjectMeta, Resource
 from berth_server.objects.selectors import Selector, compile_selector
 
@@ -133,8 +133,7 @@ class DaemonSet(Replicating, frozen=True):
     kind: ClassVar[str] = "DaemonSet"
 
 
-@dataclass(frozen=True, slots=True)
-class Controller:
+class Controller(Frozen):
     """The ReplicaSet, StatefulSet or ReplicationController of a Pod."""
 
     kind: str

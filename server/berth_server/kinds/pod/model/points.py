@@ -32,6 +32,8 @@ def selector_points(field: str, value: Any) -> int:
     points, names, left = 0, 0, [(field, value)]
     while left:
         name, part = left.pop()
+        if not isinstance(part, (list, dict)):
+            continue
         if name in _REQUIREMENTS:
             points += REQUIREMENT * _length(part)
         names += _length(part) if name == "matchFields" else 0

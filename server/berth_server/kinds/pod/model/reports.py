@@ -4,11 +4,12 @@ These fields stay untyped, so that a mistake in one does not hide its Pod or Nod
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, Final
 
 import msgspec
 
+from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import OMITTED
 
 _LONGEST: Final = 500
@@ -52,16 +53,17 @@ class NodeCondition(msgspec.Struct, frozen=True, gc=False):
     message: Any = None
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class Stall:
-    """Why the kubelet has not started a container or, without `container`, has failed or not resized the Pod."""
+    """The state of a container or, without `container`, why the Pod has failed, is not ready or is not resized."""
 
     reason: str
     container: str = field(default="", metadata=OMITTED)
     message: str = field(default="", metadata=OMITTED)
     is_init: bool = field(default=False, metadata=OMITTED)
     last_exit: str = field(default="", metadata=OMITTED)
-    """How the container has last failed, such as `137 (OOMKilled)`."""
+    """How the container has last ended, such as `137 (OOMKilled)`."""
+    restarts: int = field(default=0, metadata=OMITTED)
 
 
 def unhealthy_conditions(conditions: Iterable[NodeCondition]) -> tuple[str, ...]:

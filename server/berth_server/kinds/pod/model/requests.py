@@ -7,7 +7,7 @@ resources are in base units. Amounts stay exact and are rounded up only at the e
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from fractions import Fraction
 from math import ceil
 from typing import Any, Final, Literal, NamedTuple
@@ -17,6 +17,7 @@ from berth_server.kinds.pod.model.reports import shortened
 from berth_server.objects.faults import Faults, shown
 from berth_server.objects.item import Requests
 from berth_server.objects.quantity import MAX_REQUEST, MAX_UNITS, parse_quantity
+from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import OMITTED
 from berth_server.objects.template import at
 
@@ -56,7 +57,7 @@ class RequestSource(NamedTuple):
     """Whether it has the same limit. A stored Pod does not show whether the request was left out."""
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class Asked:
     """The resource requests of a Pod, for filtering and for scoring."""
 
@@ -150,7 +151,9 @@ class _PodAmounts:
         self._totals = [_less(total, self.overhead) for total in totals if total is not None]
         self._has_both_totals = None not in totals
         self._has_pod_status = status.allocated_resources is not None or status.resources is not None
-        self._is_spec_only = status is _NO_STATUS
+        # Outside a resize, the status only repeats the spec.
+        is_settled = all(one.desired == one.allocated == one.actuated for one in self._containers)
+        self._is_spec_only = is_settled and not (self._infeasible or self._has_both_totals)
 
     def total(self, missing: Mapping[str, Amount]) -> Amounts:
         """Return the Pod's effective requests. `missing` holds defaults for container requests that are not set."""
@@ -306,13 +309,14 @@ def requests_of(resources: Any, path: str, faults: Faults) -> Amounts:
 
 
 def _amount(name: str, value: Any) -> Amount | None:
-    if isinstance(value, bool) or not isinstance(value, str | int | float):
-        return None
-    parsed = parse_quantity(value if isinstance(value, str) else repr(value))
+    if isinstance(value, str):
+        parsed = parse_quantity(value)
+    else:
+        parsed = parse_quantity(repr(value)) if type(value) in (int, float) else None
     if parsed is None or name != CPU:
         return parsed
-    milli = parsed * MILLI
-    return milli if milli.denominator > 1 else milli.numerator
+    milli, rest = divmod(parsed.numerator * MILLI, parsed.denominator)  # multiplying a Fraction is slow
+    return parsed * MILLI if rest else milli
 
 
 def _bounded(name: str, requested: Mapping[str, Amount]) -> int:

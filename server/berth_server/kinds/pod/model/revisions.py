@@ -41,7 +41,7 @@ _UNSET_IF_ZERO: Final = ("hostPort", "timeoutSeconds", "periodSeconds", "success
 _FREE_FORM: Final = ("nodeSelector", "matchLabels", "labels", "annotations", "volumeAttributes", "options")
 """Mappings whose keys the user chooses. They have no defaults, and an empty value counts."""
 _HASH: Final = "pod-template-hash"
-_RESTARTED: Final = "kubectl.kubernetes.io/restartedAt"
+RESTARTED: Final = "kubectl.kubernetes.io/restartedAt"
 
 
 def revision_of(template: Any, *, is_stored: bool = False) -> str:
@@ -57,7 +57,7 @@ def revision_of(template: Any, *, is_stored: bool = False) -> str:
     }
     spec.pop("serviceAccount", None)
     # Applying a manifest keeps what the controller and `kubectl rollout restart` have added. It may also restart.
-    ignored = (_HASH, _RESTARTED) if is_stored else (_HASH,)
+    ignored = (_HASH, RESTARTED) if is_stored else (_HASH,)
     marks = [_marks(metadata, field, ignored) for field in ("labels", "annotations")]
     return sha256(msgspec.json.encode([marks, _plain(spec)], order="sorted")).hexdigest()[:32]
 
@@ -75,10 +75,14 @@ def _plain(value: Any) -> Any:
         return value
     plain: dict[str, Any] = {}
     for key, given in value.items():
-        if key in ("limits", "requests", "overhead") and isinstance(given, dict):
-            field: Any = {name: _amount(amount) for name, amount in given.items()} or None
-        elif key in ("sizeLimit", "divisor") and given is not None:
-            field = _amount(given)
+        if key in {"sizeLimit", "divisor"} and given is not None:
+            field: Any = _amount(given)
+        elif type(given) is str:  # most values, so they take the shortest way
+            if given and given != _DEFAULTS.get(key):
+                plain[key] = given
+            continue
+        elif key in {"limits", "requests", "overhead"} and isinstance(given, dict):
+            field = {name: _amount(amount) for name, amount in given.items()} or None
         elif key in _UNSET_IF_ZERO or (key in _FREE_FORM and isinstance(given, dict)):
             field = given or None
         else:

@@ -6,11 +6,12 @@ cannot evaluate becomes a caveat. This module does not read Nodes.
 
 import json
 from collections.abc import Hashable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import lru_cache
 from typing import Any, Final
 
 import msgspec
+from msgspec import structs
 
 from berth_server.kinds.pod.model import points
 from berth_server.kinds.pod.model.affinity import (
@@ -31,9 +32,12 @@ from berth_server.kinds.pod.model.pod_selectors import Controller, OwnerReferenc
 from berth_server.kinds.pod.model.requests import Asked, asked_by
 from berth_server.kinds.pod.model.taints import Toleration, parse_tolerations
 from berth_server.objects.faults import Fault, Faults
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import ClaimEntry
 from berth_server.objects.item import Item, Requests
+from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import PSEUDONYM
+from berth_server.objects.template import at
 
 INVALID_PORTS: Final = "InvalidPorts"
 INVALID_SPEC: Final = "InvalidSpec"
@@ -41,6 +45,7 @@ DEFAULT_SCHEDULER: Final = "default-scheduler"
 DYNAMIC_RESOURCES: Final = "DynamicResources"
 VOLUME_BINDING: Final = "VolumeBinding"
 
+_REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _MAX_CONTAINERS: Final = 512
 _MAX_PORT: Final = 65535
 _MAX_DIGITS: Final = 20
@@ -49,8 +54,7 @@ _MAX_KEPT: Final = 8 * 1024
 """The largest manifest to cache, in bytes. Larger ones are parsed each time, which bounds the cache's memory."""
 
 
-@dataclass(frozen=True, slots=True)
-class HostPort:
+class HostPort(Frozen):
     """A host port that a Pod uses. Stored in `Item.terms`."""
 
     address: str
@@ -64,16 +68,14 @@ class HostPort:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class ClaimUse:
+class ClaimUse(Frozen):
     """A PersistentVolumeClaim that a Pod uses. Stored in `Item.terms`, to count the volumes on each Node."""
 
     namespace: str
     name: str
 
 
-@dataclass(frozen=True, slots=True)
-class NewClaim:
+class NewClaim(Frozen):
     """A claim that would be created for a hypothetical Pod. Stored in `Item.terms`; each occurrence is one volume."""
 
     template: bytes = b""
@@ -82,7 +84,7 @@ class NewClaim:
     """For the copy of a Pod, the original's ephemeral claim."""
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class PodNeeds:
     """The scheduling requirements of a Pod."""
 
@@ -174,10 +176,10 @@ def parse_pod(spec: PodSpec, metadata: PodMeta, status: PodStatus | None = None)
     volumes = [volume for volume in spec.volumes or () if volume.bears]
     names_claims = bool(volumes) and any(volume.ephemeral is not None for volume in volumes)
     # A binding adds the Node's topology labels, so a Pod whose labels count is parsed a second time.
-    selects_pods = isinstance(spec.affinity, dict) and bool(spec.affinity.keys() - {"nodeAffinity"})
-    looks_at_labels = selects_pods or spec.topology_spread_constraints is not None
+    # Only matchLabelKeys and mismatchLabelKeys read them.
+    looks_at_labels = b"matchLabelKeys" in msgspec.json.encode((spec.affinity, spec.topology_spread_constraints))
     manifest = _Manifest(
-        msgspec.structs.replace(spec, node_name=None, scheduling_group=None, volumes=volumes),
+        structs.replace(spec, node_name=None, scheduling_group=None, volumes=volumes),
         # A pending Pod holds nothing. Extra resources in its status are left from a binding that failed.
         status.of_resources() if status is not None and spec.node_name else None,
         metadata.namespace,
@@ -207,7 +209,44 @@ def _decoded_leniently(data: bytes) -> _Manifest:
 @lru_cache(maxsize=8192)  # each Pod of a DaemonSet has its own, and is seen again once it is bound
 def _parse_template(data: bytes) -> PodNeeds:
     """Parse an encoded manifest. The result is cached, because thousands of Pods often share a few templates."""
-    return _shared(_parse(_manifests.decode(data)))
+    manifest = _manifests.decode(data)
+    from_sibling = _parse_as_sibling(manifest) if len(data) <= _MAX_KEPT else None
+    return _shared(from_sibling or _parse(manifest))
+
+
+def _parse_as_sibling(manifest: _Manifest) -> PodNeeds | None:
+    """Parse only the Node of a DaemonSet's Pod, or the claims of a StatefulSet's, and take the rest from the cache.
+
+    Return None for a Pod that has neither, and for one with errors: `_parse` decides which of them is the first.
+    """
+    spec, faults = manifest.spec, Faults()
+    volumes = spec.volumes or []
+    node_affinity = at(spec.affinity, "nodeAffinity")
+    required, claims = node_affinity.get(_REQUIRED), _claims(manifest, volumes)
+    if required is None and not claims:
+        return None
+    common = structs.replace(spec, volumes=list(map(_with_any_claim, volumes)))
+    if required is not None:
+        common = structs.replace(common, affinity=spec.affinity | {"nodeAffinity": node_affinity | {_REQUIRED: None}})
+    needs = replace(
+        _parse_common(msgspec.json.encode(structs.replace(manifest, spec=common, name=""))),
+        nodes=compile_node_selector(required, "", faults),
+        claims=claims,
+        ephemeral=_claims(manifest, [volume for volume in volumes if volume.ephemeral is not None]),
+    )
+    return None if needs.fault or faults.first() or _too_costly(spec, needs) else needs
+
+
+def _with_any_claim(volume: Volume) -> Volume:
+    claim = at(volume.persistent_volume_claim)
+    if not claim.get("claimName"):
+        return volume
+    return structs.replace(volume, persistent_volume_claim=claim | {"claimName": "any"})
+
+
+@lru_cache(maxsize=1024)
+def _parse_common(data: bytes) -> PodNeeds:
+    return _parse(_manifests.decode(data))
 
 
 @lru_cache(maxsize=4096)
@@ -232,11 +271,7 @@ def _parse(manifest: _Manifest) -> PodNeeds:
     needs = PodNeeds(
         asked=asked_by(spec, manifest.kubelet, faults),
         selector=_node_selector(spec.node_selector, faults),
-        nodes=compile_node_selector(
-            node_affinity.get("requiredDuringSchedulingIgnoredDuringExecution"),
-            f"{path}.requiredDuringSchedulingIgnoredDuringExecution",
-            faults,
-        ),
+        nodes=compile_node_selector(node_affinity.get(_REQUIRED), f"{path}.{_REQUIRED}", faults),
         preferred_nodes=preferred_nodes(node_affinity, path, faults),
         tolerations=parse_tolerations(spec.tolerations, faults),
         affinities=parse_affinities(affinity, owner, faults),
@@ -332,11 +367,12 @@ def _host_ports(spec: PodSpec, faults: Faults) -> tuple[HostPort, ...]:
     ]
     ports: dict[HostPort, None] = {}
     for container, path in sources:
-        for index, raw in enumerate(container.ports if isinstance(container.ports, list) else ()):
-            port = _host_port(mapping(raw, f"{path}.ports[{index}]", faults), f"{path}.ports[{index}]", faults)
-            if port is not None:
-                ports[port] = None
-        if not isinstance(container.ports, list | None):
+        if isinstance(container.ports, list):
+            for index, raw in enumerate(container.ports):
+                port = _host_port(mapping(raw, f"{path}.ports[{index}]", faults), f"{path}.ports[{index}]", faults)
+                if port is not None:
+                    ports[port] = None
+        elif container.ports is not None:
             faults.unsupported(f"{path}.ports", container.ports)
     return tuple(ports)
 

@@ -12,6 +12,7 @@ from berth_server.kinds.pod.model import objects
 from berth_server.kinds.pod.model.owners import owners_above
 from berth_server.kinds.pod.model.pod_selectors import Replicating, ReplicatingSpec, ReplicatingStatus
 from berth_server.objects.template import JSON, at
+from berth_server.objects.workload import direct_owner
 
 _OF_POD: Final = frozenset((*objects.PodSpec.__struct_encode_fields__, "priorityClassName", "runtimeClassName", "os"))
 _OF_ENTRIES: Final = {
@@ -48,7 +49,7 @@ class StoredController(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def manifest(self, namespace: str) -> JSON:
         """Return it in the form of a manifest."""
-        kind, _, name = self.owners[-1].partition("/")
+        kind, _, name = direct_owner(self.owners).partition("/")
         return {
             "kind": kind,
             "metadata": {"name": name, "namespace": namespace},
@@ -72,6 +73,12 @@ def stored_controller(controller: Replicating, spec: ReplicatingSpec) -> bytes:
         **{field: int(text[:10]) for field, text in texts.items() if text.isdecimal()},
     )
     return msgspec.json.encode(stored)
+
+
+def deleted_controller(controller: Replicating) -> bytes:
+    """Like `stored_controller`, for one that is being deleted. It wants no Pods, and has no template."""
+    owners = owners_above(controller.kind, controller.metadata)
+    return msgspec.json.encode(StoredController(owners, ReplicatingSpec(replicas=0), ReplicatingStatus()))
 
 
 def _only(value: Any, fields: Container[str]) -> JSON:

@@ -2,12 +2,14 @@
 
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import Enum, auto
 from typing import Any, Final
 
 from berth_server.kinds.pod.model.node_selectors import integer
 from berth_server.objects.faults import Faults
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.read_only import read_only
 
 NO_SCHEDULE: Final = "NoSchedule"
 NO_EXECUTE: Final = "NoExecute"
@@ -60,7 +62,7 @@ LASTING: Final = (TaintRole.DEDICATED, TaintRole.CONTROL_PLANE)
 """The roles of the taints that a whole node group has. The others describe one Node at one time."""
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class Taint:
     """One taint of a Node."""
 
@@ -100,8 +102,7 @@ class Taint:
         return f"{self.key}={self.value}:{self.effect}" if self.value else f"{self.key}:{self.effect}"
 
 
-@dataclass(frozen=True, slots=True)
-class Toleration:
+class Toleration(Frozen):
     """One toleration. An empty key matches every key, and an empty effect matches every effect."""
 
     key: str

@@ -1,7 +1,6 @@
 """The schemas of the plugins' arguments. Names and limits are those of kube-scheduler's `pluginConfig`."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from itertools import pairwise
 from typing import Annotated, Any, Literal
 
@@ -10,14 +9,14 @@ from msgspec import Meta
 
 from berth.manifests.schema import SchemaError, Text, convert
 from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError
+from berth_server.objects.frozen import Frozen
 from berth_server.state.pool import Int64s
 
 Percent = Annotated[int, Meta(ge=0, le=100)]
 StrategyType = Literal["LeastAllocated", "MostAllocated", "RequestedToCapacityRatio"]
 
 
-@dataclass(frozen=True, slots=True)
-class WeightedResource:
+class WeightedResource(Frozen):
     """A resource that counts in a score."""
 
     name: Text
@@ -25,23 +24,20 @@ class WeightedResource:
     """0 means 1."""
 
 
-@dataclass(frozen=True, slots=True)
-class ShapePoint:
+class ShapePoint(Frozen):
     """The score of a resource at one utilization."""
 
     utilization: Percent = 0
     score: Annotated[int, Meta(ge=0, le=10)] = 0
 
 
-@dataclass(frozen=True, slots=True)
-class Ratio:
+class Ratio(Frozen):
     """The arguments of the strategy RequestedToCapacityRatio."""
 
     shape: tuple[ShapePoint, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class ScoringStrategy:
+class ScoringStrategy(Frozen):
     """How NodeResourcesFit scores. No resources means cpu and memory."""
 
     type: StrategyType

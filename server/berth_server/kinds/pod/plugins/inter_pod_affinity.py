@@ -9,7 +9,6 @@ The rules are those of kube-scheduler's InterPodAffinity:
 """
 
 from collections.abc import Hashable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from functools import reduce
 from operator import and_
 from typing import ClassVar
@@ -26,6 +25,7 @@ from berth_server.kinds.pod.plugins.arguments import Percent, argument
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import TARGETS
 from berth_server.kinds.pod.related import NAMESPACE, namespace_labels
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.selectors import EVERYTHING, NOTHING
 from berth_server.queue.events import QueueingHints
@@ -36,8 +36,7 @@ from berth_server.state.view import Rows, View
 _AFFINITY, _ANTI_AFFINITY, _EXISTING = 1, 2, 3
 
 
-@dataclass(frozen=True, slots=True)
-class _Prepared:
+class _Prepared(Frozen):
     """The affinity terms, evaluated on every row."""
 
     codes: Codes
@@ -182,7 +181,9 @@ def _repelling_holds(item: Item, view: View) -> dict[str, list[HeldRow]]:
     """Return the holds whose owner's required anti-affinity matches this Pod, by topology key."""
     by_key: dict[str, list[HeldRow]] = {}
     for row, owner in view.holds:
-        for term in needs_of(owner).affinities.repelled if owner.terms else ():
+        if not owner.terms:
+            continue
+        for term in needs_of(owner).affinities.repelled:
             if _selects(term, item, view) and view.domains(term.topology_key).present[row]:
                 by_key.setdefault(term.topology_key, []).append((row, owner))
     return by_key

@@ -1,7 +1,6 @@
 """Filters and scores Nodes by a Pod's nodeSelector and node affinity."""
 
 from collections.abc import Hashable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, ClassVar
 
 import numpy as np
@@ -17,6 +16,7 @@ from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import CHANGED
 from berth_server.kinds.pod.plugins.nodes import selected
 from berth_server.objects.faults import Faults
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
@@ -26,14 +26,12 @@ _ADDED = 2
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 
 
-@dataclass(frozen=True, slots=True)
-class _AddedAffinity:
+class _AddedAffinity(Frozen):
     required_during_scheduling_ignored_during_execution: Any = None
     preferred_during_scheduling_ignored_during_execution: Any = None
 
 
-@dataclass(frozen=True, slots=True)
-class _Prepared:
+class _Prepared(Frozen):
     codes: Codes
     weights: Int64s
 
@@ -67,6 +65,12 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
         self._preferred = preferred_nodes(added, "addedAffinity", faults)
         if fault := faults.first():
             raise ArgumentError(fault.message)
+
+    def rules_out(self, name: str, labels: Mapping[str, str]) -> bool:
+        """Whether `addedAffinity` keeps every Pod off this Node."""
+        if self._required is None or self._only_names:
+            return False
+        return not any(term.matches(name, labels) for term in self._required)
 
     @override
     def prepare(self, item: Item, view: View) -> _Prepared | None:

@@ -1,7 +1,6 @@
 """Rejects Nodes that lack capacity for a Pod's requests, and scores the rest by the profile's scoring strategy."""
 
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import ClassVar, Final
 
 import numpy as np
@@ -37,6 +36,7 @@ from berth_server.kinds.pod.plugins.shares import (
     used,
     used_of,
 )
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Requests
 from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s, of_rows
@@ -51,8 +51,7 @@ _TALLIED_AS: Final = {CPU: ASSUMED_CPU, MEMORY: ASSUMED_MEMORY}
 _LINEAR: Final = (ShapePoint(0, 0), ShapePoint(100, 10))
 
 
-@dataclass(frozen=True, slots=True)
-class _Wanted:
+class _Wanted(Frozen):
     """The Pod's requests, with the position of each resource in the Nodes' capacity and usage arrays."""
 
     requests: Requests
@@ -225,7 +224,7 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
 
     def _weighted_mean(self, scored: ScoredResources, view: View, rows: Rows | slice) -> Int64s:
         capacity = scored.capacity(view, rows)
-        weights = scored.weights * (capacity > 0)  # a resource that the Node lacks does not count
+        weights = np.where(capacity > 0, scored.weights, 0)  # a resource that the Node lacks does not count
         capacity = np.maximum(capacity, 1)
         taken = np.minimum(scored.used(view, rows) + scored.requested, capacity)
         scores = quotient(capacity - taken if self._strategy == LEAST else taken, capacity)

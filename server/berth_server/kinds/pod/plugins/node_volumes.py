@@ -5,7 +5,6 @@ in that order. The VolumeBinding plugin handles the claims that wait for their f
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import ClassVar, Final, Literal
 
 import numpy as np
@@ -26,6 +25,7 @@ from berth_server.kinds.pod.volumes.sites import reaching
 from berth_server.kinds.pod.volumes.slots import planned_slots, slots_of
 from berth_server.kinds.pod.volumes.taken_slots import index_volumes
 from berth_server.kinds.pod.volumes.templates import existing_claims
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View
@@ -61,8 +61,7 @@ _CHECK_OF: Final = {
 _GA_LABELS: Final = {BETA_ZONE: ZONE, BETA_REGION: REGION}
 
 
-@dataclass(frozen=True, slots=True)
-class _Filtered:
+class _Filtered(Frozen):
     """The filter result for all Nodes, and the names for its messages."""
 
     codes: Codes

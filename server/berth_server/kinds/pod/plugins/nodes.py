@@ -6,7 +6,6 @@ have the same tolerations.
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import TypeVar
 
 import numpy as np
@@ -17,6 +16,7 @@ from berth_server.kinds.pod.model.node_masks import any_term
 from berth_server.kinds.pod.model.spec import PodNeeds
 from berth_server.kinds.pod.model.taints import Taint, Toleration, first_untolerated
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.frozen import Frozen
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 
@@ -24,8 +24,7 @@ Mask = NDArray[np.bool_]
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
-class TaintSets:
+class TaintSets(Frozen):
     """The distinct lists of taints in the pool."""
 
     codes: NDArray[np.intp]

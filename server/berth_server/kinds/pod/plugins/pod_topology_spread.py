@@ -7,7 +7,7 @@ score weight that grows with the number of domains of a topology key.
 import math
 from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any, ClassVar
 
 import numpy as np
@@ -24,6 +24,7 @@ from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import SELECTORS, TARGETS
 from berth_server.kinds.pod.plugins.nodes import Mask, selected, tolerated
 from berth_server.objects.faults import Faults
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.selectors import Selector
 from berth_server.queue.events import QueueingHints
@@ -35,8 +36,7 @@ _IGNORED = -1
 _WORDS = "node(s) didn't match pod topology spread constraints"
 
 
-@dataclass(frozen=True, slots=True)
-class _Spreading:
+class _Spreading(Frozen):
     """The Pod's spread constraints, evaluated on every row."""
 
     codes: Codes
@@ -50,8 +50,7 @@ class _Spreading:
     """For each ScheduleAnyway constraint, the number of matching Pods on each row."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Scope:
+class _Scope(Frozen):
     """The Nodes that a DoNotSchedule constraint counts. They depend only on labels and taints."""
 
     included: Mask
@@ -61,8 +60,7 @@ class _Scope:
     """The Nodes that lack the topology key."""
 
 
-@dataclass(frozen=True, slots=True)
-class _ScoredDomains:
+class _ScoredDomains(Frozen):
     """The domains of a topology key. As in kube-scheduler, a missing label counts as the empty value."""
 
     codes: Rows

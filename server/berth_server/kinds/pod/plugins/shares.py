@@ -5,7 +5,6 @@ the Node does not have. Capacities rarely change, so values derived from them ar
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
 
 import numpy as np
@@ -14,6 +13,7 @@ from numpy.typing import NDArray
 from berth_server.framework.contracts import MAX_NODE_SCORE
 from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from berth_server.kinds.pod.plugins.arguments import WeightedResource
+from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.state.pool import Int64s, of_rows
 from berth_server.state.view import Rows, View
 
@@ -27,8 +27,7 @@ quotient is at least 1 / 2^44 below the next integer, and the rounding error is 
 """
 
 
-@dataclass(frozen=True, slots=True)
-class Capacities:
+class Capacities(Frozen):
     """The cpu and memory capacity of every Node."""
 
     amounts: Float64s
@@ -57,8 +56,7 @@ def capacities(view: View) -> Capacities:
     return cached
 
 
-@dataclass(slots=True)
-class _Kept:
+class _Kept(Mutable):
     """A cached array whose last axis is the rows, as of `position` in the pool's change log."""
 
     values: NDArray[Any]
@@ -102,8 +100,7 @@ def used_of(view: View, index: int, row: int) -> int:
     return view.used.item(index, row) if index >= 0 else 0
 
 
-@dataclass(frozen=True, slots=True)
-class ScoredResources:
+class ScoredResources(Frozen):
     """The resources that count in a score of one Pod, in the order of the profile."""
 
     capacity_indexes: list[int]

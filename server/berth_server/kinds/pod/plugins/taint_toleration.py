@@ -1,7 +1,6 @@
 """Rejects Nodes with untolerated NoSchedule or NoExecute taints, and penalizes untolerated PreferNoSchedule taints."""
 
 from collections.abc import Hashable
-from dataclasses import dataclass
 from typing import ClassVar
 
 import numpy as np
@@ -21,14 +20,14 @@ from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import CHANGED
 from berth_server.kinds.pod.plugins.nodes import Mask, by_taints
 from berth_server.kinds.pod.plugins.nodes import tolerated as tolerated_rows
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 
-@dataclass(frozen=True, slots=True)
-class _Prepared:
+class _Prepared(Frozen):
     """The Pod's tolerations, evaluated on every row."""
 
     tolerations: tuple[Toleration, ...]

@@ -57,9 +57,9 @@ class VolumeBinding(Flat, Reserve, Score):
 
     @override
     def class_key(self, item: Item) -> Hashable:
-        """Return the claims and their templates."""
+        """Return the claims, their templates, and whether a group may share the claims."""
         needs = needs_of(item)
-        return needs.claims, needs.claim_templates
+        return needs.claims, needs.claim_templates, bool(needs.claims and item.group)
 
     @override
     def filter(self, prepared: VolumePlan, view: View, rows: Rows | slice) -> Codes:

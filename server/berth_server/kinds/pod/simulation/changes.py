@@ -12,6 +12,7 @@ from typing_extensions import override
 
 from berth_server.framework.simulation import KindSimulation
 from berth_server.kinds.pod.devices.stored import replica_slices
+from berth_server.kinds.pod.eligibility import Ownership, with_routing
 from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.node import NodeFacts, facts_of
 from berth_server.kinds.pod.model.objects import POD
@@ -51,6 +52,9 @@ _BOUND_ONCE: Final = ("PersistentVolumeClaim", "PersistentVolume", "ResourceClai
 class PodSimulation(KindSimulation):
     """Pods as the API server would create them, and Nodes as a node group would add them."""
 
+    def __init__(self, ownership: Ownership) -> None:
+        self._ownership = ownership
+
     @override
     def admit(
         self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Indexes
@@ -63,7 +67,7 @@ class PodSimulation(KindSimulation):
 
     @override
     def recreated(self, item: Item) -> Item:
-        return with_new_claims(super().recreated(item))
+        return with_routing(with_new_claims(super().recreated(item)), self._ownership)
 
     @override
     def replica_rank(self, candidate: Candidate) -> int:
@@ -72,7 +76,9 @@ class PodSimulation(KindSimulation):
         keys = [taint.key for taint in facts.taints]
         has_passing_taint = any(taint.role not in LASTING for taint in facts.taints)
         is_unwell = bool(candidate.unavailable) or facts.unschedulable or has_passing_taint
-        return is_unwell + 2 * (not CONTROL_PLANE_KEYS.isdisjoint([*(candidate.labels or ()), *keys]))
+        is_worker = CONTROL_PLANE_KEYS.isdisjoint([*(candidate.labels or ()), *keys])
+        rank = 0 if is_worker else 2
+        return rank + 1 if is_unwell else rank
 
     @override
     def replica(
@@ -108,6 +114,13 @@ class PodSimulation(KindSimulation):
     def units(self, resource: str, quantity: str) -> int | None:
         amount = amounts({resource: quantity}, "", Faults()).get(resource)
         return ceil(amount) if amount is not None and is_counted(resource) else None
+
+
+def routed_manifest(manifest: bytes, scheduler: str) -> bytes:
+    """Rewrite a Pod as the routing policy does."""
+    pod = msgspec.json.decode(manifest)
+    pod["spec"] = {**at(pod, "spec"), "schedulerName": scheduler}
+    return msgspec.json.encode(pod)
 
 
 def pinned_manifest(manifest: bytes) -> bytes:
@@ -152,6 +165,8 @@ def daemon_candidates(item: Item, view: View, *, is_running: bool = False) -> li
     if item.kind != POD:
         return list(range(len(view.columns)))
     needs = needs_of(item)
-    tolerations = (Toleration("", "Exists", "", NO_SCHEDULE),) * is_running + needs.tolerations
+    tolerations = needs.tolerations
+    if is_running:
+        tolerations = (Toleration("", "Exists", "", NO_SCHEDULE), *tolerations)
     rows: list[int] = np.flatnonzero(selected(view, needs) & tolerated(view, tolerations)).tolist()
     return rows

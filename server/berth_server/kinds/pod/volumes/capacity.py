@@ -6,7 +6,7 @@ name, that selects its Node and fits it. A row is the index of a Node.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -18,11 +18,14 @@ from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity
 from berth_server.kinds.pod.volumes.sites import cached, pairs
 from berth_server.objects.clock import SECOND
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.related import Related
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
+NO_REPORT: Final = -1
+NOT_STATED: Final = MAX_UNITS
 NEW_VOLUME_SECONDS: Final = 120
 """How long a volume counts at most. Drivers poll their capacity every minute, but write it only if it has changed."""
 
@@ -36,33 +39,40 @@ class Unreported(NamedTuple):
     """The wall time at which the volume was created, or None if it is still being provisioned."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Reports:
-    """The reports of one class. The arrays have an extra last entry, for a report that fits nothing."""
+class _Reports(Frozen):
+    """The reports of one class, numbered in name order. An extra last entry fits nothing, and NO_REPORT selects it."""
 
     of_row: Rows
-    """intp[K, N]: the reports that select each row, padded with -1."""
+    """intp[K, N]: entry [k, row] is the k-th report that selects the row, or NO_REPORT."""
     capacity: Int64s
-    """MAX_UNITS if the driver does not state it."""
+    """NOT_STATED if the driver does not state it."""
     largest: Int64s
     """The largest volume that can be provisioned."""
     renewed: list[int]
+    """The wall time of the driver's last write, or 0 if that is unknown."""
 
 
 class ClassCapacity:
-    """The capacity of one class on every row, as one Pod's claims use it up."""
+    """The capacity of one class on every row, as one Pod's claims use it up.
+
+    The Pod will get only one Node. So each row has its own copy of its reports, and a claim that is charged on one row
+    takes nothing from another row that shares the report.
+    """
 
     def __init__(self, view: View, storage_class: str, unreported: Iterable[Unreported]) -> None:
         index = view.index(StorageIndex)
         stamp = index, index.changes[CSIStorageCapacity.kind]
-        reports = cached(
-            view, ("reports", storage_class), stamp, lambda: _reports(view, index.reports.get(storage_class, {}))
-        )
+        by_name = index.reports.get(storage_class, {})
+        reports = cached(view, ("reports", storage_class), stamp, lambda: _reports(view, by_name))
+
         used = np.zeros(len(reports.capacity), np.int64)
         for taken in unreported:
-            if (row := view.columns.row_of_name.get(taken.node)) is not None:
+            row = view.columns.row_of_name.get(taken.node)
+            if row is not None:
                 _charge(reports, used, row, taken)
-        self._capacity, self._largest = reports.capacity[reports.of_row], reports.largest[reports.of_row]
+
+        self._capacity = reports.capacity[reports.of_row]
+        self._largest = reports.largest[reports.of_row]
         self._used = used[reports.of_row]
         self.scored = np.zeros(len(view.columns), np.int64)
         """The capacity of the report that was charged last on each row, or 0 if it states none."""
@@ -74,17 +84,20 @@ class ClassCapacity:
 
     def take(self, size: int, rows: Mask) -> Mask:
         """Charge a claim on `rows`, and return those of them on which it does not fit."""
-        left = rows.copy()
+        unserved = rows.copy()
+        # Each round tries the next report of all rows at once.
         for limits, used, capacity in zip(self._limits(), self._used, self._capacity, strict=True):
-            fits = left & (limits >= size)
+            fits = unserved & (limits >= size)
             used[fits] += size
-            self.scored[fits] = capacity[fits] % MAX_UNITS
-            left &= ~fits
-        return left
+            self.scored[fits] = np.where(capacity[fits] == NOT_STATED, 0, capacity[fits])
+            unserved &= ~fits
+        return unserved
 
     def _limits(self) -> Int64s:
+        """Return the largest claim that each report of each row still takes."""
+        remaining = np.minimum(self._largest, self._capacity - self._used)
         # As in kube-scheduler, only `maximumVolumeSize` limits the first claim, even if `capacity` is smaller.
-        return np.where(self._used > 0, np.minimum(self._largest, self._capacity - self._used), self._largest)
+        return np.where(self._used > 0, remaining, self._largest)
 
 
 def no_longer_new(related: Related) -> tuple[int, Related] | None:
@@ -101,37 +114,57 @@ def replica_reports(own: Mapping[str, str], name: str, related: Iterable[Related
         NodeRequirement(key, NodeOperator.IN, (value,)): NodeRequirement(key, NodeOperator.IN, (name,))
         for key, value in own.items()
     }
-    for thing in related:
-        if isinstance(report := thing.value, CapacityReport) and report.nodes:
-            rules = report.nodes[0].requirements
-            if not renamed.keys().isdisjoint(rules):
-                nodes = (NodeTerm(tuple(renamed.get(rule, rule) for rule in rules)),)
-                yield replace(thing, name=f"{name}/{thing.name}", uid="", value=replace(report, nodes=nodes))
+    for original in related:
+        report = original.value
+        if not isinstance(report, CapacityReport) or not report.nodes:
+            continue
+        rules = report.nodes[0].requirements
+        if renamed.keys().isdisjoint(rules):
+            continue  # a new Node shares the report of its zone, and adds no capacity to it
+        selector = NodeTerm(tuple(renamed.get(rule, rule) for rule in rules))
+        yield replace(original, name=f"{name}/{original.name}", uid="", value=replace(report, nodes=(selector,)))
 
 
 def _charge(reports: _Reports, used: Int64s, row: int, taken: Unreported) -> None:
     """Charge a claim of another Pod. One that fits no report counts against the first."""
-    here, size = reports.of_row[:, row].tolist(), taken.size
+    of_node = reports.of_row[:, row].tolist()
     if taken.created is not None:
         # Both times are whole seconds. A prompt driver renews its report in the second in which it creates the volume,
         # often just before it, so that counts as renewed.
-        here = [at for at in here if 0 < reports.renewed[at] < taken.created]
-        if not here:
-            return
-    fitting = (at for at in here if size <= min(reports.largest[at], reports.capacity[at] - used[at]))
-    at = here[0] if len(here) == 1 else next(fitting, here[0])
-    used[at] = min(used.item(at) + size, MAX_UNITS)
+        of_node = [report for report in of_node if 0 < reports.renewed[report] < taken.created]
+    if not of_node:
+        return
+
+    def fits(report: int) -> bool:
+        remaining = reports.capacity[report] - used[report]
+        return bool(taken.size <= min(reports.largest[report], remaining))
+
+    charged = of_node[0]
+    if len(of_node) > 1:
+        charged = next(filter(fits, of_node), charged)
+    used[charged] = min(used.item(charged) + taken.size, MAX_UNITS)
 
 
 def _reports(view: View, by_name: Mapping[tuple[str, str], CapacityReport]) -> _Reports:
-    every = [by_name[name] for name in sorted(by_name)]
-    reports, rows = pairs(view, [report.nodes for report in every])
+    reports = [by_name[name] for name in sorted(by_name)]
+    capacity = [NOT_STATED if report.capacity is None else report.capacity for report in reports]
+    largest = [(report.capacity or 0) if report.largest_volume is None else report.largest_volume for report in reports]
+    renewed = [report.renewed for report in reports]
+    return _Reports(
+        of_row=_by_row(view, reports),
+        capacity=np.array([*capacity, 0], np.int64),
+        largest=np.array([*largest, 0], np.int64),
+        renewed=[*renewed, 0],
+    )
+
+
+def _by_row(view: View, reports: Iterable[CapacityReport]) -> Rows:
+    numbers, rows = pairs(view, [report.nodes for report in reports])
+    # A stable sort puts the reports of each row side by side, and keeps them in name order.
     order = np.argsort(rows, kind="stable")
-    reports, rows = reports[order], rows[order]
-    depths = np.arange(len(rows)) - np.searchsorted(rows, rows)
-    of_row = np.full((depths.max(initial=0) + 1, len(view.columns)), -1, np.intp)
-    of_row[depths, rows] = reports
-    capacity = [MAX_UNITS if report.capacity is None else report.capacity for report in every]
-    largest = [(report.capacity or 0) if report.largest_volume is None else report.largest_volume for report in every]
-    renewed = [report.renewed for report in every]
-    return _Reports(of_row, np.array([*capacity, 0], np.int64), np.array([*largest, 0], np.int64), [*renewed, 0])
+    numbers, rows = numbers[order], rows[order]
+    start_of_row = np.searchsorted(rows, rows)
+    place_in_row = np.arange(len(rows)) - start_of_row
+    of_row = np.full((place_in_row.max(initial=0) + 1, len(view.columns)), NO_REPORT, np.intp)
+    of_row[place_in_row, rows] = numbers
+    return of_row

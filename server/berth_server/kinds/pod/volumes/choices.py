@@ -4,13 +4,13 @@ Each write is conditional on the version at which the choice was made. So a volu
 scheduler takes, is never overwritten, and a write that another component undoes is not repeated.
 """
 
-from dataclasses import dataclass
 from typing import Any, Final
 
 from berth_server.framework.binding import Await, Fail, PreBindStep, Send
 from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.volumes.facts import CLAIM, SELECTED_NODE, VOLUME, ClaimFacts, VolumeFacts, volume_of
 from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.related import Related
 from berth_server.objects.writes import PatchObject
 from berth_server.state.view import View
@@ -18,8 +18,7 @@ from berth_server.state.view import View
 _BOUND_BY_CONTROLLER: Final = "pv.kubernetes.io/bound-by-controller"
 
 
-@dataclass(frozen=True, slots=True)
-class VolumeChoice:
+class VolumeChoice(Frozen):
     """The value of an Assumption: either an existing volume, or the Node for which one is provisioned."""
 
     claim_uid: str

@@ -48,7 +48,9 @@ def refusal(item: Item, view: View) -> VolumeRefusal | None:
             lacks_class = not claim.volume and claim.storage_class and class_of(view, claim) is None
             missing_kind = StorageClass.kind if lacks_class else ""
             return VolumeRefusal("ClaimUnbound", UNBOUND_IMMEDIATE, f"claim {use.name} {why}", missing_kind)
-    for claim in () if view.is_forbidden(VOLUME) else stored.values():
+    if view.is_forbidden(VOLUME):
+        return None
+    for claim in stored.values():
         if claim.volume and volume_of(view, claim) is None:
             return VolumeRefusal("VolumeNotFound", f'persistentvolume "{claim.volume}" not found')
     return None

@@ -1,7 +1,7 @@
 """Translates claims, volumes and the other storage objects to the values that the state keeps, and looks them up."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from math import ceil
 from typing import Any, Final
 
@@ -17,7 +17,9 @@ from berth_server.kinds.pod.model.objects import (
 from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.volumes.objects import CSIDriver, CSIStorageCapacity, StorageClass, VolumeAttachment
 from berth_server.objects.faults import Faults
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.quantity import MAX_UNITS, parse_quantity
+from berth_server.objects.read_only import read_only
 from berth_server.objects.related import Referring
 from berth_server.objects.resources import Resource
 from berth_server.objects.selectors import EVERYTHING, NOTHING, Selector, compile_selector
@@ -38,8 +40,7 @@ _BETA_CLASS: Final = "volume.beta.kubernetes.io/storage-class"
 _MAX_COUNT: Final = 2**31 - 1
 
 
-@dataclass(frozen=True, slots=True)
-class Storage:
+class Storage(Frozen):
     """What a claim requests, or what a volume offers."""
 
     size: int = 0
@@ -49,8 +50,7 @@ class Storage:
     attributes_class: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class ClaimFacts:
+class ClaimFacts(Frozen):
     """The fields of a PersistentVolumeClaim that affect placement."""
 
     volume: str
@@ -70,7 +70,7 @@ class ClaimFacts:
     selected_node: str | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class VolumeFacts:
     """The fields of a PersistentVolume that affect placement."""
 
@@ -99,8 +99,7 @@ class VolumeFacts:
     is_released: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class NodeDrivers:
+class NodeDrivers(Frozen):
     """The fields of a CSINode."""
 
     limits: Mapping[str, int]
@@ -110,8 +109,7 @@ class NodeDrivers:
     """The in-tree plugins whose volumes a CSI driver serves on the Node."""
 
 
-@dataclass(frozen=True, slots=True)
-class ClassFacts:
+class ClassFacts(Frozen):
     """The fields of a StorageClass that affect placement."""
 
     provisioner: str
@@ -124,8 +122,7 @@ class ClassFacts:
     """The creationTimestamp."""
 
 
-@dataclass(frozen=True, slots=True)
-class DriverFacts:
+class DriverFacts(Frozen):
     """The fields of a CSIDriver."""
 
     must_be_installed: bool
@@ -133,8 +130,7 @@ class DriverFacts:
     attaches: bool = True
 
 
-@dataclass(frozen=True, slots=True)
-class CapacityReport:
+class CapacityReport(Frozen):
     """A CSIStorageCapacity. Sizes are in bytes, and None if the driver does not state them."""
 
     storage_class: str
@@ -145,7 +141,6 @@ class CapacityReport:
     """The wall time of its last change, or 0 if that is unknown."""
 
 
-@dataclass(frozen=True, slots=True)
 class Attachment(Referring):
     """A VolumeAttachment. `target` is the name of its Node."""
 

@@ -5,7 +5,6 @@ finds none on a row is provisioned there. A position is the index of a volume in
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from itertools import count
 from typing import Any, Final
 
@@ -35,6 +34,7 @@ from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity
 from berth_server.kinds.pod.volumes.sites import cached, pairs, reaching
 from berth_server.kinds.pod.volumes.templates import existing_claims, planned_claims
 from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
@@ -43,10 +43,10 @@ NO_MATCH: Final = 1
 NO_CAPACITY: Final = 2
 """The rejection codes."""
 NO_VOLUME: Final = np.iinfo(np.intp).max
+_MANY_NODES: Final = frozenset({"ReadWriteMany", "ReadOnlyMany"})
 
 
-@dataclass(slots=True)
-class WaitingClaim:
+class WaitingClaim(Mutable):
     """A claim that waits for its first consumer, and what it gets on each row."""
 
     name: str
@@ -56,6 +56,10 @@ class WaitingClaim:
     version: int
     facts: ClaimFacts
     storage_class: ClassFacts
+    is_shared: bool = False
+    """Whether the members of a group may use it from different Nodes."""
+    selected_node: str | None = None
+    """The Node for which it is being provisioned, or is about to be."""
     assumed: Any = None
     """The VolumeChoice of another Pod that shares the claim."""
     names: Sequence[str] = ()
@@ -91,7 +95,9 @@ def waiting_claims(item: Item, view: View) -> Iterator[WaitingClaim]:
         if (claim := claim_of(view, use)) and (storage_class := waiting_class(view, claim)):
             stored = view.related_object(CLAIM, use.namespace, use.name)
             assert stored is not None
-            yield WaitingClaim(use.name, (use.namespace, use.name), stored.uid, stored.version, claim, storage_class)
+            key = use.namespace, use.name
+            is_shared = bool(item.group) and not _MANY_NODES.isdisjoint(claim.request.access_modes)
+            yield WaitingClaim(use.name, key, stored.uid, stored.version, claim, storage_class, is_shared)
     for name, claim in planned_claims(item, view).items():
         if storage_class := waiting_class(view, claim):
             # Each copy of the Pod gets its own claim. No real claim has such a name.
@@ -169,13 +175,16 @@ class VolumePlan:
         """Find the claim's volume on each row, or restrict the rows to those that an earlier choice allows."""
         view, facts = self._view, claim.facts
         assumed = claim.assumed = self._assumed[claim.key].value if claim.key in self._assumed else None
-        node = facts.selected_node if assumed is None else assumed.node or None
+        node = claim.selected_node = facts.selected_node if assumed is None else assumed.node or None
         if assumed is not None and assumed.claim_uid != claim.uid:
             self._reject(reaching(view, None), NO_MATCH, f"{claim.title} replaces a claim that is still being written")
         elif node is not None:
-            elsewhere = np.arange(len(view.columns)) != view.columns.row_of_name.get(node, -1)
+            elsewhere = ~self._row_named(node)
             gone = ", which does not exist" if elsewhere.all() else ""
-            self._reject(elsewhere, NO_MATCH, f"{claim.title} is being provisioned for Node {node}{gone}")
+            # A single Pod can wait for the volume. A gang cannot: nobody asks for it until all members have a Node.
+            # The check before the gang is bound finds out whether they reach it.
+            if gone or not claim.is_shared:
+                self._reject(elsewhere, NO_MATCH, f"{claim.title} is being provisioned for Node {node}{gone}")
         elif assumed is not None:
             reached = self._only(claim, assumed.volume, view.related(VOLUME, "", assumed.volume))
             self._reject(~reached, NO_MATCH, f"{claim.title} is being bound to the volume {assumed.volume}")
@@ -186,6 +195,11 @@ class VolumePlan:
             claim.names, claim.sizes = free.names, free.sizes
             claim.positions = smallest(view, free, facts, taken, earlier.setdefault(free, []))
             earlier[free].append(claim.positions)
+
+    def _row_named(self, node: str) -> Mask:
+        columns = self._view.columns
+        is_named: Mask = np.arange(len(columns)) == columns.row_of_name.get(node, -1)
+        return is_named
 
     def _only(self, claim: WaitingClaim, name: str, volume: VolumeFacts | None) -> Mask:
         """Give the claim one particular volume, and return the rows that reach it."""
@@ -205,6 +219,8 @@ class VolumePlan:
         if storage_class.nodes is not None:
             outside = f"the Node is outside the allowedTopologies for {claim.title}"
             self._reject(rows & ~reaching(view, storage_class.nodes), NO_MATCH, outside)
+        if claim.selected_node is not None:
+            rows = rows & self._row_named(claim.selected_node)  # a shared claim needs storage only once
         is_reported = driver_named(view, storage_class.provisioner).reports_capacity
         if size and is_reported and not view.is_forbidden(CSIStorageCapacity.kind):
             if name not in self._capacities:
@@ -239,7 +255,7 @@ class VolumePlan:
         if assumed is not None:
             return assumed
         if claim.positions is None or claim.positions[row] == NO_VOLUME:
-            node, facts = self._view.columns.names[row], claim.facts
+            node, facts = claim.selected_node or self._view.columns.names[row], claim.facts
             return VolumeChoice(claim.uid, claim.version, "", node, facts.storage_class, facts.request.size)
         volume = self._view.related_object(VOLUME, "", claim.names[claim.positions[row]])
         assert volume is not None
@@ -254,7 +270,8 @@ def _summed(classes: Sequence[Any], size: int, by_utilization: Int64s) -> tuple[
     total, terms = np.zeros(size, np.int64), np.zeros(size, np.int64)
     for requested, capacity, counts in classes:
         used = np.minimum(MAX_NODE_SCORE * requested // np.maximum(capacity, 1), MAX_NODE_SCORE).astype(np.int64)
-        total += by_utilization[np.where(capacity > 0, np.maximum(used, 0), MAX_NODE_SCORE)] * (counts > 0)
+        utilization = np.where(capacity > 0, np.maximum(used, 0), MAX_NODE_SCORE)
+        total += np.where(counts > 0, by_utilization[utilization], 0)
         terms += counts > 0
     return total, terms
 

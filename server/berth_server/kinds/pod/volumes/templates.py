@@ -25,7 +25,9 @@ def planned_claims(item: Item, view: View) -> dict[str, ClaimFacts]:
     """Return the claims that would be created for a manifest or for the copy of a Pod, by name."""
     needs = needs_of(item)
     claims = {name: new_claim(view, NewClaim(template)) for name, template in needs.claim_templates}
-    return claims | {use.name: new_claim(view, NewClaim(like=use)) for use in (() if item.uid else needs.ephemeral)}
+    if item.uid:  # a controller creates the ephemeral claims of a Pod that exists
+        return claims
+    return claims | {use.name: new_claim(view, NewClaim(like=use)) for use in needs.ephemeral}
 
 
 def new_claim(view: View, new: NewClaim) -> ClaimFacts:

@@ -11,7 +11,6 @@ computed once per distinct row.
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
 from fractions import Fraction
 from itertools import pairwise
 from typing import Any, Final
@@ -19,6 +18,7 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.quantity import MAX_REQUEST, MAX_UNITS
 from berth_server.state.pool import Columns, Int64s, of_rows
 from berth_server.state.view import Rows, View
@@ -33,8 +33,7 @@ _NEAR: Final = 1e-12
 Load = tuple[Fraction, Fraction]
 
 
-@dataclass(frozen=True, slots=True)
-class _Scale:
+class _Scale(Frozen):
     """Converts utilization ratios to integers: ratio * common denominator = units * factor."""
 
     factor: Int64s

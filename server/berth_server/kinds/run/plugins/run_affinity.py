@@ -7,7 +7,6 @@ together.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import ClassVar
 
 import numpy as np
@@ -17,6 +16,7 @@ from typing_extensions import override
 from berth_server.framework.contracts import Codes, Filter, Lifted, Nearest
 from berth_server.kinds.run.spec import parsed
 from berth_server.objects.changes import ChangeKind
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.selectors import Selector
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
@@ -25,8 +25,7 @@ from berth_server.state.view import Rows, View
 _AFFINITY, _ANTI_AFFINITY = 1, 2
 
 
-@dataclass(frozen=True, slots=True)
-class _Terms:
+class _Terms(Frozen):
     """The Run's required terms, evaluated on every row."""
 
     attracted: NDArray[np.bool_]

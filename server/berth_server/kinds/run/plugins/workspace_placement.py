@@ -1,7 +1,6 @@
 """Restricts a Run that uses a workspace to the workspace's Runtime Pod. If the workspace is lost, no Pod fits."""
 
 from collections.abc import Hashable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import ClassVar
 
 import numpy as np
@@ -12,6 +11,7 @@ from berth_server.kinds.run.objects import PersistentWorkspace
 from berth_server.kinds.run.spec import parsed
 from berth_server.kinds.run.workspace import Workspace
 from berth_server.objects.changes import ChangeKind
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHint, QueueingHints, Scope
 from berth_server.state.view import Rows, View
@@ -20,8 +20,7 @@ _MISMATCH, _LOST, _PINNED, _NOT_FOUND, _PENDING = range(1, 6)
 _LOST_PHASES = frozenset({"Lost", "Released"})
 
 
-@dataclass(frozen=True, slots=True)
-class _Filtered:
+class _Filtered(Frozen):
     """The filter result: every row (Runtime Pod) is rejected with `code`, except the row `pinned_to`.
 
     `pinned_to` is -1 if all rows are rejected.

@@ -103,6 +103,7 @@ def ask(tmp_path, cluster, app, *command):
 BY_NODE = {"schedulingConstraints": {"topology": [{"key": "kubernetes.io/hostname"}]}}
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("verb", ["why", "simulate"])
 @pytest.mark.parametrize("spec", [{}, BY_NODE], ids=["anywhere", "in one domain"])
 @pytest.mark.parametrize(

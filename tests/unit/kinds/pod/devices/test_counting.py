@@ -120,6 +120,7 @@ def random_problem(rng):
     return devices, requests, constraints[: rng.randint(0, 1)], held
 
 
+@pytest.mark.costly
 def test_counting_changes_no_pick_and_hides_no_error(monkeypatch):
     def outcome(problem, counts_after):
         monkeypatch.setattr(allocator, "_PLAIN_STEPS", counts_after)

@@ -8,6 +8,7 @@ from testkit.devices import RECORDED, recorded
 from testkit.group_objects import stage
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("path", RECORDED, ids=lambda path: path.stem)
 async def test_the_feasible_nodes_and_the_messages_are_the_recorded_ones(path):
     world = recorded(path)

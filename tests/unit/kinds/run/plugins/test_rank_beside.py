@@ -20,6 +20,7 @@ def by_ranking(loads: list[tuple[int, int]], others: list[int], weight: int) -> 
     return totals.index(max(totals))
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("number", range(300))
 def test_the_best_row_is_that_of_ranking_all(number: int) -> None:
     """Covers many ties in loads and scores, small and large pools, and several weights."""

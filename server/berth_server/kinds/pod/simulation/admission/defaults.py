@@ -17,7 +17,9 @@ def default_containers(spec: JSON) -> None:
     """Default requests to limits and, under hostNetwork, host ports to container ports."""
     for container in containers(spec):
         fill(container, ("resources", "requests"), at(container, "resources", "limits"))
-        for port in entries(container.get("ports")) if spec.get("hostNetwork") is True else ():
+        if spec.get("hostNetwork") is not True:
+            continue
+        for port in entries(container.get("ports")):
             if not port.get("hostPort"):
                 port["hostPort"] = port.get("containerPort")
 

@@ -4,7 +4,7 @@ They affect only manifests, because stored Pods have passed admission already. S
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Any, ClassVar, Final
 
 import msgspec
@@ -12,6 +12,7 @@ import msgspec
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.followed import Api, Followed, Role
+from berth_server.objects.read_only import read_only
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
 from berth_server.objects.sensitive import OMITTED
@@ -77,7 +78,7 @@ FOLLOWS: Final = (
 KINDS: Final = frozenset(followed.kind for followed in FOLLOWS)
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class Policy:
     """The stored value of a PolicyResource."""
 

@@ -46,7 +46,9 @@ def violations(spec: JSON, quotas: Mapping[str, JSON]) -> Iterator[str]:
         for limit in at(quota, "spec", "hard"):
             field, resource = _counted(limit)
             is_required = resource in (CPU, MEMORY) and resource not in at(spec, "resources", field)
-            for container in containers(spec) if is_required else ():
+            if not is_required:
+                continue
+            for container in containers(spec):
                 if resource not in at(container, "resources", field):
                     who = f"container {container.get('name')}"
                     yield f"ResourceQuota {name}: {who} must set resources.{field}.{resource}"

@@ -99,8 +99,10 @@ def _of_pod_level(spec: JSON) -> Iterator[str]:
 def _of_ports(spec: JSON) -> Iterator[str]:
     ports = [port for container in entries(spec.get("containers")) for port in entries(container.get("ports"))]
     on_host = [port for port in ports if port.get("hostPort")]
-    for port in on_host if spec.get("hostNetwork") is True else ():
-        if port["hostPort"] != port.get("containerPort"):
+    if not on_host:
+        return
+    for port in on_host:
+        if spec.get("hostNetwork") is True and port["hostPort"] != port.get("containerPort"):
             yield f"with hostNetwork, hostPort {port['hostPort']} must equal its containerPort"
     uses = Counter(
         (f"{port['hostPort']}/{port.get('protocol') or 'TCP'}", str(port.get("hostIP") or "")) for port in on_host
@@ -133,7 +135,9 @@ def _of_constraints(spec: JSON) -> Iterator[str]:
 
 def _labels(part: Any, depth: int) -> Iterator[tuple[Any, Any]]:
     """Yield the key and the values of each label that a selector in this part of the spec names."""
-    for mapping in entries(part if isinstance(part, list) else [part]) if depth else ():
+    if not depth:
+        return
+    for mapping in entries(part if isinstance(part, list) else [part]):
         for field, value in mapping.items():
             if field in ("nodeSelector", "matchLabels"):
                 yield from ((key, [label]) for key, label in at(value).items())
@@ -148,6 +152,8 @@ def _labels(part: Any, depth: int) -> Iterator[tuple[Any, Any]]:
 def _of_label(key: Any, values: Any) -> Iterator[str]:
     if key and isinstance(key, str) and not _KEY.fullmatch(key):
         yield f"{shown(key)} is not the key of a label, such as example.com/zone"
-    for value in values if isinstance(values, list) else ():
+    if not isinstance(values, list):
+        return
+    for value in values:
         if isinstance(value, str) and not _VALUE.fullmatch(value):
             yield f"{shown(value)} is not the value of a label, which has up to 63 letters, digits, dots and hyphens"

@@ -28,15 +28,15 @@ _MAX_SHARED: Final = 256
 _TOO_EXPENSIVE: Final = "the expression is too expensive"
 
 
-class SelectorBudget:
-    """The budget on one set of pools. It remembers its verdicts."""
+class SelectorCostLimit:
+    """The limit on one set of pools. It remembers its verdicts."""
 
     def __init__(self, pools: Collection[DevicePool]) -> None:
         self._pools = pools
         self._verdict = lru_cache(maxsize=256)(self._check)
 
     def excess(self, claims: Sequence[Claim], classes: Mapping[str, Class]) -> str:
-        """Return a message that names the claim or selector at fault, or "" if the selectors are within the budget."""
+        """Return a message that names the claim or selector at fault, or "" if the selectors are within the limit."""
         chains = selectors_of(claims, classes)
         if is_oversized(chains):
             limits = f"{MAX_SELECTORS} different selectors, of {MAX_TEXT // 1024} KiB in all"

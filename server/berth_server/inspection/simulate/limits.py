@@ -1,12 +1,12 @@
 """The limits of one simulation: how many items it places, how much it creates, and how long it runs."""
 
-from dataclasses import dataclass
 from typing import Final
 
 from berth_server.api.requests import MAX_CREATED_BYTES
 from berth_server.api.simulation import MAX_PLACED
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.objects.clock import Clock
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.steps import ShortSteps
 
 LIMIT_REACHED: Final = "LimitReached"
@@ -16,8 +16,7 @@ class LimitReachedError(Exception):
     """Ends a step. The message names the limit."""
 
 
-@dataclass(slots=True)
-class SimulationLimits:
+class SimulationLimits(Mutable):
     """Counts the placed items. No further copy is tried after the monotonic time `until`."""
 
     clock: Clock

@@ -1,0 +1,66 @@
+"""The input of `berth simulate --helm`: a release as the API server would store it."""
+
+import asyncio
+import os
+import sys
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import click
+
+from berth.application import Application, InputError, helm
+from berth.application.values import text
+from berth.cli import inputs
+from berth.cli.failures import CliError
+from berth.cli.session import KUBERNETES, Session
+from berth.cli.table import printable
+from berth.embedded import EmbeddedError, try_release
+from berth.v1.resources_pb2 import VERDICT_CODE_REFUSED, Verdict
+from berth.v1.simulation_pb2 import SimulationResult
+
+
+@dataclass(frozen=True, slots=True)
+class TriedUpgrade:
+    """What there is to simulate, and what the dry runs add to the answer. See `Scenario`."""
+
+    application: Application
+    refused: list[SimulationResult]
+    dropped: list[str]
+
+
+def read(session: Session, files: Sequence[str], kinds: str, *, force: bool) -> TriedUpgrade:
+    """Read the release, and try its objects. Raises UsageError and CliError."""
+    cluster = session.kubernetes
+    if cluster is None or len(files) != 1:
+        raise click.UsageError(f"--helm needs one -f, and --cluster {KUBERNETES}")
+    try:
+        release = helm.read_release(files[0], getattr(sys.stdin, "buffer", None))
+        tried = asyncio.run(
+            try_release(
+                release,
+                cluster.kubeconfig,
+                cluster.context,
+                as_user=cluster.as_user,
+                as_groups=cluster.as_groups,
+                force=force,
+            )
+        )
+        application = helm.of_upgrade(tried, release.namespace, kinds or inputs.default_kinds(os.environ))
+    except (InputError, EmbeddedError) as error:
+        raise CliError(printable(str(error))) from None
+    # Helm's output does not show this flag. Server-side apply excludes it.
+    if release.version > 1 and not release.is_server_side:
+        click.echo("note: the answer is for an upgrade without --force-replace (--force in Helm 3)", err=True)
+    for note in dict.fromkeys(one.note for one in tried if one.note):
+        titles = ", ".join(one.title for one in tried if one.note == note)
+        click.echo(printable(f"note: could not validate {titles}: {note}"), err=True)
+    refused = [_refused(one) for one in tried if one.refusal]
+    return TriedUpgrade(inputs.announced(application), refused, helm.dropped_obstacles(tried))
+
+
+def _refused(tried: helm.TriedObject) -> SimulationResult:
+    kind, name = tried.body["kind"], text(tried.body, "metadata", "name")
+    verdict = Verdict(code=VERDICT_CODE_REFUSED, reason="UpdateRefused", message=tried.refusal)
+    return SimulationResult(
+        title=tried.title, kind=kind, name=name, reason=verdict.reason, message=verdict.message, verdict=verdict
+    )

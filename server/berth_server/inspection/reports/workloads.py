@@ -1,0 +1,117 @@
+"""Reads a workload when an answer needs it, and words what its own spec and status say."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from berth_server.api.explanation import WorkloadState
+from berth_server.inspection.reports.events import plain_text
+from berth_server.inspection.reports.reading import Reading
+from berth_server.kinds.pod.controllers.census import OwnerKey
+from berth_server.kinds.pod.model.controllers import NOT_CREATED
+from berth_server.objects.advice import Cause
+from berth_server.objects.reports import WORKLOAD_APIS, WorkloadObject
+from berth_server.objects.template import no_complaint
+from berth_server.objects.updates import REPLICA_SETS, Strategy, UpdatePolicy, update_of
+
+COMPLETE: Final = "Complete"
+
+
+class NamedWorkload:
+    """One workload as it was read. It claims nothing that a handwritten object, without a status, cannot show."""
+
+    def __init__(self, kind: str, stored: WorkloadObject) -> None:
+        self._kind = kind
+        self._stored = stored
+        self.policy = update_of({"kind": kind, "spec": stored.spec}, "", no_complaint)
+        status, size = stored.status, stored.spec.get("parallelism" if kind == "Job" else "replicas")
+        self._wanted = size if type(size) is int else 1
+        self._ready, self._updated = status.ready_replicas, status.updated_replicas
+        if kind == "DaemonSet":
+            self._wanted = status.desired_number_scheduled
+            self._ready, self._updated = status.number_ready, status.updated_number_scheduled
+
+    def state(self, *, has_cause: bool) -> WorkloadState:
+        """Return its counts, and what holds it back. With `has_cause`, the answer says already why it lacks Pods."""
+        facts = [*self._facts(), *self._failure("Progressing", "False")]
+        if not has_cause:
+            facts += self._failure("ReplicaFailure", "True")
+        # The cause in the answer for a CronJob is that of one of its Jobs.
+        if self._stored.spec.get("suspend") is True and (self._kind == "CronJob" or not has_cause):
+            facts.append("It is suspended, and starts nothing while its spec.suspend is true.")
+        return WorkloadState(exists=True, summary=self._counts(), facts=list(map(plain_text, facts)))
+
+    def without_pods(self) -> Cause | None:
+        """Return the cause if it has no Pods, or None if it wants none."""
+        is_idle = self._kind == "CronJob" or self._stored.metadata.deletion_timestamp
+        # Only its controller says how many Pods a DaemonSet wants.
+        may_want = self._wanted or (self._kind == "DaemonSet" and not self._stored.status.observed_generation)
+        if is_idle or not may_want:
+            return self.ending()
+        status = self._stored.status
+        had_pods = self._ready or self._updated or status.active or status.succeeded or status.failed
+        return self.ending() or Cause(NOT_CREATED, "none of them was found" if had_pods else "none has been created")
+
+    def ending(self) -> Cause | None:
+        """Return how a Job has ended, if it has."""
+        if failed := self._stored.condition("Failed") or self._stored.condition("FailureTarget"):
+            said = ": ".join(filter(None, ["it has failed", *map(plain_text, (failed.reason, failed.message))]))
+            return Cause("Failed", said, ["A Job deletes the Pods that still run when it fails, and creates no more."])
+        return Cause(COMPLETE, "it is complete") if self._stored.condition(COMPLETE) else None
+
+    def _counts(self) -> str:
+        status = self._stored.status
+        active = len(status.active) if isinstance(status.active, list) else status.active
+        if self._kind == "CronJob":
+            return f"{active} active, last scheduled {plain_text(status.last_schedule_time) or 'never'}"
+        if self._kind == "Job":
+            return f"{active} active, {status.succeeded} succeeded, {status.failed} failed" if status.start_time else ""
+        if not (status.observed_generation or self._ready):
+            return ""
+        ready = f"{self._ready} of {self._wanted} ready"
+        return ready if self._kind in REPLICA_SETS else f"{ready}, {self._updated} updated"
+
+    def _facts(self) -> Iterator[str]:
+        stored, policy = self._stored, self.policy
+        if stored.metadata.deletion_timestamp:
+            yield "It is being deleted."
+        if self._is_unseen():
+            controller = stored.spec.get("managedBy") or "kube-controller-manager"
+            yield f"Its controller has not yet seen its current spec. If that lasts, check {controller}."
+        if not self._wanted and self._kind != "DaemonSet":
+            yield "It is scaled to zero."
+        if policy.is_paused:
+            yield "It is paused, and rolls out no change until `kubectl rollout resume`."
+        if stored.spec.get("concurrencyPolicy") == "Forbid" and stored.status.active:
+            yield "Its concurrencyPolicy is Forbid, so it starts no Job while one is active."
+        if self._updated < self._wanted and self._kind not in REPLICA_SETS:
+            if policy.partition:
+                yield f"Its rollingUpdate.partition is {policy.partition}, so the Pods below that are not updated."
+            if policy.strategy is Strategy.ON_DELETE:
+                yield "Its updateStrategy is OnDelete, so a Pod is updated only when it is deleted."
+
+    def _failure(self, name: str, status: str) -> Iterator[str]:
+        if condition := self._stored.condition(name, status):
+            yield ": ".join(filter(None, [f"It has {name}={status}", condition.reason, condition.message]))
+
+    def _is_unseen(self) -> bool:
+        generation, status = self._stored.metadata.generation or 0, self._stored.status
+        if self._kind == "Job":
+            return generation > 0 and not (status.start_time or status.conditions)
+        return self._kind != "CronJob" and status.observed_generation < generation
+
+
+async def read(reading: Reading, key: OwnerKey) -> tuple[NamedWorkload | None, bool]:
+    """Return the workload if it can be read, and whether it is known not to exist."""
+    if key.kind not in WORKLOAD_APIS:
+        return None, False
+    page = await reading.first_page([WORKLOAD_APIS[key.kind]], WorkloadObject, key.namespace, key.name)
+    found = page.by_name.get(key.name)
+    return (NamedWorkload(key.kind, found[0]), False) if found else (None, page.is_whole)
+
+
+async def policy_of(reading: Reading, key: OwnerKey) -> UpdatePolicy | None:
+    """Return the strategy of a Deployment, if it can be read. The state has that of the other kinds."""
+    if key.kind != "Deployment":
+        return None
+    deployment, _ = await read(reading, key)
+    return deployment.policy if deployment else None

@@ -1,0 +1,52 @@
+"""Finds out whether one more Node would take a Pod, by adding a copy of each sort of Node to the fork for a moment."""
+
+from collections import Counter
+from dataclasses import replace
+
+import numpy as np
+
+from berth.amounts import rounded
+from berth_server.inspection.simulate.forecast.survey import Survey
+from berth_server.kinds.pod.model.disks import ZONE
+from berth_server.kinds.pod.model.node import facts_of
+from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.plugins.nodes import selected
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item
+from berth_server.state.fork import Fork
+
+
+def zones_for_new_node(survey: Survey, pod: Item) -> set[str]:
+    """Return the zones in which a new Node like one of the cluster's would take the Pod. A zone may be ""."""
+    fork, simulation = survey.fork, survey.reader.kind(pod).simulation
+    added, related = [], []
+    for model in _one_of_each_sort(fork, pod):
+        copy, its_objects = simulation.replica(model, f"{model.name}-tried", fork.related)
+        added.append(replace(copy, uid=f"tried:{model.uid}", unavailable=0, capacity=_beside_daemons(fork, model)))
+        related += list(its_objects)
+    with fork.with_candidates(added, related):
+        codes, rows = survey.placer.evaluation(pod).codes, fork.view(pod).columns.row_of_uid
+        return {_zone(node) for node in added if not codes[rows[node.uid]]}
+
+
+def _one_of_each_sort(fork: Fork, pod: Item) -> list[Candidate]:
+    view = fork.view(pod)
+    sorts: dict[tuple[object, ...], Candidate] = {}
+    for row in np.flatnonzero(selected(view, needs_of(pod))):
+        node = fork.candidates[view.columns.uids[row]]
+        # The memory of equal machines differs by a few KiB.
+        size = [rounded(pod.kind, resource, (node.capacity or {}).get(resource, 0)) for resource, _ in pod.requests]
+        sorts.setdefault((_zone(node), facts_of(node).taints, *size), node)
+    return list(sorts.values())
+
+
+def _beside_daemons(fork: Fork, node: Candidate) -> dict[str, int]:
+    free = Counter(node.capacity)
+    for uid in fork.occupancy.ledger.items_on(node.uid):
+        if uid in fork.items and fork.items[uid].is_daemon:
+            free -= Counter(dict(fork.items[uid].requests))
+    return dict(free)
+
+
+def _zone(node: Candidate) -> str:
+    return (node.labels or {}).get(ZONE, "")

@@ -1,0 +1,35 @@
+"""Predicts which new Pods the chart's admission policy gives to Berth. Change `templates/routing.yaml` with it."""
+
+from typing import Final
+
+import msgspec
+
+from berth_server.config.kinds import KUBE_SCHEDULER_NAME, RoutingConfig
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.priority_classes import SYSTEM_CLASSES
+
+_STOCK_SCHEDULERS: Final = (KUBE_SCHEDULER_NAME, "gke.io/optimize-utilization-scheduler")
+"""What a Pod gets if its template names no scheduler."""
+
+
+class Router(Frozen):
+    """The one answer to which scheduler gets a new Pod. Without routing, every Pod keeps the one that it names."""
+
+    config: RoutingConfig = msgspec.field(default_factory=RoutingConfig)
+    target: str = ""
+    """The schedulerName that the policy writes."""
+
+    def scheduler_of(self, named: str, namespace: str, priority: int) -> str:
+        """Return the scheduler of a new Pod without a nodeName, whose template has the schedulerName `named`."""
+        if not self._covers(named) or self.is_exempt(named, namespace, priority):
+            return named
+        is_chosen = not self.config.namespaces or namespace in self.config.namespaces
+        return self.target if is_chosen else named
+
+    def is_exempt(self, named: str, namespace: str, priority: int) -> bool:
+        """Whether routing leaves a Pod to kube-scheduler on purpose, so that it can start while Berth is down."""
+        is_system = namespace == "kube-system" or priority >= SYSTEM_CLASSES["system-cluster-critical"]
+        return self._covers(named) and (is_system or namespace in self.config.exempt_namespaces)
+
+    def _covers(self, named: str) -> bool:
+        return self.config.enabled and named in _STOCK_SCHEDULERS

@@ -1,0 +1,80 @@
+"""`simulate --helm` reads a release as Helm prints it. `tests/cluster` has the dry runs."""
+
+import json
+from io import BytesIO
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from berth.application import InputError
+from berth.application.helm import HelmRelease, ReleaseHook, TriedObject, of_upgrade, read_release
+from berth.cli import helm_upgrade
+from testkit.cluster.forecasts.charts import WIDGET
+from testkit.pods import node_json
+from tests.unit.cli.asking import Cluster, berth
+from tests.unit.inspection.simulate.test_updates import RAY, release, running
+
+
+def named(name):
+    return f"apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: overridden\n  name: {name}\n"
+
+
+@pytest.mark.parametrize(("version", "want"), [(1, ["pre-install", "a"]), (2, ["pre-upgrade", "a", "post-upgrade"])])
+def test_the_objects_come_in_helms_order(version, want):
+    hooks = [ReleaseHook(named(event), [event]) for event in ("post-upgrade", "test", "pre-install", "pre-upgrade")]
+    found = HelmRelease("r", "ns", version, named("a"), hooks).in_order()
+    assert [body["metadata"]["name"] for body in found] == want
+
+
+@pytest.mark.parametrize(
+    "nothing", ["", "# Source: a.yaml", "kind: List\nitems:", "kind: ConfigMapList\nitems:", "kind: List\nitems: []"]
+)
+def test_a_template_may_render_nothing(nothing):
+    assert len(HelmRelease("r", "ns", 2, f"{nothing}\n---\n{named('a')}").in_order()) == 1
+
+
+@pytest.mark.parametrize("source", ["-", "release.json"])
+@pytest.mark.parametrize("lines", ["", "Pulled: example.com/a:1\nDigest: sha256:0f\n", "Saving 1 charts\n\nDone.\n"])
+def test_helms_progress_lines_are_skipped(tmp_path, monkeypatch, source, lines):
+    printed = lines + json.dumps({"name": "r", "namespace": "ns", "version": 2, "manifest": named("a")})
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "release.json").write_text(printed)
+    assert read_release(source, BytesIO(printed.encode())) == HelmRelease("r", "ns", 2, named("a"))
+
+
+def test_an_unchanged_custom_resource_may_have_the_name_of_a_built_in_kind():
+    service = WIDGET | {"kind": "Service"}
+    assert not of_upgrade([TriedObject(service, is_unchanged=True)], "ns", "").warnings
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(("cpu", "method", "want"), [("1", "ssa", (0, False, False)), ("3", "", (3, True, True))])
+def test_the_answer_names_its_limits(tmp_path, monkeypatch, cpu, method, want):
+    """The release renames its Deployment."""
+    tried = [TriedObject(release(cpu=cpu, name="new"), note="a reason"), TriedObject(release(), is_dropped=True)]
+    monkeypatch.setattr(helm_upgrade, "try_release", AsyncMock(return_value=tried))
+    read = helm_upgrade.read
+    monkeypatch.setattr(helm_upgrade, "read", lambda _, *rest, force: read(Mock(), *rest, force=force))
+    printed = json.dumps({"name": "r", "namespace": "ns", "version": 2, "apply_method": method})
+    cluster = Cluster(tmp_path, node_json("n1", cpu="4"), node_json("n2", cpu="4"), *running())
+    result = cluster.ask("simulate", "--helm", "--exit-code", "--strict", "-f", "-", text=printed)
+    assert (result.exit_code, "still counts Deployment w," in result.stdout, "--force-replace" in result.stderr) == want
+    assert "note: could not validate Deployment new: a reason" in result.stderr
+
+
+@pytest.mark.parametrize("text", ["", "{", "[]", json.dumps(WIDGET), "a: 1\n---\nb: 2"])
+def test_other_input_names_the_right_command(text):
+    with pytest.raises(InputError, match=r"stdin: .*helm upgrade --dry-run=server -o json"):
+        read_release("-", BytesIO(text.encode()))
+
+
+@pytest.mark.parametrize(("is_unchanged", "want"), [(True, (1, 0)), (False, (2, 1))])
+def test_only_changed_custom_resources_count(is_unchanged, want):
+    application = of_upgrade([TriedObject(body, is_unchanged) for body in (WIDGET, RAY, release())], "ns", "")
+    assert (len(application.workloads), len(application.warnings)) == want
+
+
+@pytest.mark.parametrize("flag", ["--helm", "--force-conflicts"])
+def test_it_needs_a_real_cluster(flag):
+    result = berth("simulate", flag, "-f", "-", "--cluster", "cluster.json")
+    assert (result.exit_code, f"{flag} needs" in result.stderr) == (2, True)

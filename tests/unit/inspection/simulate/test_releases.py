@@ -1,0 +1,186 @@
+"""A forecast passes nothing that would fail, and raises no alarm about what a change does not touch."""
+
+import json
+
+import pytest
+
+from berth import whatif
+from berth_server.inspection.simulate.forecast.forecaster import Forecaster
+from testkit.pods import node_json, pod_json
+from tests.unit.cli.asking import Cluster
+from tests.unit.inspection.simulate.test_creation import ask, policy
+from tests.unit.inspection.simulate.test_forecasts import (
+    COMPLETES,
+    CRON,
+    DATA,
+    FULL,
+    ONE,
+    RECREATE,
+    UNBOUND,
+    changed,
+    check,
+    claims,
+    job,
+    stored_set,
+)
+from tests.unit.inspection.simulate.test_updates import quota, release, running, template
+
+ZONE = "topology.kubernetes.io/zone"
+DRAIN = [whatif.drain(whatif.node("n1"))]
+REFUSED = ("STUCK", "UpdateRefused", "keep its present value")
+ON_DELETE = release("StatefulSet", "1", updateStrategy={"type": "OnDelete"})
+NO_REQUESTS = changed([release()], "spec.template.spec.containers", [{"name": "c", "image": "new"}])
+SURGING = {"deployment.kubernetes.io/desired-replicas": "2", "deployment.kubernetes.io/max-replicas": "3"}
+OF_DEPLOYMENT = [{"kind": "Deployment", "name": "w", "uid": "w", "controller": True}]
+
+
+def edited(field, value):
+    return [*running(cpu="1"), *changed([stored_set("1")], f"spec.template.spec.{field}", value)]
+
+
+def idle(**spec):
+    return changed([stored_set("1", replicas=0, **spec)], "metadata.ownerReferences", OF_DEPLOYMENT)
+
+
+UPGRADES = {
+    **{
+        f"{field}-left-out-at-{replicas}": (
+            [release("StatefulSet", "1")],
+            [release("StatefulSet", "1", replicas=replicas, **{field: value})],
+            REFUSED,
+        )
+        for field, value in (
+            ("serviceName", "w"),
+            ("podManagementPolicy", "Parallel"),
+            ("volumeClaimTemplates", claims("1Gi")),
+        )
+        for replicas in (0, 2)
+    },
+    "selector-at-0": ([release()], idle(selector={"matchLabels": {"a": "b"}}), REFUSED),
+    "scaled-up-from-0": ([release()], idle(), COMPLETES),
+    "requests-may-stay": (NO_REQUESTS, [*running(), stored_set("3")], ("DEPENDS", FULL, "")),
+    "requests-are-gone": (changed(NO_REQUESTS, "metadata.uid", "u"), [*running(), stored_set("3")], COMPLETES),
+    "requests-decide-nothing": (NO_REQUESTS, [*running(cpu="1"), stored_set("1")], COMPLETES),
+    "selector-may-stay": ([release(cpu="1")], edited("nodeSelector", {"a": "b"}), ("DEPENDS", "NodeAffinity", "")),
+    "switch-to-recreate": (
+        [release(strategy=RECREATE)],
+        [*running(), *changed([stored_set("3")], "metadata.annotations", SURGING)],
+        ("DEPENDS", "UpdateRefused", "100%"),
+    ),
+    "on-delete-applied-before": (
+        [ON_DELETE],
+        [
+            ON_DELETE | {"status": {"updateRevision": "new"}},
+            *changed(running("StatefulSet", "1"), "metadata.labels.controller-revision-hash", "old"),
+        ],
+        COMPLETES,
+    ),
+    **{
+        f"on-delete-{kind}-{cpu}": ([release(kind, cpu, updateStrategy={"type": "OnDelete"})], running(kind), want)
+        for kind in ("StatefulSet", "DaemonSet")
+        for cpu, want in (("4", COMPLETES), ("5", ("DEPENDS", FULL, "")))
+    },
+    "cron-job-runs": ([CRON], running("Job", "4", "job-29970000"), COMPLETES),
+    "another-cron-job-runs": ([CRON], running("Job", "4", "other-29970000"), ("STUCK", FULL, "add a Node")),
+    "hook-runs-again": ([job("pre-upgrade,post-upgrade"), release(cpu="4")], [], ("STUCK", FULL, "")),
+    "daemon-needs-no-node": ([release("DaemonSet")], [pod_json(cpu="2", on="n1")], ("STUCK", FULL, "own Node")),
+    "daemons-fill-a-new-node": ([release()], running("DaemonSet", "2", "d"), ("STUCK", FULL, "would not help")),
+    "zone-of-a-new-node": (
+        [release(cpu="6")],
+        [node_json("n3", cpu="8", labels={ZONE: "a"}), node_json("n4", labels={ZONE: "b"})],
+        ("STUCK", FULL, "add a Node in zone a, or"),
+    ),
+}
+
+
+@pytest.mark.one_in(7)
+@pytest.mark.parametrize(("manifests", "cluster", "want"), UPGRADES.values(), ids=UPGRADES)
+async def test_upgrades(manifests, cluster, want):
+    answer = await ask(*manifests, cluster=cluster, update=True)
+    check(answer, answer.results[0], want)
+
+
+NEEDS = {
+    "quota": ({}, quota("pods", "9", "0"), [quota("pods", "0", "0")]),
+    "claim": ({"volumes": DATA}, *changed(UNBOUND[2:], "spec.resources.requests.storage", "1Gi"), UNBOUND[1:2]),
+    "class": (
+        {"priorityClassName": "p"},
+        policy("PriorityClass", value=1),
+        changed([policy("PriorityClass", value=9)], "metadata.name", "system-node-critical"),
+    ),
+}
+
+
+@pytest.mark.one_in(5)
+@pytest.mark.parametrize(("spec", "needed", "cluster"), NEEDS.values(), ids=NEEDS)
+@pytest.mark.parametrize(
+    ("of_job", "of_object", "want"),
+    [("pre-upgrade", "", False), ("pre-upgrade", "pre-upgrade", True), ("post-upgrade", "", True)],
+)
+async def test_a_hook_sees_only_what_is_applied_before_it(spec, needed, cluster, of_job, of_object, want):
+    manifests = changed([job(of_job), release()], "spec.template.spec", template("1")["spec"] | spec)
+    objects = changed([needed], "metadata.annotations", {"helm.sh/hook": of_object})
+    hook, workload = (await ask(*manifests, objects=objects, cluster=cluster, update=True)).results
+    assert (hook.fits, "earlier release" in hook.forecast.fix, workload.fits) == (want, not want, True)
+
+
+def training(*rules, failed=0, **spec):
+    spec["podFailurePolicy"] = {"rules": list(rules)}
+    return [
+        job() | {"apiVersion": "batch/v1", "spec": spec, "status": {"failed": failed}},
+        *running("Job", "1", "job", ["n1"]),
+    ]
+
+
+FAILS = ("STUCK", "JobFails", "podFailurePolicy")
+IGNORE = {"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]}
+FAIL = {"action": "FailJob", "onExitCodes": {"operator": "NotIn", "values": [42]}}
+DRAINS = {
+    "retries-left": (training(), COMPLETES),
+    "no-retry": (training(backoffLimit=0), FAILS),
+    "retries-used": (training(failed=6), FAILS),
+    "no-retry-of-an-index": (training(backoffLimitPerIndex=0), FAILS),
+    "disruption-ignored": (training(IGNORE, FAIL, backoffLimit=0), COMPLETES),
+    "exit-code-comes-first": (training(FAIL, IGNORE), FAILS),
+    "bare-pod": ([pod_json(on="n1")], ("STUCK", "NoController", "--force")),
+}
+
+
+@pytest.mark.one_in(4)
+@pytest.mark.parametrize(("cluster", "want"), DRAINS.values(), ids=DRAINS)
+async def test_drains(cluster, want):
+    answer = await ask(cluster=cluster, changes=DRAIN)
+    check(answer, answer.evicted[0], want)
+
+
+@pytest.mark.one_in(3)
+@pytest.mark.parametrize("kind", ["ReplicaSet", "StatefulSet", "DaemonSet"])
+async def test_a_deleted_workload_does_not_come_back(kind):
+    leaving = [release(kind, "4", "old", replicas=1), *running(kind, "4", "old", ["n2"])]
+    answer = await ask(
+        cluster=[*ONE, *changed(leaving, "metadata.deletionTimestamp", "2999-01-01T00:00:00Z")], changes=DRAIN
+    )
+    check(answer, answer.evicted[0], COMPLETES)
+
+
+async def test_running_out_of_time_is_named_only_where_pods_change(monkeypatch):
+    monkeypatch.setattr(Forecaster, "_has_time", lambda _: False)
+    manifests = release(template=template("1", "main:1")), release(cpu="1", name="new")
+    same, new = (await ask(*manifests, cluster=[*running(cpu="1"), stored_set("1")], update=True)).results
+    assert not same.caveats
+    assert "the time ran out" in new.caveats[0]
+
+
+@pytest.mark.costly
+def test_only_what_fails_has_details(tmp_path):
+    pods = [pod for number in range(12) for pod in running(cpu="10m", name=f"w{number}", nodes=["n1"])]
+    cluster = Cluster(tmp_path, node_json("n1"), node_json("n2"), *pods, pod_json("bare", on="n1"))
+    lines = cluster.ask("simulate", "--drain", "n1").stdout.splitlines()
+    assert [line.split()[0] for line in lines if not line.startswith(" ")] == ["Pod", "No", "13"]
+
+
+@pytest.mark.costly
+def test_hooks_and_cron_jobs_are_not_called_new(tmp_path):
+    text = json.dumps(job("pre-upgrade")) + json.dumps(CRON | {"metadata": {"name": "report"}})
+    result = Cluster(tmp_path, node_json("n1")).ask("simulate", "--update", "-f", "-", text=text)
+    assert result.stdout.endswith("\n2 of 2 workloads fit (4 of 4 Pods)\n")
