@@ -34,9 +34,8 @@ CLUSTER = HERE / "quickstart.yaml"
 GOLDEN = HERE / "quickstart.golden"
 ASKED = {"item": {"run": {"namespace": "data", "name": "infer-batch"}}, "limit": 2}
 WIDTH = 110
-START_SECONDS = 30
-QUIET_SECONDS = 20
-STOP_SECONDS = 10
+PATIENCE_SECONDS = 90
+"""The limit for each step. It only ends a hang, so it is long enough for a busy machine."""
 BUSY = ("pending_active", "pending_in_flight", "pending_backoff")
 
 
@@ -52,10 +51,10 @@ async def server(cluster: Path) -> AsyncIterator[str]:
     process = await asyncio.create_subprocess_exec(*command, *flags, stdout=subprocess.PIPE)
     assert process.stdout is not None
     try:
-        yield await asyncio.wait_for(_address(process.stdout), START_SECONDS)
+        yield await asyncio.wait_for(_address(process.stdout), PATIENCE_SECONDS)
         process.send_signal(signal.SIGTERM)
         # Keep reading: a full pipe would block the server's shutdown.
-        await asyncio.wait_for(process.communicate(), STOP_SECONDS)
+        await asyncio.wait_for(process.communicate(), PATIENCE_SECONDS)
         if process.returncode != 0:
             raise DemoError(f"the server ended with exit code {process.returncode}")
     except TimeoutError:
@@ -76,7 +75,7 @@ async def _address(lines: asyncio.StreamReader) -> str:
 
 async def until_quiet(client: Client) -> None:
     """Wait until there are no reservations, and no item is ready to try, in flight or in backoff."""
-    async with asyncio.timeout(QUIET_SECONDS):
+    async with asyncio.timeout(PATIENCE_SECONDS):
         while True:
             counts = (await client.server_info()).counts
             reserved = sum(count for name, count in counts.items() if name.startswith("reservations_"))
@@ -170,7 +169,7 @@ def score_by_reflection(address: str, request: dict[str, Any]) -> str:
             request_serializer=lambda message: message.SerializeToString(),
             response_deserializer=GetMessageClass(method.output_type).FromString,
         )
-        answer = call(json_format.ParseDict(request, GetMessageClass(method.input_type)()), timeout=10)
+        answer = call(json_format.ParseDict(request, GetMessageClass(method.input_type)()), timeout=PATIENCE_SECONDS)
     return json_format.MessageToJson(answer, descriptor_pool=pool)
 
 
@@ -184,7 +183,7 @@ def differences(want: str, got: str) -> str:
 
 async def demo(*, update: bool) -> None:
     """Run the demo. Raises DemoError if the server fails or the outcome differs from the golden file."""
-    async with server(CLUSTER) as address, Client(address) as client:
+    async with server(CLUSTER) as address, Client(address, deadline=PATIENCE_SECONDS) as client:
         await until_quiet(client)
         got = await outcome(client)
         print(got, end="")

@@ -70,6 +70,13 @@ kinds:
     runtimePods: false
     # -- Allocate devices to ResourceClaims. No other scheduler may allocate from the same pools.
     allocateDevices: false
+routing:
+  # -- Give new Pods that name no scheduler to Berth, with an admission policy. Needs Kubernetes 1.36; see docs/tasks/route-all-pods.md.
+  enabled: false
+  # -- Route only the Pods of these namespaces; all if empty.
+  namespaces: []
+  # -- Namespaces that stay with kube-scheduler. `kube-system`, Berth's own namespace and system-critical Pods always do.
+  exemptNamespaces: []
 groups:
   # -- API version of PodGroups: `off`, `v1beta1`, `v1alpha3` or `v1alpha2`.
   podGroup: "off"
@@ -174,7 +181,7 @@ serviceAccount:
 rbac:
   # -- Create roles with exactly the rights that these values need.
   create: true
-  # -- Also create a ClusterRole and a ServiceAccount `NAME-viewer` that may read from Berth in all namespaces.
+  # -- Also create a ClusterRole and a ServiceAccount `NAME-viewer` that may read from Berth in all namespaces. The account may also list Events and workloads, for `berth why`.
   viewer: true
 
 # -- Resources of the server; docs/reference/sizing.md has measurements.

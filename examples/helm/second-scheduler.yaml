@@ -3,3 +3,17 @@
 kinds:
   pod: {mode: schedule}
   run: {mode: "off"}
+
+# Berth's Pods go only to Nodes with the label dedicated=berth. Answers about other Pods use the profile `default`.
+config:
+  profiles:
+    - name: default
+    - name: dedicated
+      schedulerNames: [berth]
+      plugins:
+        NodeAffinity:
+          arguments:
+            addedAffinity:
+              requiredDuringSchedulingIgnoredDuringExecution:
+                nodeSelectorTerms:
+                  - matchExpressions: [{key: dedicated, operator: In, values: [berth]}]

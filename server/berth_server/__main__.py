@@ -32,6 +32,8 @@ from berth_server.config.settings import Settings
 @click.version_option(package_name="berth-scheduler")
 def main() -> None:
     """Schedule Runs and Pods, and explain where they would go and why."""
+    # gRPC's core writes to standard error in a format of its own, such as for each client that forgets TLS.
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 
 class _Serve(click.Command):
@@ -125,6 +127,8 @@ def extender_config(**flags: Any) -> None:
 
 def _run(flags: Mapping[str, Any], command: str, **more: Any) -> None:
     _end_at_once_on_signals()
+    # numpy would start a thread for each core, which spins for a while. Berth does no linear algebra.
+    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     gc.set_threshold(100_000)  # imports make little garbage; `serve` sets its own threshold once it has started
     run = getattr(import_module(f"berth_server.app.{command}"), command)
     from berth_server.app.wiring import StartError  # noqa: PLC0415
@@ -132,8 +136,9 @@ def _run(flags: Mapping[str, Any], command: str, **more: Any) -> None:
 
     try:
         settings, config = resolve(flags, os.environ)
-        for warning in config.warnings:
-            click.echo(f"berth-server: warning: {warning}", err=True)
+        if command != "serve":  # which has a log for them
+            for warning in config.warnings:
+                click.echo(f"berth-server: warning: {warning}", err=True)
         run(settings, config, **more)
     except (ConfigError, StartError) as error:
         _fail(error)

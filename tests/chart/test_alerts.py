@@ -1,16 +1,13 @@
 """Tests the alert rules with promtool: each fires on its own failure, and none fires on a healthy release."""
 
-import subprocess
 from pathlib import Path
 from typing import Final
 
 import pytest
-import yaml
 
+from testkit.chart.alerts import judged
 from testkit.chart.rendering import Chart, Json
-from testkit.needs import tool
 
-RELEASE: Final = 'job="berth-metrics",namespace="placing"'
 HEALTHY: Final = {
     'berth_leader{pod="a"}': "1x60",
     'berth_leader{pod="b"}': "0x60",
@@ -34,34 +31,7 @@ HEALTHY: Final = {
 """The values of each series, one per minute, in promtool's notation."""
 
 
-def judged(chart: Chart, folder: Path, series: Json, firing: set[str], values: Json | None = None) -> None:
-    """Evaluate an hour of these series with promtool, and assert that exactly the alerts in `firing` fire."""
-    metrics = {"metrics": {"prometheusRule": {"enabled": True}}}
-    rule = chart.render({**metrics, **(values or {})})["PrometheusRule"]
-    (folder / "rules.yaml").write_text(yaml.safe_dump(rule["spec"]))
-    severities = {each["alert"]: each["labels"]["severity"] for each in rule["spec"]["groups"][0]["rules"]}
-    want = [
-        {"labels": f'ALERTS{{alertname="{name}",alertstate="firing",severity="{severities[name]}"}}', "value": 1}
-        for name in sorted(firing)
-    ]
-    test = {
-        "interval": "1m",
-        "input_series": [{"series": _of_release(name), "values": values} for name, values in series.items()],
-        "promql_expr_test": [{"expr": 'ALERTS{alertstate="firing"}', "eval_time": "59m", "exp_samples": want}],
-    }
-    file = folder / "tests.yaml"
-    file.write_text(yaml.safe_dump({"rule_files": ["rules.yaml"], "evaluation_interval": "1m", "tests": [test]}))
-    promtool = tool("promtool", "run make promtool")
-    for command in ([promtool, "check", "rules", "rules.yaml"], [promtool, "test", "rules", "tests.yaml"]):
-        done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)  # noqa: S603 -- our own
-        assert not done.returncode, done.stdout + done.stderr
-
-
-def _of_release(series: str) -> str:
-    name, _, labels = series.rstrip("}").partition("{")
-    return f"{name}{{{', '.join(filter(None, (labels, RELEASE)))}}}"
-
-
+NO_BINDS: Final = {'kruntimes_scheduler_sync_total{result="scheduled"}': "0+60x30 1800x30"}
 SLOW: Final = 'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le="0.005"}'
 
 
@@ -80,6 +50,15 @@ SLOW: Final = 'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le=
             id="nothing is tried",
         ),
         pytest.param({'berth_pending{queue="active"}': "3x60"}, set(), id="much to do"),
+        *(
+            pytest.param(
+                NO_BINDS | {f'berth_waiting{{reason="{reason}"}}': "1 0 " * 30}, {"BerthBindsNothing"}, id=reason
+            )
+            for reason in ("BindRefused", "Brake", "PluginFailed", "Error", "StaleView")
+        ),
+        pytest.param(NO_BINDS | {'berth_waiting{reason="Unschedulable"}': "3x60"}, set(), id="a full cluster"),
+        pytest.param(NO_BINDS | {'berth_waiting{reason="Error"}': "0x56 1 0x3"}, set(), id="one failed write"),
+        pytest.param({'berth_waiting{reason="Brake"}': "3x60"}, set(), id="one refused workload beside others"),
         pytest.param({'kruntimes_scheduler_sync_total{result="error"}': "0+1x60"}, {"BerthFails"}, id="errors"),
         pytest.param({'grpc_server_handled_total{grpc_code="INTERNAL"}': "0+1x60"}, {"BerthFails"}, id="bugs"),
         pytest.param({"berth_snapshot_age_seconds": "0+60x60"}, {"BerthViewIsOld"}, id="an old view"),

@@ -21,6 +21,7 @@ from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.model.taints import PREEMPTING
 from berth_server.objects.access import API_GROUP
 from berth_server.objects.lease_timing import Timing
+from berth_server.objects.reports import CORE_EVENTS, KUEUE_WORKLOADS, WORKLOAD_APIS
 from berth_server.rpc.method_rights import READS, RIGHTS
 from testkit.chart.rendering import CHART, Chart, Json, Rendered
 from testkit.generators.chart_values import README, readme
@@ -74,6 +75,10 @@ def test_the_rights_are_those_that_the_server_uses(chart: Chart, values: Json, t
     for right in needed_rights(settings, config, kinds, settings.lease_namespace):
         verbs = filter(None, (right.verb, right.fallback))
         needed.setdefault(right.namespace, set()).update((right.api.group, right.resource, verb) for verb in verbs)
+    if settings.role == "scheduler" and config.run_mode != "off":
+        (for_doctor,) = (rule for rule in rendered.named("ClusterRole", "berth")["rules"] if "resourceNames" in rule)
+        assert for_doctor["resourceNames"] == [KRUNTIMES_LEASE]
+        needed[""] |= {("coordination.k8s.io", "leases", verb) for verb in ("get", "list")}
     assert needed == {
         "": rendered.rights("ClusterRole", "berth"),
         rendered["Role"]["metadata"]["namespace"]: rendered.rights("Role", "berth-lease"),
@@ -171,8 +176,18 @@ def test_the_table_of_values_is_up_to_date() -> None:
 
 def test_a_viewer_may_only_read(chart: Chart) -> None:
     """The viewer role covers only read-only RPCs, and grants nothing on Kubernetes resources."""
-    reading = {(API_GROUP, right.resource, right.verb) for method in READS for right in RIGHTS[method]}
+    reading = {
+        (API_GROUP, right.resource, right.verb)
+        for method in (*READS, "/berth.v1.InspectionService/WatchDecisions")
+        for right in RIGHTS[method]
+    }
     assert {(API_GROUP, "placements", "get")} < chart.render().rights("ClusterRole", "berth-viewer") <= reading
+
+
+def test_the_viewers_account_may_list_just_what_why_quotes(chart: Chart) -> None:
+    rendered = chart.render(SCHEDULES)
+    quoted = {(api.group, api.plural, "list") for api in (CORE_EVENTS, KUEUE_WORKLOADS, *WORKLOAD_APIS.values())}
+    assert rendered.rights("ClusterRole", "berth-viewer-why") == quoted <= rendered.rights("ClusterRole", "berth")
 
 
 def test_a_sidecar_shares_its_socket(chart: Chart, tmp_path: Path) -> None:
@@ -221,7 +236,7 @@ def test_the_lease_of_kube_scheduler_is_readable_if_it_is_watched(chart, values,
     settings, config = understood(rendered, tmp_path)
     lease = rival_lease(settings, config, settings.lease_namespace)
     rules = [rule for rule in rendered.named("ClusterRole", "berth")["rules"] if rule["resources"] == ["leases"]]
-    assert [rule["resourceNames"] for rule in rules] == ([[lease[1]]] if lease else [])
+    assert [rule["resourceNames"] for rule in rules] == [[KRUNTIMES_LEASE], *([[lease[1]]] if lease else [])]
     assert len(config.profiles) == (2 if file else 1)
 
 

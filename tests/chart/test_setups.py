@@ -15,6 +15,7 @@ FILES = {
 BIND, EVICT, ASSIGN = ("pods/binding", "create"), ("pods", "delete"), ("runs/status", "patch")
 SETUPS = {
     "only-ask": (set(), ""),
+    "all-pods": ({BIND, EVICT}, ""),
     "second-scheduler": ({BIND}, "Dedicate Nodes"),
     "extender": ({BIND}, "bind through the extender"),
     "replace-kube-scheduler": ({BIND, EVICT, ASSIGN}, ""),

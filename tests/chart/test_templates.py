@@ -3,6 +3,7 @@
 import base64
 import json
 import re
+from importlib.metadata import version
 from typing import Any, Final
 
 import pytest
@@ -81,16 +82,25 @@ def test_what_is_rendered(chart: Chart, values: Json, want_more: set[str], want_
     for each in rendered.objects:
         if each["metadata"]["name"] == "berth-more":
             continue
-        assert each["metadata"]["labels"]["helm.sh/chart"] == "berth-0.1.0"
+        assert each["metadata"]["labels"]["helm.sh/chart"] == f"berth-{version('berth-scheduler')}"
         assert ("namespace" in each["metadata"]) == (not each["kind"].startswith(("ClusterRole", "FlowSchema")))
 
 
 def test_every_template_is_covered(chart: Chart) -> None:
-    """The values in `ALL`, with the remote driver, render every template that produces objects."""
-    text = chart.render(ALL | {"driver": "remote"}).text
+    """The values in `ALL`, with the remote driver and routing, render every template that produces objects."""
+    text = chart.render(
+        ALL | {"driver": "remote"}, flags=["--set=routing.enabled=true,kinds.pod.runtimePods=true"]
+    ).text
     sources = set(re.findall(r"^# Source: berth/(.+)$", text, re.MULTILINE))
     files = {str(path.relative_to(CHART)) for path in (CHART / "templates").rglob("*.yaml")}
     assert sources == files - {"templates/validate.yaml"}
+
+
+def test_no_tls_port_is_declared_as_plain_text(chart: Chart) -> None:
+    """Istio reads the protocol from appProtocol, or else from the start of the port's name."""
+    ports = [port for service in chart.render(ALL).all("Service") for port in service["spec"]["ports"]]
+    protocols = {port.get("appProtocol", port["name"].partition("-")[0]) for port in ports}
+    assert protocols == {"tls", "extender", "metrics"}
 
 
 def test_the_namespace_can_be_overridden(chart: Chart) -> None:

@@ -17,9 +17,19 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Berth has items in its queue but makes no scheduling attempts.
+          description: Check that a driver is connected, if the server runs none itself. `berth doctor` checks the server.
+      - alert: BerthBindsNothing
+        # A key leaves its reason during each retry, so one scrape may not show it.
+        expr: >-
+          max(max_over_time(berth_waiting{reason=~"BindRefused|Brake|PluginFailed|Error|StaleView",job="berth-metrics",namespace="berth"}[2m])) > 0
+          unless sum(increase(kruntimes_scheduler_sync_total{result="scheduled",job="berth-metrics",namespace="berth"}[5m])) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Berth has work but binds nothing, because its attempts fail.
           description: >-
-            If `berth version` shows `brake`, the API server refuses every bind; check RBAC and webhooks. With `driver: off`
-            check that a driver is connected.
+            `berth get pending -A` and Berth's log have the reason. Check Berth's rights, admission policies and webhooks
+            on bindings, and custom plugins.
       - alert: BerthFails
         expr: >-
           (sum(rate(kruntimes_scheduler_sync_total{result=~"error|selection_error",job="berth-metrics",namespace="berth"}[5m])) > 0)

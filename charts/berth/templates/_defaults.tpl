@@ -14,6 +14,13 @@ template here also has the default of its key.
 {{- toJson (ternary $given dict ($given.enabled | default false)) -}}
 {{- end -}}
 
+{{/* The values of routing as JSON, with all exempt namespaces: an empty object if it is off. */}}
+{{- define "berth.routing" -}}
+{{- $given := deepCopy (.Values.routing | default dict) -}}
+{{- $exempt := concat (list "kube-system" (include "berth.namespace" .)) ($given.exemptNamespaces | default list) -}}
+{{- toJson (ternary (set $given "exemptNamespaces" (uniq $exempt)) dict ($given.enabled | default false)) -}}
+{{- end -}}
+
 {{/* "true" if the server may taint Nodes, and otherwise empty. */}}
 {{- define "berth.taintsNodes" -}}
 {{- $wanted := or (.Values.preemption).taintNodes ((.Values.config).preemption).taintNodes -}}

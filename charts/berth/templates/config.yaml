@@ -3,6 +3,9 @@
 {{- if not $kinds.pod.allocateDevices -}}
 {{- $_ := unset $kinds.pod "allocateDevices" -}}
 {{- end -}}
+{{- with include "berth.routing" . | fromJson -}}
+{{- $_ := set $kinds.pod "routing" . -}}
+{{- end -}}
 {{- if ne (include "berth.runMode" .) "auto" -}}
 {{- $_ := set $kinds "run" (deepCopy .Values.kinds.run) -}}
 {{- end -}}

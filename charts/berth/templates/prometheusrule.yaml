@@ -1,6 +1,17 @@
 {{- if and .Values.metrics.prometheusRule.enabled (include "berth.monitored" .) -}}
 {{- $series := printf `job="%s-metrics",namespace="%s"` (include "berth.fullname" .) (include "berth.namespace" .) -}}
-{{- $file := .Files.Get "files/alerts.yaml" | replace `job="berth-metrics",namespace="berth"` $series | fromYaml -}}
+{{- $text := .Files.Get "files/alerts.yaml" | replace `job="berth-metrics",namespace="berth"` $series -}}
+{{- /* Suggest only the commands that this release answers. */ -}}
+{{- if eq (include "berth.runMode" .) "off" -}}
+{{- $text = replace " or `berth get candidates -A`" "" $text -}}
+{{- end -}}
+{{- if eq (include "berth.podMode" .) "off" -}}
+{{- $text = replace "`berth get nodes` or " "" $text -}}
+{{- if eq .Values.groups.podGroup "off" -}}
+{{- $text = replace " `berth get groups -A` shows which gang." "" $text -}}
+{{- end -}}
+{{- end -}}
+{{- $file := fromYaml $text -}}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:

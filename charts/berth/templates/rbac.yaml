@@ -64,6 +64,12 @@ rules:
   - apiGroups: [kueue.x-k8s.io]
     resources: [workloads]
     verbs: [list]
+  - apiGroups: [apps]
+    resources: [deployments]
+    verbs: [list]
+  - apiGroups: [batch]
+    resources: [cronjobs]
+    verbs: [list]
   {{- end }}
   {{- if ne .Values.groups.podGroup "off" }}
   - apiGroups: [scheduling.k8s.io]
@@ -80,6 +86,13 @@ rules:
   - apiGroups: [kruntimes.io]
     resources: [runs/status]
     verbs: [patch]
+  {{- if ne .Values.leaderElection.leaseName "kruntimes-scheduler.kruntimes.com" }}
+  # With this, `berth-server doctor` sees whether the scheduler of kruntimes still runs.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [kruntimes-scheduler.kruntimes.com]
+    verbs: [get, list]
+  {{- end }}
   {{- end }}
   {{- if or (eq $pods "schedule") (include "berth.extender" . | fromJson) }}
   - apiGroups: [""]

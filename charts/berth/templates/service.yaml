@@ -12,7 +12,8 @@ spec:
   type: {{ .Values.service.type }}
   selector: {{- include "berth.selector" . | nindent 4 }}
   ports:
-    - {name: grpc, port: {{ .Values.service.port }}, targetPort: grpc}
+    # Without appProtocol, Istio takes a port named grpc for plain text.
+    - {name: grpc, port: {{ .Values.service.port }}, targetPort: grpc, appProtocol: tls}
     {{- with include "berth.extender" . | fromJson }}
     - {name: extender, port: {{ int .port }}, targetPort: extender}
     {{- end }}
@@ -29,7 +30,7 @@ spec:
   clusterIP: None
   selector: {{- include "berth.selector" . | nindent 4 }}
   ports:
-    - {name: grpc, port: 50051, targetPort: grpc}
+    - {name: grpc, port: 50051, targetPort: grpc, appProtocol: tls}
 {{- end }}
 {{- if .Values.metrics.enabled }}
 ---

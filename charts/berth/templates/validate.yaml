@@ -33,6 +33,23 @@
 {{- fail "extender.clientCAConfigMap: with auth none, every kubelet's certificate could bind Pods: name a CA of your own" -}}
 {{- end -}}
 {{- end -}}
+{{- if (.Values.routing).enabled -}}
+{{- if semverCompare "<1.36.0-0" .Capabilities.KubeVersion.Version -}}
+{{- fail (printf "routing.enabled: needs Kubernetes 1.36, not %s: upgrade it, dedicate Nodes with examples/helm/second-scheduler.yaml, or use a policy engine as in docs/tasks/route-all-pods.md. With helm template, pass --kube-version" .Capabilities.KubeVersion.Version) -}}
+{{- end -}}
+{{- if or (ne .Values.role "scheduler") (ne (include "berth.podMode" .) "schedule") -}}
+{{- fail "routing.enabled: nothing would bind the routed Pods: set role to scheduler, and kinds.pod.mode to schedule" -}}
+{{- end -}}
+{{- if not .Values.kinds.pod.runtimePods -}}
+{{- fail "routing.enabled: routed Pods with the label runtime would stay Pending: set kinds.pod.runtimePods to true" -}}
+{{- end -}}
+{{- if or (include "berth.rivalLease" .) (has "default-scheduler" .Values.kinds.pod.schedulerNames) -}}
+{{- fail "routing.enabled: kube-scheduler keeps the exempt Pods: use another name than default-scheduler in kinds.pod.schedulerNames and in the profiles of schedulerConfig" -}}
+{{- end -}}
+{{- range $key, $_ := pick (((.Values.config).kinds).pod | default dict) "routing" "runtimePods" "schedulerNames" -}}
+{{- fail (printf "config.kinds.pod.%s: the routing policy depends on it: set the value %s%s instead" $key (eq $key "routing" | ternary "" "kinds.pod.") $key) -}}
+{{- end -}}
+{{- end -}}
 {{- if get (.Values.config | default dict) "extenderListen" -}}
 {{- fail "config.extenderListen: the roles depend on it: set the value extender.enabled instead" -}}
 {{- end -}}

@@ -13,6 +13,9 @@ rules:
   - apiGroups: [placement.berth.dev]
     resources: [items, candidates, reservations, pending]
     verbs: [list]
+  - apiGroups: [placement.berth.dev]
+    resources: [decisions]
+    verbs: [watch]
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -30,4 +33,28 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ . }}}
 subjects:
   - {kind: ServiceAccount, name: {{ . }}, namespace: {{ include "berth.namespace" $ }}}
+{{- if ne (include "berth.podMode" $) "off" }}
+---
+# `berth why` quotes these only to a caller who may list them. Berth's own account has the same rights. They are in a
+# role of their own, so that the users of the role above get nothing on the API server.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ . }}-why
+  labels: {{- include "berth.labels" $ | nindent 4 }}
+rules:
+  - {apiGroups: [""], resources: [events, replicationcontrollers], verbs: [list]}
+  - {apiGroups: [apps], resources: [deployments, replicasets, statefulsets, daemonsets], verbs: [list]}
+  - {apiGroups: [batch], resources: [jobs, cronjobs], verbs: [list]}
+  - {apiGroups: [kueue.x-k8s.io], resources: [workloads], verbs: [list]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ . }}-why
+  labels: {{- include "berth.labels" $ | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ . }}-why}
+subjects:
+  - {kind: ServiceAccount, name: {{ . }}, namespace: {{ include "berth.namespace" $ }}}
+{{- end }}
 {{- end }}

@@ -1,15 +1,16 @@
 """`berth-server doctor`: checks whether a server with the given flags would work on its cluster.
 
-It changes nothing. It prints one line for each check, and a remedy below each problem.
+It changes nothing. It prints the problems first, each with a remedy, and then a few lines on what is fine.
 """
 
 import asyncio
 import sys
-from collections.abc import AsyncIterator, Iterable, Iterator
-from dataclasses import dataclass, field, replace
+from collections import Counter
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from cryptography import x509
 
@@ -19,8 +20,9 @@ from berth.manifests.limits import problem_of, read_bytes
 from berth_server.api.ports import KubeError
 from berth_server.app.kube_scheduler import RACE, preemption_warnings, remedy_of, rival_lease
 from berth_server.app.needs import needed_rights
+from berth_server.app.neighbours import neighbours
 from berth_server.app.plugins import filter_warnings
-from berth_server.app.wiring import USER_AGENT, StartError, engines_of, groups_of, kinds_of, lease_namespace
+from berth_server.app.wiring import StartError, engines_of, groups_of, kinds_of, lease_namespace, user_agent
 from berth_server.config.file import Config
 from berth_server.config.groups import OFF, VERSIONS
 from berth_server.config.settings import KUBERNETES, Settings
@@ -46,77 +48,33 @@ ALIVE_SECONDS: Final = 60.0
 ENDS_SOON_DAYS: Final = 14
 _NO_WORKLOAD_API: Final = Finding(
     "gangs",
-    State.WARNING,
+    State.OK,
     "the Workload API is off: without the gate GenericWorkload, the API server drops spec.schedulingGroup of Pods",
     f"Such Pods are bound one by one. Declare gangs with the label {LABEL} and the annotation {MIN_COUNT}.",
 )
-_RUNNING: Final = "spec.nodeName!=,status.phase!=Succeeded,status.phase!=Failed"
-_PER_NODE: Final = ("DaemonSet", "Node")
-"""The owners of the Pods that every Node has. They rarely wait for capacity."""
-_NAMED: Final = 3
-
-
-@dataclass(slots=True)
-class _Use:
-    """The Nodes, or the device pools, that Berth's Pods and those of other schedulers use."""
-
-    own: set[str] = field(default_factory=set)
-    foreign: set[str] = field(default_factory=set)
-
-    def add(self, names: Iterable[str], *, is_ours: bool) -> None:
-        (self.own if is_ours else self.foreign).update(names)
-
-    def shared(self) -> list[str]:
-        """Until Berth has used any, nothing shows which ones it will keep away from."""
-        return sorted(self.foreign & self.own if self.own else self.foreign)
-
-
-async def neighbours(settings: Settings, config: Config, kinds: Kinds, checkup: Checkup) -> AsyncIterator[Finding]:
-    """Warn if another scheduler could bind to the same capacity as Berth. Raises a KubeError."""
-    if settings.role != "scheduler" or config.pods.mode != "schedule":
-        return
-    pods, claims = kinds.followed["Pod"].api, kinds.followed["ResourceClaim"].api
-    if not await checkup.may(NeededRight("list", pods)):
-        return
-    nodes, pools, is_ours = _Use(), _Use(), dict[str, bool]()
-    async for pod in checkup.objects(pods, fieldSelector=_RUNNING):
-        metadata, spec = pod["metadata"], pod["spec"]
-        if not any(owner["kind"] in _PER_NODE for owner in metadata.get("ownerReferences", ())):
-            is_ours[metadata["uid"]] = spec.get("schedulerName") in config.pods.scheduler_names
-            nodes.add([spec["nodeName"]], is_ours=is_ours[metadata["uid"]])
-    if config.pods.allocate_devices and await checkup.may(NeededRight("list", claims)):
-        async for claim in checkup.objects(claims):
-            status = claim.get("status", {})
-            for user in status.get("reservedFor", ()):
-                if user["uid"] in is_ours:
-                    pools.add(_pools(status), is_ours=is_ours[user["uid"]])
-
-    has_guard = settings.extender_listen is not None or (config.preemption.enabled and config.preemption.taint_nodes)
-    if nodes.shared() and not has_guard:
-        remedy = "Use the extender, set preemption.taintNodes, or give each scheduler Nodes of its own."
-        yield Finding("neighbours", State.WARNING, _unguarded("Nodes", nodes.shared()), remedy)
-    # No guard covers devices: the other scheduler allocates them before the extender sees its bind.
-    if pools.shared():
-        remedy = "Let one scheduler allocate from each pool, or a device can be given twice."
-        yield Finding("neighbours", State.WARNING, _unguarded("device pools", pools.shared()), remedy)
-
-
-def _pools(status: dict[str, Any]) -> list[str]:
-    results = status.get("allocation", {}).get("devices", {}).get("results", ())
-    return [f"{result['driver']}/{result['pool']}" for result in results]
-
-
-def _unguarded(what: str, names: list[str]) -> str:
-    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
-    return f"Berth shares {what} with another scheduler, and has no guard: {', '.join(names[:_NAMED])}{more}"
+_ORDER: Final = (State.FAILED, State.WARNING, State.OK)
+_COUNTED: Final = {"rights": "rights that Berth needs and has", "served": "APIs that are served"}
 
 
 def doctor(settings: Settings, config: Config) -> None:
     """Print every finding, and exit with 1 if a check failed. Raises StartError for a cluster from files."""
     if settings.cluster != KUBERNETES:
         raise StartError("doctor checks a real cluster: leave out --cluster")
-    failed = asyncio.run(print_findings(examine(settings, config)))
+    failed = asyncio.run(print_findings(_problems_first(examine(settings, config))))
     sys.exit(1 if failed else 0)
+
+
+async def _problems_first(findings: AsyncIterator[Finding]) -> AsyncIterator[Finding]:
+    """Sort the findings, and count those of the long checks that have passed."""
+    every = [finding async for finding in findings]
+    passed = Counter[str]()
+    for finding in sorted(every, key=lambda finding: _ORDER.index(finding.state)):
+        if finding.state is State.OK and finding.check in _COUNTED:
+            passed[finding.check] += 1
+        else:
+            yield finding
+    for check, count in passed.items():
+        yield Finding(check, State.OK, f"{_COUNTED[check]}: {count}")
 
 
 async def examine(settings: Settings, config: Config, *, now: int | None = None) -> AsyncIterator[Finding]:
@@ -125,7 +83,7 @@ async def examine(settings: Settings, config: Config, *, now: int | None = None)
         yield finding
     source = Source(settings.kubeconfig, settings.context)
     try:
-        async with Connection(source, USER_AGENT) as connection, LibraryClient(connection) as client:
+        async with Connection(source, user_agent()) as connection, LibraryClient(connection) as client:
             async for finding in _cluster(settings, config, source, client, now):
                 yield finding
     except CredentialsError as error:
@@ -173,8 +131,13 @@ async def _cluster(
             if not granted and right.fallback and await checkup.may(replace(right, verb=right.fallback)):
                 limitation = f"Berth uses {right.fallback}, which no built-in FlowSchema prioritizes"
             yield _right(right, limitation, granted=granted, served=right.api not in unserved)
-        async for finding in _leases(settings, checkup, namespace, there or here):
+        async for finding in _own_lease(settings, checkup, namespace, there or here):
             yield finding
+        runs = kinds.followed.get("Run")
+        schedules_runs = settings.role == "scheduler" and runs is not None and runs.api not in unserved
+        if schedules_runs and settings.lease_name != KRUNTIMES_LEASE:
+            async for finding in _kruntimes_scheduler(checkup, namespace, there or here):
+                yield finding
         if (rival := rival_lease(settings, config, namespace)) is not None:
             yield await _kube_scheduler(checkup, *rival, there or here)
         async for finding in neighbours(settings, config, kinds, checkup):
@@ -201,7 +164,7 @@ def _served(followed: Followed, version: str, *, served: bool) -> Finding:
         remedy = "Enable that API in kube-apiserver, or set `groups` in the configuration to a version that is served."
         return Finding("served", State.WARNING, f"{api} is not served: members of groups wait", remedy)
     if followed.addon:
-        return Finding("served", State.OK, f"{api} is not served: it counts as empty until it is installed")
+        return Finding("add-on", State.OK, f"{api} is not served: it counts as empty until it is installed")
     remedy = "Install kruntimes, or set kinds.run.mode to auto." if followed.api.group else "Check the server's URL."
     return Finding("served", State.FAILED, f"{api} is not served", remedy)
 
@@ -231,7 +194,7 @@ def _clock(here: int, there: int | None) -> Finding:
     return Finding("clock", State.FAILED, says, "Synchronize the clocks with NTP: Berth may reject heartbeats.")
 
 
-async def _leases(settings: Settings, checkup: Checkup, namespace: str, now: int) -> AsyncIterator[Finding]:
+async def _own_lease(settings: Settings, checkup: Checkup, namespace: str, now: int) -> AsyncIterator[Finding]:
     leases = await checkup.leases(settings.lease_name, namespace)
     title = f"{namespace}/{settings.lease_name}"
     if not settings.leader_elect:
@@ -244,8 +207,9 @@ async def _leases(settings: Settings, checkup: Checkup, namespace: str, now: int
         yield Finding("lease", State.OK, f"{title} is held by {_holder(own, now)}")
     else:
         yield Finding("lease", State.OK, f"{title} was held by {_holder(own, now)}: it has expired")
-    if settings.lease_name == KRUNTIMES_LEASE:
-        return
+
+
+async def _kruntimes_scheduler(checkup: Checkup, namespace: str, now: int) -> AsyncIterator[Finding]:
     others = await checkup.leases(KRUNTIMES_LEASE, namespace)
     if others is None:
         remedy = "To see whether the kruntimes scheduler runs, run doctor as a user who may list Leases."

@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import Final
 
 import grpc
-import structlog
 import uvloop
 
 import berth
@@ -18,7 +17,8 @@ from berth_server.config.drive import DriveSettings
 from berth_server.config.faults import ConfigError
 from berth_server.driver.loop import Driver
 from berth_server.objects.clock import SystemClock
-from berth_server.observability.logging import Log, configure_logging
+from berth_server.observability.log_setup import start_log
+from berth_server.observability.logging import Log
 from berth_server.rpc.remote import RemotePlacing
 
 SETTLE_SECONDS: Final = 25.0
@@ -30,8 +30,8 @@ def drive(settings: DriveSettings) -> None:
 
     Raises ConfigError if a file of credentials cannot be read.
     """
-    configure_logging(settings.log_format, level=settings.log_level)
-    if not uvloop.run(_drive(settings, structlog.get_logger())):
+    log = start_log(settings.log_format, settings.log_level)
+    if not uvloop.run(_drive(settings, log)):
         sys.exit(1)
 
 

@@ -11,9 +11,10 @@ from berth_server.api.decisions import Basis, Decision, Placement, Preempted, Re
 from berth_server.api.results import Diagnosis, ReasonCount
 from berth_server.config.file import Config, PluginConfig, ProfileConfig
 from berth_server.config.groups import GroupsConfig
-from berth_server.config.kinds import PodsConfig
+from berth_server.config.kinds import PodsConfig, RoutingConfig
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.queue import QueueConfig
+from berth_server.config.reservations import ReservationsConfig
 from berth_server.framework.contracts import Lack
 from berth_server.inspection.replay.dump import Header
 from berth_server.inspection.replay.registry import Record, Registry
@@ -47,7 +48,7 @@ from berth_server.kinds.run.messages import Availability
 from berth_server.kinds.run.spec import ParsedSpec
 from berth_server.kinds.run.workspace import Workspace
 from berth_server.objects.advice import MissingReplicas
-from berth_server.objects.assumptions import Assumption
+from berth_server.objects.assumptions import Assumption, ReservedDevice
 from berth_server.objects.budget import Budget
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.declarations import Declaration
@@ -56,7 +57,7 @@ from berth_server.objects.followed import OlderApi
 from berth_server.objects.gang_owners import GangOwner, JobProgress
 from berth_server.objects.group import ClaimEntry, Group
 from berth_server.objects.item import Item, Stage
-from berth_server.objects.related import Referring, Related
+from berth_server.objects.related import ParentRef, Referring, Related
 from berth_server.objects.selectors import Operator, Requirement, Selector
 from berth_server.queue.key import KeyState, PendingRow, QueueKey, Rank
 from berth_server.queue.wait import WaitReason
@@ -72,9 +73,11 @@ RECORDS: Final = Registry(
     Record("ProfileConfig", ProfileConfig),
     Record("PluginConfig", PluginConfig),
     Record("PodsConfig", PodsConfig),
+    Record("RoutingConfig", RoutingConfig),
     Record("GroupsConfig", GroupsConfig),
     Record("QueueConfig", QueueConfig),
     Record("PreemptionConfig", PreemptionConfig),
+    Record("ReservationsConfig", ReservationsConfig),
     # Objects of every kind
     Record("Item", Item, shared="spec"),
     Record("ItemStage", Stage),
@@ -85,6 +88,7 @@ RECORDS: Final = Registry(
     Record("GangDeclaration", Declaration),
     Record("JobProgress", JobProgress),
     Record("GangOwner", GangOwner),
+    Record("ParentRef", ParentRef),
     Record("RelatedObject", Related),
     Record("MissingReplicas", MissingReplicas),
     Record("Reference", Referring),
@@ -141,6 +145,7 @@ RECORDS: Final = Registry(
     # Scheduler state
     Record("Reservation", Reservation, renamed={"checked_generation": "judged"}),
     Record("ReservationState", State),
+    Record("ReservedDevice", ReservedDevice),
     Record("Assumption", Assumption),
     Record("StandingReservation", Standing),
     Record("RetryHold", Hold),

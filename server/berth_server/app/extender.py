@@ -1,7 +1,5 @@
 """Builds the HTTP extender for kube-scheduler from the server's parts. It starts nothing."""
 
-from dataclasses import dataclass
-
 from berth_server.app.wiring import Parts
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.settings import Settings
@@ -17,15 +15,16 @@ from berth_server.kinds.pod.plugins.node_resources_fit import NodeResourcesFit
 from berth_server.kinds.pod.plugins.node_volumes import NodeVolumes
 from berth_server.kinds.pod.plugins.standing import NodeStandingReservations
 from berth_server.kinds.pod.plugins.volume_binding import VolumeBinding
+from berth_server.objects.frozen import Frozen
 from berth_server.observability.exposition import Pair
-from berth_server.observability.logging import Log, audit_log
+from berth_server.observability.log_setup import audit_log
+from berth_server.observability.logging import Log
 from berth_server.placement.extender.guard import GuardFilters
 from berth_server.placement.extender.service import ExtenderService
 from berth_server.placement.service import PlacementService
 
 
-@dataclass(frozen=True, slots=True)
-class ExtenderParts:
+class ExtenderParts(Frozen):
     """The extender's decisions and its listener."""
 
     service: ExtenderService

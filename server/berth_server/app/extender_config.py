@@ -3,7 +3,6 @@
 import sys
 from collections.abc import Iterator
 from copy import deepcopy
-from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -15,10 +14,10 @@ from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.model.objects import POD
+from berth_server.objects.frozen import Frozen
 
 
-@dataclass(frozen=True, slots=True)
-class SchedulerSide:
+class SchedulerSide(Frozen):
     """The flags that describe kube-scheduler. Its paths need not exist on this machine."""
 
     url: str = ""

@@ -121,7 +121,7 @@ class Candidacy:
                     optional[kind] = asyncio.create_task(self._catch_up(service, kind), name=f"catch up {kind}")
             await asyncio.gather(*required, service.ingest.wait_for_optional(optional))
         self._replica.leader = True
-        service.callers.records.take_over()
+        service.callers.take_over()
         self._log.info("leading", after_seconds=round(self._clock.monotonic() - began, 3))
         await lead()
         await asyncio.gather(*optional.values())  # raises the exception of one that ends late
@@ -148,6 +148,8 @@ class Candidacy:
     def _changed(self) -> None:
         election = self._elector.election
         leader = election.leader(self._clock.monotonic())
+        if leader is not None and leader.address and leader.address == self._elector.address:
+            leader = None  # the Lease is that of this replica before a restart, and nobody leads until it expires
         self._replica.other = leader is not None
         self._replica.address = "" if leader is None else leader.address
         self._replica.extender = "" if leader is None else leader.extender

@@ -13,7 +13,7 @@ from berth_server.kube.election.lease import LEASES
 from berth_server.kube.reviews import ACCESS_REVIEWS, TOKEN_REVIEWS
 from berth_server.kube.scheme import EVENTS
 from berth_server.objects.followed import Role
-from berth_server.objects.reports import CORE_EVENTS, KUEUE_WORKLOADS
+from berth_server.objects.reports import CORE_EVENTS, CRON_JOBS, DEPLOYMENTS, KUEUE_WORKLOADS
 
 
 def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namespace: str) -> Iterator[NeededRight]:
@@ -23,7 +23,7 @@ def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namesp
         verbs = ("get", "list", "watch") if followed.role is Role.ITEM and writes else ("list", "watch")
         yield from (NeededRight(verb, followed.api) for verb in verbs)
     if "Pod" in kinds:
-        yield from (NeededRight("list", api) for api in (CORE_EVENTS, KUEUE_WORKLOADS))
+        yield from (NeededRight("list", api) for api in (CORE_EVENTS, KUEUE_WORKLOADS, DEPLOYMENTS, CRON_JOBS))
     if writes:
         if "Run" in kinds:
             yield NeededRight("patch", kinds.followed["Run"].api, "status")

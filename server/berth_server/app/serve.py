@@ -12,9 +12,10 @@ from collections.abc import Coroutine
 from contextlib import AsyncExitStack, ExitStack, suppress
 from typing import Any, Final
 
-import structlog
 import uvloop
+from prometheus_client import ProcessCollector
 
+from berth.revision import revision
 from berth_server.app.demo.console import Console
 from berth_server.app.demo.welcome import welcome
 from berth_server.app.extender import ExtenderParts, build_extension
@@ -32,7 +33,9 @@ from berth_server.kube.client.credentials import CredentialsError
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.observability.collector import Collector, reading_much
 from berth_server.observability.exposition import Exposition, ExpositionError, Pair, serve_metrics
-from berth_server.observability.logging import Log, configure_logging, log_loop_error
+from berth_server.observability.log_setup import configure_logging, log_loop_error, start_log
+from berth_server.observability.logging import Log
+from berth_server.observability.outage_log import OutageLog
 from berth_server.placement.service import PlacementService
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.forwarding import Forwarder
@@ -48,8 +51,9 @@ OPEN_FILES: Final = 65_536
 
 def serve(settings: Settings, config: Config) -> None:
     """Serve until SIGINT or SIGTERM. Raises StartError for problems that the operator can fix."""
-    configure_logging(settings.log_format, level=settings.log_level)
-    log = structlog.get_logger()
+    log = OutageLog(start_log(settings.log_format, settings.log_level))
+    for warning in config.warnings:
+        log.warning(warning)
     _raise_file_limit()
     try:
         stopping = uvloop.run(_serve(settings, config, log))
@@ -76,7 +80,7 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
     async with AsyncExitStack() as stack:
         reading = stack.enter_context(ExitStack())
         reading.enter_context(reading_much())
-        parts = build_parts(settings, config, log)
+        parts = build_parts(settings, config, log, revision=revision())
         if parts.tracer is not None:
             configure_logging(settings.log_format, level=settings.log_level, trace_id=parts.tracer.trace_id)
             stack.callback(parts.tracer.close)
@@ -132,7 +136,9 @@ async def _start(parts: Parts) -> None:
 
 
 def _serve_metrics(parts: Parts, settings: Settings, address: TcpAddress) -> Exposition:
+    assert parts.registry is not None
     parts.metrics.create_all_series()
+    ProcessCollector(registry=parts.registry)
     files = settings.tls if settings.metrics_tls else None
     return serve_metrics(
         parts.registry,

@@ -7,7 +7,7 @@ import click
 from kubernetes_asyncio.client import CoreV1Api
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
-from berth_server.app.wiring import USER_AGENT, StartError
+from berth_server.app.wiring import StartError, user_agent
 from berth_server.config.file import Config
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.kinds.pod.model.objects import NODE
@@ -34,7 +34,7 @@ def untaint(settings: Settings, _config: Config) -> None:
 
 
 async def _untaint_all(source: Source) -> None:
-    async with Connection(source, USER_AGENT) as connection, LibraryClient(connection) as client:
+    async with Connection(source, user_agent()) as connection, LibraryClient(connection) as client:
         for _ in range(_PASSES):
             are_done = [await _untaint(client, node) async for node in Checkup(client).objects(_NODES)]
             if all(are_done):

@@ -8,21 +8,15 @@ import random
 import socket
 import uuid
 from collections.abc import Callable, Coroutine, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from datetime import UTC, datetime
-from importlib.metadata import version as version_of
 from typing import TYPE_CHECKING, Any, Final
-
-from prometheus_client import CollectorRegistry
 
 from berth_server.api.ports import Lookup, NoEvents, Recorder, Store
 from berth_server.api.server_info import ClusterInfo
 from berth_server.app.decision_log import log_decisions
-from berth_server.app.demo.kubelet import Kubelet
-from berth_server.app.demo.play import Play
 from berth_server.app.dump_records import RECORDS
 from berth_server.app.kube_scheduler import preemption_warnings, rival_lease, watch_rival
-from berth_server.app.leadership import Candidacy
 from berth_server.app.plugins import filter_warnings, keep_metadata, names_in, observe_plugins, profiles_of
 from berth_server.app.traced import TracedEngine
 from berth_server.app.upkeep import upkeep
@@ -36,33 +30,39 @@ from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import ProfileError
 from berth_server.groups.model.objects import follows
+from berth_server.inspection.explain.reason import QueueSource
 from berth_server.inspection.inspector import Inspector
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import pod_kind
+from berth_server.kinds.pod.router import Router
 from berth_server.kinds.run.kind import run_kind
-from berth_server.kube.election.election import Election
-from berth_server.kube.election.elector import Elector
 from berth_server.kube.memory.bundles import LoadReporter
 from berth_server.kube.memory.lookup import FileLookup
 from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
 from berth_server.kube.memory.stamps import brought_to
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
-from berth_server.kube.write_timeout import WriteTimeout
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.access import User
 from berth_server.objects.clock import Clock, SinceBoot, SystemClock
 from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.followed import Followed
+from berth_server.objects.installed import version_of
+from berth_server.objects.read_only import read_only
 from berth_server.objects.timestamps import format_time, micros
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
+from berth_server.observability.outage_log import OutageLog
 from berth_server.observability.tracing import NoTracer, OtelTracer, Tracer, TracingError, otlp_tracer
 from berth_server.placement.context.parts import Dependencies
 from berth_server.placement.context.reader import Replica
 from berth_server.placement.service import PlacementService
 
 if TYPE_CHECKING:
+    from prometheus_client import CollectorRegistry
+
+    from berth_server.app.demo.play import Play
+    from berth_server.app.leadership import Candidacy
     from berth_server.kube.client.connection import Connection
     from berth_server.kube.client.credentials import Source
 
@@ -76,46 +76,47 @@ Background = Callable[[], Coroutine[Any, Any, None]]
 EVENTS: Final = "events"
 """The name of the background task that sends Events."""
 DEFAULT_NAMESPACE: Final = "default"
-USER_AGENT: Final = f"berth-server/{version_of('berth-scheduler')}"
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class Parts:
     """The objects that make up a server."""
 
     service: PlacementService
     inspector: Inspector
     metrics: Metrics
-    registry: CollectorRegistry
+    registry: "CollectorRegistry | None"
+    """None for an embedded server, which has no metrics."""
     origin: str
     """One line that describes the cluster and its clock."""
     background: Mapping[str, Background]
     """Tasks to run while the server serves, by name."""
-    play: Play | None = None
+    play: "Play | None" = None
     connection: "Connection | None" = None
     """Must be opened before the service starts."""
     tracer: OtelTracer | None = None
-    candidacy: Candidacy | None = None
+    candidacy: "Candidacy | None" = None
     """None if there is no leader election."""
     access: AccessControl | None = None
     """None if authentication is off."""
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class ClusterAccess:
     """The store of a cluster, and the parts that depend on whether the cluster is real or loaded from files."""
 
     store: Store
     origin: str
-    standing_at: datetime | None = None
-    play: Play | None = None
+    frozen_at: datetime | None = None
+    play: "Play | None" = None
     connection: "Connection | None" = None
-    candidacy: Candidacy | None = None
+    candidacy: "Candidacy | None" = None
     recorder: Recorder = field(default_factory=NoEvents)
     background: Mapping[str, Background] = field(default_factory=dict)
     named: ClusterInfo = field(default_factory=ClusterInfo)
     """What `info` returns if there is no connection."""
     lookup: Lookup | None = None
+    queue_source: QueueSource = QueueSource.OWN
 
     def info(self) -> ClusterInfo:
         """Describe the cluster. A connection must be open."""
@@ -135,7 +136,13 @@ def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
         unsupported = {name: profile.unsupported for profile in config.profiles for name in profile.scheduler_names}
         extended = frozenset(pods.extended_schedulers)
         ownership = Ownership(
-            schedulers, pods.runtime_pods, extended, allocates, unsupported, config.groups.accept_split
+            schedulers,
+            pods.runtime_pods,
+            extended,
+            allocates,
+            unsupported,
+            config.groups.accept_split,
+            router_of(config),
         )
         kinds.append(pod_kind(ownership))
     if not kinds:
@@ -145,6 +152,11 @@ def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
     except ProfileError as error:
         raise StartError(str(error)) from None
     return tuple(kinds)
+
+
+def router_of(config: Config) -> Router:
+    """Return the prediction of the routing policy."""
+    return Router(config.pods.routing, target=config.pods.scheduler_names[0])
 
 
 def preemption_of(settings: Settings, config: Config) -> PreemptionConfig:
@@ -178,7 +190,7 @@ def engines_of(config: Config, kinds: Kinds, tracer: Tracer | None = None) -> En
     }
 
 
-def metrics_of(registry: CollectorRegistry, kinds: Kinds, engines: Engines) -> Metrics:
+def metrics_of(registry: "CollectorRegistry | None", kinds: Kinds, engines: Engines) -> Metrics:
     """Build the metrics, with a series for each watched resource and each rejection reason of a filter plugin."""
     rejections = {
         pair for of_kinds in engines.values() for engine in of_kinds.values() for pair in engine.profile.reasons
@@ -192,21 +204,34 @@ def metrics_of(registry: CollectorRegistry, kinds: Kinds, engines: Engines) -> M
 
 
 def build_parts(
-    settings: Settings, config: Config, log: Log, clock: Clock | None = None, *, cluster: ClusterAccess | None = None
+    settings: Settings,
+    config: Config,
+    log: Log,
+    clock: Clock | None = None,
+    *,
+    cluster: ClusterAccess | None = None,
+    may_evict: bool = True,
+    has_metrics: bool = True,
+    revision: str = "",
 ) -> Parts:
     """Build everything but the gRPC server. Raises StartError, or ManifestError for unreadable manifests.
 
-    If `cluster` is given, it replaces the cluster in the settings.
+    If `cluster` is given, it replaces the cluster in the settings. Without `may_evict`, only forecasts preempt.
     """
     tracer = _tracer(settings)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     engines = engines_of(config, kinds, tracer)
     for warning in (*filter_warnings(engines), *preemption_warnings(settings, config)):
         log.warning(warning)
-    registry = CollectorRegistry()
+    registry = None
+    if has_metrics:
+        from prometheus_client import CollectorRegistry  # noqa: PLC0415 - an embedded server does not load it
+
+        registry = CollectorRegistry()
     metrics = metrics_of(registry, kinds, engines)
     observe_plugins(engines, metrics, log)
-    metrics.set_build(version_of("berth-scheduler"))
+    if has_metrics:
+        metrics.set_build(version_of("berth-scheduler"), revision)
     clock, instance = clock or SystemClock(), str(uuid.uuid4())
     build_cluster = _kubernetes if settings.cluster == KUBERNETES else _from_files
     scheme = Scheme(kinds.followed, kinds.decoder)
@@ -223,9 +248,10 @@ def build_parts(
             log=log,
             jitter=random.random,
             replica=replica,
-            standing_at=None if cluster.standing_at is None else micros(format_time(cluster.standing_at)),
+            frozen_at=None if cluster.frozen_at is None else micros(format_time(cluster.frozen_at)),
             partial_timeout=config.groups.partial_timeout,
-            preemption=preemption_of(settings, config),
+            preemption=preemption_of(settings, config) if may_evict else replace(config.preemption, enabled=False),
+            reservations=config.reservations,
             recorder=cluster.recorder,
             tracer=NoTracer() if tracer is None else tracer,
         )
@@ -243,7 +269,9 @@ def build_parts(
         background["decision log"] = lambda: log_decisions(service, log)
     return Parts(
         service,
-        Inspector(service, config, cluster.standing_at, RECORDS, cluster.info, cluster.lookup),
+        Inspector(
+            service, config, cluster.frozen_at, RECORDS, cluster.info, cluster.lookup, cluster.queue_source, revision
+        ),
         metrics,
         registry,
         cluster.origin,
@@ -254,6 +282,11 @@ def build_parts(
         cluster.candidacy,
         _access_control(settings, config, cluster.connection, clock, log),
     )
+
+
+def user_agent() -> str:
+    """Return the User-Agent of the server's requests."""
+    return f"berth-server/{version_of('berth-scheduler')}"
 
 
 def lease_namespace(settings: Settings, source: "Source") -> str:
@@ -294,15 +327,20 @@ def _kubernetes(
     log: Log,
     tracer: OtelTracer | None,
 ) -> ClusterAccess:
-    # aiohttp takes a sixth of the time of a command that answers from files, so import it only here.
+    # A command that answers from files needs none of these, and aiohttp is slow to import.
+    from berth_server.app.leadership import Candidacy  # noqa: PLC0415
     from berth_server.kube.client.connection import Connection  # noqa: PLC0415
     from berth_server.kube.client.credentials import Source  # noqa: PLC0415
     from berth_server.kube.cluster import KubernetesStore  # noqa: PLC0415
+    from berth_server.kube.election.election import Election  # noqa: PLC0415
+    from berth_server.kube.election.elector import Elector  # noqa: PLC0415
     from berth_server.kube.election.lease import LeaseClient  # noqa: PLC0415
     from berth_server.kube.lookup import ClusterLookup  # noqa: PLC0415
     from berth_server.kube.recorder import EventRecorder  # noqa: PLC0415
+    from berth_server.kube.write_timeout import WriteTimeout  # noqa: PLC0415
 
     source = Source(settings.kubeconfig, settings.context)
+    log = OutageLog.of(log)
     reads_only = settings.role == "reader"
     # The host name is the Pod's name, so operators can find the leader from the Lease.
     election = Election(f"{socket.gethostname()}_{replica.instance}", settings.lease_timing, candidate=not reads_only)
@@ -312,7 +350,7 @@ def _kubernetes(
     def may_write(extra_seconds: float) -> bool:
         return election.may_write(boot.monotonic(), extra_seconds) if replica.elects else not reads_only
 
-    connection = Connection(source, USER_AGENT, dict if tracer is None else tracer.headers, may_write=may_write)
+    connection = Connection(source, user_agent(), dict if tracer is None else tracer.headers, may_write=may_write)
 
     def renew_lease() -> None:
         assert elector is not None
@@ -346,6 +384,9 @@ def _from_files(
     log: Log,
     _tracer: OtelTracer | None,
 ) -> ClusterAccess:
+    from berth_server.app.demo.kubelet import Kubelet  # noqa: PLC0415 - an embedded server has no demo
+    from berth_server.app.demo.play import Play  # noqa: PLC0415
+
     loaded = _load(settings, scheme, log)
     store = EmbeddedStore(scheme)
     store.load(loaded.objects)
@@ -353,9 +394,9 @@ def _from_files(
     background: dict[str, Background] = {} if play is None else {"play": play.run}
     if settings.play is not None:
         background["kubelet"] = Kubelet(store, clock, duration=settings.play).run
-    standing_at = None if loaded.live else loaded.as_of
+    frozen_at = None if loaded.live else loaded.as_of
     origin, named = _origin(settings, loaded), ClusterInfo(settings.cluster)
-    return ClusterAccess(store, origin, standing_at, play, background=background, named=named, lookup=FileLookup(store))
+    return ClusterAccess(store, origin, frozen_at, play, background=background, named=named, lookup=FileLookup(store))
 
 
 def _tracer(settings: Settings) -> OtelTracer | None:

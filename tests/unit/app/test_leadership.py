@@ -15,7 +15,7 @@ from berth_server.kube.election.election import Election, LeaderState, LeaseReco
 from berth_server.kube.election.elector import Elector
 from berth_server.objects.followed import Absence
 from berth_server.placement.context.ingest import OPTIONAL_SECONDS
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.fakes.clock import rest
 from testkit.fakes.lease import FakeLease
 from testkit.fakes.log import NullLog
@@ -94,7 +94,7 @@ async def candidate(
 
 async def started() -> tuple[Harness, Silent]:
     """Return a synced standby replica whose watches went silent before a Run was assigned."""
-    harness = Harness(pod(), run("a"), leader=False)
+    harness = Harness(runtime_pod(), run("a"), leader=False)
     store = Silent(harness)
     harness.service.ingest._store = store  # type: ignore[assignment]
     await harness.service.start()
@@ -209,6 +209,21 @@ async def test_a_lease_that_is_lost_ends_it() -> None:
         assert not harness.service.reader.replica.leader
 
 
+@pytest.mark.parametrize(
+    ("address", "want"), [("o:1", Reason.NOT_LEADER), ("me:1", Reason.NO_LEADER)], ids=["another", "its own"]
+)
+async def test_a_replica_never_redirects_to_itself(address, want) -> None:
+    """After a restart, the Lease still has the address of this replica."""
+    harness, store = await started()
+    lease = FakeLease()
+    lease.record = LeaseRecord("before", 15.0, "x", address=address)
+    async with candidate(harness, lease, store):
+        await harness.clock.run_for(3)
+        with pytest.raises(PlacementError) as raised:
+            harness.service.reader.require_leader()
+    assert raised.value.reason is want
+
+
 async def test_a_lease_is_kept_while_a_write_may_still_land() -> None:
     """The Lease is left to expire instead, which takes longer than any write."""
     harness, store = await started()
@@ -239,14 +254,14 @@ async def _until_led(harness: Harness, led: list[bool]) -> None:
 @pytest.mark.parametrize("other", [pytest.param(True, id="another-leads"), pytest.param(False, id="nobody-does")])
 async def test_a_driver_that_leads_no_more_ends_without_a_fault(*, other: bool) -> None:
     """Losing the Lease is not a driver error."""
-    harness = await Harness(pod(), run("a"), leader=False).start()
+    harness = await Harness(runtime_pod(), run("a"), leader=False).start()
     harness.service.reader.replica.elects, harness.service.reader.replica.other = True, other
     await drive(harness.driver)
 
 
 async def test_a_driver_that_fails_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
     """Any other error from the driver propagates and stops the server."""
-    harness = await Harness(pod(), run("a")).start()
+    harness = await Harness(runtime_pod(), run("a")).start()
 
     async def broken(**_: object) -> int:
         raise PlacementError(Reason.NOT_SYNCED, "not yet.")

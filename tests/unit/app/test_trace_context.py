@@ -29,7 +29,7 @@ from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.guard import CallGuard
 from berth_server.rpc.placement_servicer import PlacementServicer
 from berth_server.rpc.server import build_server
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.fakes.placement_service import FakeService
 from testkit.harness import PROFILE, Harness, new_metrics
 
@@ -66,7 +66,7 @@ class World:
 async def world(folder: Path, tracer: OtelTracer) -> AsyncIterator[World]:
     """Start a server with two Runs and a Pod that has capacity for both."""
     harness = Harness(
-        run("a"), run("b"), pod("p1", capacity={"runs": 2}), engine=TracedEngine(PROFILE, tracer), tracer=tracer
+        run("a"), run("b"), runtime_pod("p1", capacity={"runs": 2}), engine=TracedEngine(PROFILE, tracer), tracer=tracer
     )
     await harness.start()
     sent: list[Mapping[str, str]] = []
@@ -229,7 +229,7 @@ class TestBind:
 
     async def test_one_that_joins_a_write(self, exporter: InMemorySpanExporter, tracer: OtelTracer) -> None:
         """Two Binds that share one write have one span, in the trace of the caller that started the write."""
-        harness = await Harness(run("a"), pod("p1"), tracer=tracer, held=True).start()
+        harness = await Harness(run("a"), runtime_pod("p1"), tracer=tracer, held=True).start()
         reservation = await harness.reserve("a")
         calls = []
         for trace in (TRACE, OTHER):
@@ -269,7 +269,7 @@ class TestBind:
         want_lines: list[str],
     ) -> None:
         """The span records only the error's type, without object names. Any log line is in the same trace."""
-        harness = await Harness(run("a"), pod("p1"), tracer=tracer).start()
+        harness = await Harness(run("a"), runtime_pod("p1"), tracer=tracer).start()
         told: list[tuple[str, str]] = []
 
         def tell(line: str, **_: object) -> None:
@@ -291,7 +291,7 @@ class TestBind:
 
 async def test_a_cycle_that_fails(exporter: InMemorySpanExporter, tracer: OtelTracer) -> None:
     """A span that ends with an exception records only the exception's type."""
-    harness = await Harness(run("a"), pod("p1"), tracer=tracer).start()
+    harness = await Harness(run("a"), runtime_pod("p1"), tracer=tracer).start()
     await harness.reserve("a", owner="somebody")
     with pytest.raises(PlacementError):
         await harness.plan("a", owner="else")

@@ -11,7 +11,7 @@ from berth_server.app.wiring import StartError, build_parts
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.observability.tracing import OtelTracer
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.fakes.log import NullLog
 from testkit.harness import PROFILE, Harness
 
@@ -32,7 +32,7 @@ def tree(exporter: InMemorySpanExporter) -> Tree:
 
 async def test_the_tree_of_a_cycle(exporter: InMemorySpanExporter, tracer: OtelTracer) -> None:
     """One driver cycle is one span tree, from the snapshot to the bind."""
-    harness = await Harness(run("a"), pod("p1"), engine=TracedEngine(PROFILE, tracer), tracer=tracer).start()
+    harness = await Harness(run("a"), runtime_pod("p1"), engine=TracedEngine(PROFILE, tracer), tracer=tracer).start()
     assert await harness.driver.step(wait=0) == 1
     await harness.driver.settle()
     phases: Tree = {name: {} for name in ("snapshot", "prefilter", "filter", "score", "reserve", "bind")}
@@ -50,7 +50,10 @@ async def test_a_cycle_that_finds_nothing(exporter: InMemorySpanExporter, tracer
 
 async def test_decisions_are_the_same(tracer: OtelTracer) -> None:
     """The traced and untraced engines make the same placements."""
-    world = [*(run(f"r{index}") for index in range(7)), *(pod(f"p{index}", capacity={"runs": 3}) for index in range(3))]
+    world = [
+        *(run(f"r{index}") for index in range(7)),
+        *(runtime_pod(f"p{index}", capacity={"runs": 3}) for index in range(3)),
+    ]
     plain = await Harness(*world).start()
     traced = await Harness(*world, engine=TracedEngine(PROFILE, tracer), tracer=tracer).start()
     for harness in (plain, traced):

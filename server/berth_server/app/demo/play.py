@@ -8,7 +8,6 @@ what a real cluster would show. The simulation makes no placement decisions, and
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
@@ -20,6 +19,7 @@ from berth_server.kinds.run.objects import RUNTIMED_READY, Run
 from berth_server.kube.memory.store import JSON, EmbeddedStore
 from berth_server.objects.clock import Clock
 from berth_server.objects.conditions import OwnCondition, with_own
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.resources import BasePod, Resource
 from berth_server.objects.timestamps import format_time, parse_time
 
@@ -42,8 +42,7 @@ _Claim = tuple[int, str]
 """Identifies an assignment of a Run: the attempt number and the UID of the Runtime Pod."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Life:
+class _Life(Frozen):
     """The task that takes one assignment of a Run from Scheduled to Succeeded."""
 
     claim: _Claim

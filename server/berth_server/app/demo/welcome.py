@@ -52,7 +52,8 @@ def _suggestions(target: str, example: PendingCause | None) -> Iterator[str]:
     server = "" if target == DEFAULT_TARGET else f" -s {target}"
     yield "Try these in another terminal, in this folder:\n"
     if berth := pasteable("berth"):
-        for words in ("why -A", *([f"why {_name(example)}"] if example else []), "top -A", "ui"):
+        about_example = [f"why {_name(example)}"] if example else []
+        for words in ("why -A", *about_example, "top -A", "ui"):
             yield f"  {berth} {words}{server}"
     if example:
         yield grpcurl_call(example.items[0], target, "InspectionService/Explain")

@@ -7,7 +7,6 @@ from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
-from prometheus_client import CollectorRegistry
 
 from berth.manifests.faults import Fault
 from berth.manifests.limits import OUT_OF_MEMORY
@@ -19,6 +18,7 @@ from berth_server.app.plugins import observe_plugins, reads_in
 from berth_server.app.wiring import Parts, StartError, engines_of, groups_of, kinds_of, metrics_of
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import Config, ProfileConfig
+from berth_server.config.kinds import PodsConfig
 from berth_server.config.loading import load_config
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.settings import Settings
@@ -110,14 +110,15 @@ def _plugin_notes(dump: Dump, service: PlacementService) -> Iterator[str]:
 
 
 def read_config(path: str, warn: Callable[[str], None], scheduler_path: str = "") -> Config:
-    """Return the defaults with the profiles and preemption settings of the given files. Raises StartError."""
+    """Return the defaults with the profiles, preemption and routing of the given files. Raises StartError."""
     try:
         config = load_config(path, scheduler_path)
     except ConfigError as error:
         raise StartError(str(error)) from None
     for warning in config.warnings:
         warn(warning)
-    return Config(config.profiles, preemption=config.preemption)
+    pods = config.pods if config.pods.routing.enabled else PodsConfig()
+    return Config(config.profiles, pods=pods, preemption=config.preemption)
 
 
 def _overlaid(dumped: Sequence[ProfileConfig], imported: Sequence[ProfileConfig]) -> tuple[ProfileConfig, ...]:
@@ -161,8 +162,8 @@ def _parts(header: Header, given: Config | None, clock: StoppedClock, log: Log) 
         preemption = config.preemption if given.preemption == PreemptionConfig() else given.preemption
         config = replace(config, profiles=given.profiles, preemption=preemption)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
-    engines, registry = engines_of(config, kinds), CollectorRegistry()
-    store, metrics = EmbeddedStore(Scheme(kinds.followed, kinds.decoder)), metrics_of(registry, kinds, engines)
+    engines = engines_of(config, kinds)
+    store, metrics = EmbeddedStore(Scheme(kinds.followed, kinds.decoder)), metrics_of(None, kinds, engines)
     observe_plugins(engines, metrics, log)
     surroundings = Dependencies(
         store=store,
@@ -174,12 +175,12 @@ def _parts(header: Header, given: Config | None, clock: StoppedClock, log: Log) 
         log=log,
         jitter=lambda: 0.0,
         replica=Replica(header.instance),
-        standing_at=header.as_of or header.wall,
+        frozen_at=header.as_of or header.wall,
         preemption=replace(config.preemption, enabled=False),
     )
     service = PlacementService(surroundings)
     inspector = Inspector(service, config, instant(header.as_of or header.wall), RECORDS)
-    return Parts(service, inspector, metrics, registry, f"a dump of {header.instance}", background={})
+    return Parts(service, inspector, metrics, registry=None, origin=f"a dump of {header.instance}", background={})
 
 
 def _row(replayed: Replayed) -> dict[str, Any]:

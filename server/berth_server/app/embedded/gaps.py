@@ -68,7 +68,11 @@ class GapError(Exception):
 class Gaps:
     """Compares the resources in a snapshot with those that a command needs."""
 
-    def __init__(self, kinds: Kinds, listed: Mapping[str, Listed], subjects: Collection[str]) -> None:
+    def __init__(
+        self, kinds: Kinds, listed: Mapping[str, Listed], subjects: Collection[str], affecting: Collection[str] | None
+    ) -> None:
+        """`affecting` has the only resources to warn about, if they are known."""
+        self._affecting = listed.keys() if affecting is None else affecting
         self._kinds = kinds
         self._listed = listed
         self._subjects = [subject for subject in subjects if subject != _CAUSES]
@@ -88,7 +92,7 @@ class Gaps:
             return list(self._incomplete(followed))
         served = [kind.name for kind in self._kinds if self._listed[kind.name].absent is not Absence.NOT_SERVED]
         asked = served if not subjects or _MEMBERS in subjects else [name for name in served if name in subjects]
-        problems = {name: self._problem(name) for name in asked}
+        problems = {name: self._problem(name) for name in asked if name in self._affecting}
         if all(problems.values()):
             raise GapError(self._problem(_POD))
         usable = [
@@ -103,6 +107,10 @@ class Gaps:
             return [_BLIND.format(missing=" or ".join(self._missing(_POD))), *wrong]
         usable += self._groups()
         return [*wrong, *self._incomplete(usable), *self._confined(usable)]
+
+    def without_placement(self) -> list[str]:
+        """Return the warnings for an answer in which nothing has to be placed."""
+        return list(self._incomplete(list(self._kinds.followed.values()), "the answer leaves out their state"))
 
     def _problem(self, subject: str) -> str:
         """Return why the snapshot cannot answer a question about the subject, or an empty string if it can."""
@@ -131,11 +139,11 @@ class Gaps:
                 missing.append(f"{followed.api.resource} outside namespace {listed.namespace}")
         return missing
 
-    def _incomplete(self, followed: list[Followed]) -> Iterator[str]:
+    def _incomplete(self, followed: list[Followed], same_effect: str = "") -> Iterator[str]:
         forbidden: dict[str, list[str]] = {}
-        for kind in dict.fromkeys(resource.kind for resource in followed):
+        for kind in dict.fromkeys(resource.kind for resource in followed if resource.kind in self._affecting):
             listed, resource = self._listed[kind], self._resource(kind)
-            effect = _EFFECTS.get(kind, "they count as absent")
+            effect = same_effect or _EFFECTS.get(kind, "they count as absent")
             if listed.absent is Absence.FORBIDDEN:
                 forbidden.setdefault(effect, []).append(resource)
             if listed.absent is Absence.OTHER_VERSION:
@@ -149,7 +157,9 @@ class Gaps:
 
     def _confined(self, followed: list[Followed]) -> Iterator[str]:
         confined = {
-            resource.api.resource: where for resource in followed if (where := self._listed[resource.kind].namespace)
+            resource.api.resource: where
+            for resource in followed
+            if resource.kind in self._affecting and (where := self._listed[resource.kind].namespace)
         }
         for namespace in set(confined.values()):
             yield f"you may list {', '.join(confined)} only in namespace {namespace}, so other namespaces appear empty"

@@ -13,15 +13,19 @@ from typing import Any, Final
 
 from berth_server.api.ports import KubeError, RefusedError
 from berth_server.api.server_info import ClusterInfo
+from berth_server.app.embedded.dumps import read_config
 from berth_server.app.embedded.gaps import GapError, Gaps
 from berth_server.app.embedded.question import Question
-from berth_server.app.embedded.server import config_of, listening
+from berth_server.app.embedded.routing import with_routing
+from berth_server.app.embedded.server import listening
 from berth_server.app.plugins import filter_warnings
-from berth_server.app.wiring import ClusterAccess, StartError, build_parts, groups_of, kinds_of
+from berth_server.app.wiring import ClusterAccess, Parts, StartError, build_parts, groups_of, kinds_of
+from berth_server.config.file import Config
 from berth_server.config.groups import OFF, VERSIONS, GroupsConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import API_GROUP
+from berth_server.inspection.explain.reason import QueueSource
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kube.client.about import cluster_uid, version_and_clock
 from berth_server.kube.client.connection import Connection
@@ -36,7 +40,7 @@ from berth_server.objects.timestamps import instant
 from berth_server.observability.host_log import StdlibLog
 from berth_server.placement.context.listings import mark_absence
 
-_USER_AGENT: Final = f"berth/{version_of('berth-scheduler')}"
+USER_AGENT: Final = f"berth/{version_of('berth-scheduler')}"
 _SETTINGS: Final = Settings(cluster="-", metrics_listen=None, driver="off")
 """The settings for a cluster from files. They enable both Runs and Pods, and disable leader election."""
 _NEAR_SECONDS: Final = 0.01
@@ -55,7 +59,7 @@ async def is_cluster_of(kubeconfig: str, context: str, api_server: str, uid: str
     """Whether the context names that API server, or a cluster with that UID. False if it cannot be found out."""
     try:
         source = Source(kubeconfig, context, like_kubectl=True)
-        async with Connection(source, _USER_AGENT, may_write=lambda _: False) as connection:
+        async with Connection(source, USER_AGENT, may_write=lambda _: False) as connection:
             # Behind a port-forward, a server knows its API server by an address inside the cluster.
             return connection.server == api_server or (uid != "" and await cluster_uid(connection) == uid)
     except (CredentialsError, KubeError):
@@ -79,7 +83,7 @@ async def serving(
     """Serve a snapshot of the cluster. Yield its address and the warnings. Raises StartError."""
     source, total = Source(kubeconfig, context, like_kubectl=True, as_user=as_user, as_groups=tuple(as_groups)), 0
     warnings: list[str] = []
-    given = config_of(config_file, scheduler_file, warnings.append)
+    given = read_config(config_file, warnings.append, scheduler_file)
 
     def count(objects: int) -> None:
         nonlocal total
@@ -90,30 +94,21 @@ async def serving(
     question = Question.of(subjects, namespace)
     async with AsyncExitStack() as stack:
         try:
-            unopened = RetryingConnection(source, _USER_AGENT, may_write=lambda _: False)
+            unopened = RetryingConnection(source, USER_AGENT, may_write=lambda _: False)
             connection = await stack.enter_async_context(unopened)
             progress(f"connecting to {connection.server}")
             as_of = await _server_time(connection)
-            config = replace(given, groups=await _served_groups(connection))
+            config, routing_doubt = await with_routing(given, connection)
+            config = replace(config, groups=await _served_groups(connection))
             connection.accepts_gzip = await _is_far(connection)
             kinds = Kinds(kinds_of(_SETTINGS, config), groups_of(_SETTINGS, config))
             lister = Lister(connection, Scheme(kinds.followed, kinds.decoder), namespace, seconds, count)
-            async with aclosing(SnapshotStore(lister)) as store:
-                named, lookup = ClusterInfo(connection.context, connection.server), ClusterLookup(connection)
-                cluster = ClusterAccess(store, f"a snapshot of {source}", as_of, named=named, lookup=lookup)
-                parts = build_parts(_SETTINGS, config, StdlibLog(), cluster=cluster)
-                service = parts.service
-                stack.push_async_callback(service.stop)
-                stack.push_async_callback(service.drain)
-                deferred = question.deferred(kinds.followed)
-                store.request(kind for kind in kinds.followed if kind not in deferred)
-                server = await stack.enter_async_context(listening(parts, grace=1.0))
-                needed = question.needed(deferred, service.state)
-                store.request(needed)
-                for kind in needed:
-                    await service.ingest.relist(kind)
-            gaps = Gaps(kinds, store.listed, question.subjects)
-            warnings += gaps.warnings()
+            count(0)
+            store, parts = await _start(question, lister, config, as_of, stack)
+            service = parts.service
+            server = await stack.enter_async_context(listening(parts, grace=1.0))
+            gaps = Gaps(kinds, store.listed, question.subjects, question.affecting(service.state))
+            warnings += gaps.warnings() if question.needs_cluster(store, service.state) else gaps.without_placement()
         except (CredentialsError, GapError) as error:
             raise StartError(str(error)) from None
         except KubeError as error:
@@ -122,10 +117,39 @@ async def serving(
             raise StartError(f"cannot read the cluster of {source}: {error}; {fix}") from None
         progress(f"evaluating {total:,} objects")
         warnings += filter_warnings(service.reader.engines)
+        # Most users may not list policies. That matters only on a cluster where Berth schedules workloads.
+        scheduled = (item.scheduler for item in service.state.items.values() if item.owners)
+        if routing_doubt and not question.names and not set(config.pods.scheduler_names).isdisjoint(scheduled):
+            warnings.append(routing_doubt)
         if gaps.is_blind:
             mark_absence(service.state, POD, CANDIDATES, Absence.FORBIDDEN)
         await server.set_synced(synced=True)
         yield str(server.addresses[0]), warnings
+
+
+async def _start(
+    question: Question, lister: Lister, config: Config, as_of: datetime, stack: AsyncExitStack
+) -> tuple[SnapshotStore, Parts]:
+    """Start a service on as much of the cluster as the question needs. `stack` stops it."""
+    connection = lister.connection
+    named, lookup = ClusterInfo(connection.context, connection.server), ClusterLookup(connection)
+    store = await stack.enter_async_context(aclosing(SnapshotStore(lister)))
+    cluster = ClusterAccess(store, "a snapshot", as_of, named=named, lookup=lookup, queue_source=QueueSource.NONE)
+
+    def new_parts() -> Parts:
+        parts = build_parts(_SETTINGS, config, StdlibLog(), cluster=cluster, may_evict=False, has_metrics=False)
+        stack.push_async_callback(parts.service.stop)
+        stack.push_async_callback(parts.service.drain)
+        return parts
+
+    if question.names:
+        parts = new_parts()
+        if await question.read_namespace(store, parts.service):
+            return store, parts
+    # This takes a new service, because one takes over the cluster's nominations only when it starts.
+    parts = new_parts()
+    await question.read_cluster(store, parts.service)
+    return store, parts
 
 
 async def _server_time(connection: Connection) -> datetime:

@@ -1,24 +1,41 @@
 """Decides which resources of a real cluster are listed for a command.
 
-A question about single Pods defers the resources that are large and that few Pods use. Once the Pods are listed, they
-show which of those can change the answer. A resource that this module does not name is always listed.
+`why` first reads one namespace, which is enough unless something in question has yet to be placed. Even then, a
+question about single Pods defers the resources that are large and that few Pods use, until the Pods show which of them
+can change the answer.
 """
 
+import re
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass
 from typing import Final, Self
 
+from berth_server.kinds.pod.advice.unready import has_trouble
 from berth_server.kinds.pod.devices.resources import device_resources
 from berth_server.kinds.pod.model.controllers import JOBS
-from berth_server.kinds.pod.model.objects import POD, CSINode, PersistentVolume, PersistentVolumeClaim
+from berth_server.kinds.pod.model.objects import NODE, POD, CSINode, Namespace, PersistentVolume, PersistentVolumeClaim
 from berth_server.kinds.pod.model.pod_selectors import DaemonSet
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.kinds.run.objects import RUN, PersistentWorkspace
-from berth_server.objects.item import Item, Stage
+from berth_server.kube.snapshot import WHOLE, ListScope, SnapshotStore
+from berth_server.objects.declarations import FOREIGN_KINDS
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
+from berth_server.objects.item import Item, Stage, is_waiting
+from berth_server.placement.service import PlacementService
 from berth_server.state.cluster import ClusterState
 
-_NAMED: Final = "pod/"
+_ANY: Final = "*"
+_MAX_NAMED_NODES: Final = 32
+"""Each takes a request. Beyond this, one list of all Nodes is kinder to the API server."""
+_GROUPS: Final = (POD_GROUP, COMPOSITE_POD_GROUP, *FOREIGN_KINDS)
+_CONTROLLERS: Final = {
+    "deployment": "ReplicaSet",
+    "statefulset": "StatefulSet",
+    "daemonset": "DaemonSet",
+    "cronjob": "Job",
+}
+"""The resource that shows whether a kind of workload lacks Pods."""
 _VOLUMES: Final = (
     CSINode.kind,
     PersistentVolume.kind,
@@ -30,42 +47,122 @@ _RUNS: Final = (PersistentWorkspace.kind, RUN)
 _DEFERRED: Final = (*_VOLUMES, *_DEVICES, *_RUNS, JOBS.kind, DaemonSet.kind)
 
 
-@dataclass(frozen=True, slots=True)
-class Question:
-    """What a command asks about. If there are `pods`, it asks only why these Pods of `namespace` are Pending."""
+class Question(Frozen):
+    """What a command asks about. If there are `names`, it asks only why these objects of `namespace` wait."""
 
     subjects: Sequence[str]
     """See `gaps`."""
     namespace: str
-    pods: Sequence[str]
+    names: Sequence[tuple[str, str]]
+    """Kinds and names in lower case. Either may be `*`."""
 
     @classmethod
     def of(cls, subjects: Collection[str], namespace: str) -> Self:
-        """Separate the subjects `pod/NAME` from the others."""
-        pods = [subject.removeprefix(_NAMED) for subject in subjects if subject.startswith(_NAMED)]
-        return cls([subject for subject in subjects if not subject.startswith(_NAMED)], namespace, pods)
+        """Separate the subjects `KIND/NAME` from the others."""
+        names = [(kind, name) for kind, _, name in (subject.lower().partition("/") for subject in subjects) if name]
+        if not re.fullmatch(r"[a-z0-9-]+", namespace):  # it goes into paths
+            names = []
+        return cls([subject for subject in subjects if "/" not in subject], namespace, names)
 
-    def deferred(self, kinds: Collection[str]) -> list[str]:
-        """Return those of the resources that are listed only if `needed` returns them."""
-        return [kind for kind in kinds if kind in _DEFERRED] if self.pods else []
+    def needs_cluster(self, store: SnapshotStore, state: ClusterState) -> bool:
+        """Whether the answer may depend on what is free on the candidates."""
+        if not self.names or store.listed[POD].absent or self._names_group(state):
+            return True
+        return any(map(is_waiting, self._asked(state)))
 
-    def needed(self, deferred: Sequence[str], state: ClusterState) -> list[str]:
+    def affecting(self, state: ClusterState) -> set[str] | None:
+        """Return the resources whose absence changes the answer without a word in it. None means all."""
+        if not self.names or self._names_group(state):
+            return None
+        kinds, asked = {POD, NODE}, self._asked(state)
+        for kind, name in self.names:
+            if kind == _ANY and (name == _ANY or not asked):
+                kinds.update(_CONTROLLERS.values(), [RUN])
+            elif kind in _CONTROLLERS:
+                kinds.add(_CONTROLLERS[kind])
+        lowest = min((item.priority for item in state.items.values()), default=0)
+        for item in filter(is_waiting, asked):
+            kinds.update(_claimed(item) if item.kind == POD else _RUNS)
+            if item.group or item.declaration:
+                kinds.update(_GROUPS, [JOBS.kind])
+            if item.group or item.priority > lowest:
+                kinds.add("PodDisruptionBudget")
+        return kinds
+
+    async def read_namespace(self, store: SnapshotStore, service: PlacementService) -> bool:
+        """Start the service on one namespace. Return whether that is enough."""
+        state = service.state
+        # The unbound Pods come first, so that a large namespace is not read twice.
+        store.request([POD], ListScope(self.namespace, "spec.nodeName="))
+        await service.start()
+        if self.needs_cluster(store, state):
+            return False
+        namespaced = [kind for kind, followed in service.kinds.followed.items() if followed.api.namespaced]
+        await _relist(store, service, namespaced, ListScope(self.namespace))
+        if self.needs_cluster(store, state):
+            return False
+        # These two show whether the namespace exists.
+        await _relist(store, service, [Namespace.kind], ListScope(names={self.namespace, "kube-system"}))
+        nodes = {pod.assigned_name for pod in self._asked(state) if has_trouble(pod) and pod.assigned}
+        if 0 < len(nodes) <= _MAX_NAMED_NODES:
+            await _relist(store, service, [NODE], ListScope(names=nodes))
+        # Only beside other Nodes does a missing one count as gone. A DaemonSet's answer counts those it leaves out.
+        daemons = [
+            (POD, DaemonSet.kind, self.namespace, name) for kind, name in self.names if kind in (_ANY, "daemonset")
+        ]
+        if (nodes and not service.ingest.views[NODE].held) or any(key in state.related for key in daemons):
+            await _relist(store, service, [NODE])
+        return True
+
+    async def read_cluster(self, store: SnapshotStore, service: PlacementService) -> None:
+        """Start the service on all namespaces."""
+        may_be_pods = self.names and all(kind in ("pod", _ANY) and name != _ANY for kind, name in self.names)
+        deferred = [kind for kind in service.kinds.followed if kind in _DEFERRED] if may_be_pods else []
+        store.request(kind for kind in service.kinds.followed if kind not in deferred)
+        await service.start()
+        await _relist(store, service, self._needed(deferred, service.state))
+
+    def _asked(self, state: ClusterState) -> list[Item]:
+        local = (item for item in state.items.values() if item.namespace == self.namespace)
+        return [item for item in local if any(map(self._is_named, (f"{item.kind}/{item.name}", *item.owners)))]
+
+    def _is_named(self, title: str) -> bool:
+        kind, _, name = title.lower().partition("/")
+        return any(pattern in self.names for pattern in ((kind, name), (_ANY, name), (_ANY, _ANY)))
+
+    def _names_group(self, state: ClusterState) -> bool:
+        return any(group.namespace == self.namespace and (_ANY, group.name) in self.names for group in state.groups)
+
+    def _needed(self, deferred: Sequence[str], state: ClusterState) -> list[str]:
         """Return the deferred resources that can change the answer. `state` must have all the others."""
-        uids = [state.item_uids.get((POD, self.namespace, name)) for name in self.pods]
+        uids = [state.item_uids.get((POD, self.namespace, name)) for _, name in self.names]
         asked = [state.items[uid] for uid in uids if uid is not None]
-        if not deferred or len(asked) < len(uids) or any(pod.group or pod.declaration for pod in asked):
+        if not deferred or len(asked) < len(uids) or any(pod.group or pod.declaration or pod.assigned for pod in asked):
             return list(deferred)
         # A group that is evicted as a whole may have Runs as members. Jobs say which Pods a declared gang has.
-        needed = set(_RUNS if len(state.groups) else ())
+        needed = set(_RUNS if len(state.groups) or any(kind == _ANY for kind, _ in self.names) else ())
         if any(group.source for group in state.groups):
             needed.add(JOBS.kind)
         for pod in _evaluated(asked, state):
-            needs = needs_of(pod)
-            if needs.claims or needs.disks or needs.claim_templates:
-                needed.update(_VOLUMES)
-            if needs.resource_claims or needs.extended:
-                needed.update(_DEVICES)
+            needed.update(_claimed(pod))
         return [kind for kind in deferred if kind in needed]
+
+
+async def _relist(
+    store: SnapshotStore, service: PlacementService, kinds: Sequence[str], scope: ListScope = WHOLE
+) -> None:
+    store.request(kinds, scope)
+    for kind in kinds:
+        await service.ingest.relist(kind)
+
+
+def _claimed(pod: Item) -> Iterator[str]:
+    """Yield the resources that the Pod's volumes and devices depend on."""
+    needs = needs_of(pod)
+    if needs.claims or needs.disks or needs.claim_templates:
+        yield from _VOLUMES
+    if needs.resource_claims or needs.extended:
+        yield from _DEVICES
 
 
 def _evaluated(asked: Sequence[Item], state: ClusterState) -> Iterator[Item]:

@@ -8,20 +8,22 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from berth.manifests.faults import FileWarning
 from berth_server.app.embedded.cluster import EmbeddedCluster
 from berth_server.app.embedded.dumps import read_config, restored_parts
 from berth_server.app.plugins import filter_warnings
 from berth_server.app.wiring import ClusterAccess, Parts, StartError, build_parts, groups_of, kinds_of
 from berth_server.config.addresses import UnixAddress
-from berth_server.config.file import Config
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.driver.loop import Driver
 from berth_server.framework.kinds import Kinds
+from berth_server.inspection.explain.reason import QueueSource
+from berth_server.kinds.pod.model.node import NODES, facts_of
+from berth_server.kinds.pod.model.requests import INVALID_RESOURCES
 from berth_server.kube.memory.bundles import LoadReporter
 from berth_server.kube.memory.errors import IsDumpError, ManifestError
 from berth_server.kube.memory.lookup import FileLookup
@@ -58,8 +60,10 @@ async def serving(
     placing = Driver(parts.service, StdlibLog()) if driver else None
     driving = None
     try:
+        await parts.service.start()
         async with listening(parts, grace=0.0 if driver else 1.0) as server:
             _note_missing_groups(parts, lacking, reporter)
+            _note_unreadable_capacity(parts, reporter)
             tasks += [asyncio.create_task(begin(), name=name) for name, begin in parts.background.items()]
             served = EmbeddedCluster(str(server.addresses[0]), parts.service, lacking, driver=driver)
             if placing is not None:
@@ -81,7 +85,7 @@ async def serving(
 
 @asynccontextmanager
 async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcServer]:
-    """Start the service and serve it on a private socket until the block ends. The caller stops the service.
+    """Serve on a private socket until the block ends. The caller starts and stops the service.
 
     `grace` is the time in seconds that clients get to disconnect; a gRPC client logs a line if it is cut off.
     """
@@ -96,16 +100,9 @@ async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcSer
         )
         await server.start()
         try:
-            await parts.service.start()
             yield server
         finally:
             await server.stop(grace)
-
-
-def config_of(path: str, scheduler_path: str, warn: Callable[[str], None], *, driver: bool = False) -> Config:
-    """Return the configuration of the given files, if any. Only a driver may evict. Raises StartError."""
-    config = read_config(path, warn, scheduler_path)
-    return config if driver else replace(config, preemption=replace(config.preemption, enabled=None))
 
 
 def _note_missing_groups(parts: Parts, lacking: frozenset[str], reporter: LoadReporter) -> None:
@@ -117,6 +114,17 @@ def _note_missing_groups(parts: Parts, lacking: frozenset[str], reporter: LoadRe
             reporter.note(f"the dump contains no PodGroups of {source}, but the cluster may: {fix}")
 
 
+def _note_unreadable_capacity(parts: Parts, reporter: LoadReporter) -> None:
+    """The loader trusts the quantities of an object with a resourceVersion, but somebody may have edited the file."""
+    state = parts.service.state
+    faults = {f"Node {node.name}": facts_of(node).fault for node in state.candidates.values() if node.pool == NODES}
+    faults |= {item.title: item.fault for item in state.items.values() if item.fault and item.holds_capacity}
+    for title, fault in faults.items():
+        if fault is not None and fault.reason == INVALID_RESOURCES:
+            reporter.note(FileWarning(f"{title} of the cluster's files: {fault.message}"))
+            return
+
+
 def _build(
     sources: tuple[str, ...], config_file: str, scheduler_file: str, reporter: LoadReporter, *, driver: bool
 ) -> tuple[Parts, frozenset[str]]:
@@ -125,7 +133,7 @@ def _build(
         raise StartError("an embedded server cannot use a live cluster: pass a file, a folder, or -")
     warnings: list[str] = []
     settings = Settings(cluster=sources[0], metrics_listen=None, driver="off")
-    config = config_of(config_file, scheduler_file, warnings.append, driver=driver)
+    config = read_config(config_file, warnings.append, scheduler_file)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     scheme = Scheme(kinds.followed, kinds.decoder)
     try:
@@ -141,8 +149,9 @@ def _build(
     reporter.progress(f"evaluating {len(loaded.objects):,} objects")
     store = EmbeddedStore(scheme)
     store.load(loaded.objects)
-    cluster = ClusterAccess(store, ", ".join(sources), loaded.as_of, lookup=FileLookup(store))
-    parts = build_parts(settings, config, StdlibLog(), cluster=cluster)
+    queue = QueueSource.OWN if driver else QueueSource.FILES
+    cluster = ClusterAccess(store, ", ".join(sources), loaded.as_of, lookup=FileLookup(store), queue_source=queue)
+    parts = build_parts(settings, config, StdlibLog(), cluster=cluster, may_evict=driver, has_metrics=False)
     for warning in filter_warnings(parts.service.reader.engines):
         reporter.note(warning)
     return parts, loaded.lacking

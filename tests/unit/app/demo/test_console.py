@@ -74,6 +74,7 @@ async def test_it_tells_where_everything_is_and_why_the_rest_waits() -> None:
     assert "more\n" in text, "not all names of a busy Pod fit"
 
 
+@pytest.mark.costly
 async def test_the_gang_waits_and_then_starts_whole(monkeypatch: pytest.MonkeyPatch) -> None:
     """The `make run` scenario: the Run that blocks the gang is deleted after the overview is printed."""
     monkeypatch.setattr("berth_server.app.demo.console.TICK_SECONDS", 0.05)
@@ -154,6 +155,7 @@ async def test_a_long_list_ends_with_what_was_left_out(monkeypatch: pytest.Monke
     assert "and 21 more" in lines, "Pods"
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("addresses", "want_target"),
     [
@@ -171,6 +173,7 @@ async def test_the_command_can_be_pasted(addresses: list[TcpAddress | UnixAddres
     assert words[4:] == [*want_target, "berth.v1.PlacementService/Score"]
 
 
+@pytest.mark.costly
 async def test_it_names_the_grpcurl_that_is_there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The virtual environment's grpcurl is preferred to the one on PATH. If there is none, a hint is printed."""
     monkeypatch.setattr(sys, "executable", str(tmp_path / "bin" / "python"))

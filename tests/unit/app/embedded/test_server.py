@@ -8,7 +8,7 @@ import pytest
 
 import berth
 from berth.embedded import EmbeddedError, serving
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from tests.unit.cli.asking import Cluster
 
 
@@ -24,7 +24,7 @@ async def _phases(target: str) -> list[str]:
 @pytest.mark.parametrize(("driver", "want"), [(False, "Pending"), (True, "Scheduled")])
 async def test_places_what_it_can_if_told_to(tmp_path: Path, driver: bool, want: str) -> None:  # noqa: FBT001 - a case
     """With a driver, Runs are placed before the `async with` body starts. Without one they stay Pending."""
-    cluster = Cluster(tmp_path, pod("p1"), run("a"), run("b"))
+    cluster = Cluster(tmp_path, runtime_pod("p1"), run("a"), run("b"))
     async with serving(str(cluster.path), driver=driver) as target:
         assert await _phases(target) == [want, want]
 
@@ -32,7 +32,7 @@ async def test_places_what_it_can_if_told_to(tmp_path: Path, driver: bool, want:
 async def test_leaves_nothing(tmp_path: Path) -> None:
     """No task or socket remains after the server stops."""
     before = asyncio.all_tasks()
-    async with serving(str(Cluster(tmp_path, pod("p1")).path), driver=True) as target:
+    async with serving(str(Cluster(tmp_path, runtime_pod("p1")).path), driver=True) as target:
         folder = Path(target.removeprefix("unix://")).parent
         assert _is_there(folder)
     assert not _is_there(folder)
@@ -42,7 +42,7 @@ async def test_leaves_nothing(tmp_path: Path) -> None:
 
 async def test_several_know_nothing_of_each_other(tmp_path: Path) -> None:
     """Each server has its own cluster, even when both load the same file."""
-    path = str(Cluster(tmp_path, pod("p1"), run("a")).path)
+    path = str(Cluster(tmp_path, runtime_pod("p1"), run("a")).path)
     async with serving(path) as first, serving(path, driver=True) as second:
         assert (await _phases(first), await _phases(second)) == (["Pending"], ["Scheduled"])
 
@@ -52,7 +52,10 @@ async def test_says_nothing(
 ) -> None:
     """The server logs no warnings and prints nothing, because stdout belongs to the command that embeds it."""
     with caplog.at_level(logging.WARNING):
-        async with serving(str(Cluster(tmp_path, pod("p1"), run("a")).path)) as target, berth.Client(target) as client:
+        async with (
+            serving(str(Cluster(tmp_path, runtime_pod("p1"), run("a")).path)) as target,
+            berth.Client(target) as client,
+        ):
             await client.plan(berth.run("a", namespace="ns", uid="ns/a"))
     assert (capsys.readouterr(), caplog.records) == (("", ""), [])
 

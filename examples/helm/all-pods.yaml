@@ -1,0 +1,25 @@
+# Berth gets all new Pods that name no scheduler, except system Pods. See docs/tasks/route-all-pods.md.
+routing:
+  enabled: true
+
+# kube-scheduler does all of this by default.
+kinds:
+  pod:
+    mode: schedule
+    runtimePods: true  # otherwise Berth skips every Pod with the label `runtime`
+    allocateDevices: true
+  run: {mode: "off"}
+preemption:
+  enabled: true
+
+# No routed Pod is bound while Berth is down, so none may evict Berth or keep it from starting.
+priorityClassName: system-cluster-critical
+extraObjects:
+  # Outside kube-system, GKE admits this class only with a quota for it.
+  - apiVersion: v1
+    kind: ResourceQuota
+    metadata: {name: berth-critical-pods, namespace: '{{ include "berth.namespace" . }}'}
+    spec:
+      hard: {pods: "100"}
+      scopeSelector:
+        matchExpressions: [{scopeName: PriorityClass, operator: In, values: [system-cluster-critical]}]

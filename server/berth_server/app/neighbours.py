@@ -1,0 +1,95 @@
+"""The check of `berth-server doctor` for Nodes and device pools that another scheduler uses too."""
+
+from collections.abc import AsyncIterator, Iterable
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from berth.cli.findings import SHARED_NODES_REMEDY, Finding, State
+from berth_server.app.wiring import engines_of, router_of
+from berth_server.config.file import Config
+from berth_server.config.settings import Settings
+from berth_server.framework.kinds import Kinds
+from berth_server.kinds.pod.plugins.node_affinity import NodeAffinity
+from berth_server.kube.checkup import Checkup, NeededRight
+
+_RUNNING: Final = "spec.nodeName!=,status.phase!=Succeeded,status.phase!=Failed"
+_PER_NODE: Final = ("DaemonSet", "Node")
+"""The owners of the Pods that every Node has. They rarely wait for capacity."""
+_NAMED: Final = 3
+
+
+@dataclass(slots=True)
+class _Use:
+    """The Nodes, or the device pools, that Berth's Pods and those of other schedulers use."""
+
+    own: set[str] = field(default_factory=set)
+    foreign: set[str] = field(default_factory=set)
+
+    def add(self, names: Iterable[str], *, is_ours: bool) -> None:
+        (self.own if is_ours else self.foreign).update(names)
+
+    def shared(self) -> list[str]:
+        """Until Berth has used any, it may come to share all those of the others."""
+        return sorted(self.foreign & self.own if self.own else self.foreign)
+
+
+async def neighbours(settings: Settings, config: Config, kinds: Kinds, checkup: Checkup) -> AsyncIterator[Finding]:
+    """Warn if another scheduler could bind to the same capacity as Berth. Raises a KubeError."""
+    if settings.role != "scheduler" or config.pods.mode != "schedule":
+        return
+    pods, claims = kinds.followed["Pod"].api, kinds.followed["ResourceClaim"].api
+    if not await checkup.may(NeededRight("list", pods)):
+        return
+    nodes, pools, is_ours = _Use(), _Use(), dict[str, bool]()
+    router = router_of(config)
+    async for pod in checkup.objects(pods, fieldSelector=_RUNNING):
+        metadata, spec = pod["metadata"], pod["spec"]
+        if not any(owner["kind"] in _PER_NODE for owner in metadata.get("ownerReferences", ())):
+            named, namespace, priority = spec.get("schedulerName", ""), metadata["namespace"], spec.get("priority", 0)
+            is_ours[metadata["uid"]] = router.scheduler_of(named, namespace, priority) in config.pods.scheduler_names
+            if not router.is_exempt(named, namespace, priority):
+                nodes.add([spec["nodeName"]], is_ours=is_ours[metadata["uid"]])
+    if config.pods.allocate_devices and await checkup.may(NeededRight("list", claims)):
+        async for claim in checkup.objects(claims):
+            status = claim.get("status", {})
+            for user in status.get("reservedFor", ()):
+                if user["uid"] in is_ours:
+                    pools.add(_pools(status), is_ours=is_ours[user["uid"]])
+    if nodes.shared() and not nodes.own:
+        nodes.foreign -= await _avoided_nodes(config, kinds, checkup)
+
+    # The taint of a preemption does not count: both schedulers use the Node before and after it.
+    if nodes.shared() and settings.extender_listen is None:
+        remedy = f"Either {SHARED_NODES_REMEDY}."
+        yield Finding("neighbours", State.WARNING, _unguarded("Nodes", nodes.shared()), remedy)
+    # No guard covers devices: the other scheduler allocates them before the extender sees its bind.
+    if pools.shared():
+        remedy = "Let one scheduler allocate from each pool, or a device can be given twice."
+        yield Finding("neighbours", State.WARNING, _unguarded("device pools", pools.shared()), remedy)
+
+
+async def _avoided_nodes(config: Config, kinds: Kinds, checkup: Checkup) -> set[str]:
+    """Return the Nodes that the `addedAffinity` of each of Berth's scheduler names rules out."""
+    profiles = [of_kinds["Pod"].profile for of_kinds in engines_of(config, kinds).values()]
+    by_name = {name: profile for profile in profiles for name in profile.scheduler_names}
+    used = [by_name.get(name, profiles[0]) for name in config.pods.scheduler_names]
+    affinities = [plugin for profile in used for plugin in profile.filters if isinstance(plugin, NodeAffinity)]
+    api = kinds.followed["Node"].api
+    if len(affinities) < len(used) or not await checkup.may(NeededRight("list", api)):
+        return set()
+    avoided = set()
+    async for node in checkup.objects(api):
+        name, labels = node["metadata"]["name"], node["metadata"].get("labels") or {}
+        if all(affinity.rules_out(name, labels) for affinity in affinities):
+            avoided.add(name)
+    return avoided
+
+
+def _pools(status: dict[str, Any]) -> list[str]:
+    results = status.get("allocation", {}).get("devices", {}).get("results", ())
+    return [f"{result['driver']}/{result['pool']}" for result in results]
+
+
+def _unguarded(what: str, names: list[str]) -> str:
+    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
+    return f"Berth shares {what} with another scheduler, and has no guard: {', '.join(names[:_NAMED])}{more}"

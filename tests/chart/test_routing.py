@@ -1,0 +1,28 @@
+"""The chart refuses routing that would strand Pods, and names the remedy."""
+
+import pytest
+
+from testkit.chart.rendering import RefusedError
+from testkit.cluster.routing import ALL_PODS
+
+
+@pytest.mark.parametrize(
+    ("flag", "want"),
+    [
+        pytest.param("--kube-version=1.35.4-eks-1", "needs Kubernetes 1.36.*second-scheduler.yaml", id="too old"),
+        pytest.param("--set=kinds.pod.mode=auto", "kinds.pod.mode to schedule", id="only reads"),
+        pytest.param("--set=role=reader", "set role to scheduler", id="reader"),
+        pytest.param("--set=kinds.pod.runtimePods=false", "runtimePods to true", id="skips Pods"),
+        pytest.param("--set=kinds.pod.schedulerNames={default-scheduler}", "another name", id="the default name"),
+        pytest.param("--set=config.kinds.pod.schedulerNames={b}", "value kinds.pod.schedulerNames", id="overridden"),
+        pytest.param("--set=routing.namespaces={team-*}", "routing.namespaces", id="a pattern"),
+    ],
+)
+def test_refusals(chart, flag, want):
+    with pytest.raises(RefusedError, match=want):
+        chart.render(ALL_PODS, flags=[flag])
+
+
+def test_the_first_name_is_written_on_the_oldest_cluster(chart):
+    rendered = chart.render(ALL_PODS, flags=["--kube-version=1.36.0-gke.1", "--set=kinds.pod.schedulerNames={a,b}"])
+    assert 'schedulerName: "a"' in str(rendered["MutatingAdmissionPolicy"]["spec"]["mutations"])

@@ -1,0 +1,194 @@
+"""What `simulate --helm` makes of an API server's answers. `tests/cluster` has the real one."""
+
+import gzip
+import json
+from base64 import b64encode
+from contextlib import nullcontext
+
+import msgspec
+import pytest
+
+from berth.application import InputError
+from berth.application.helm import HelmRelease, ReleaseHook, of_upgrade
+from berth.application.values import put
+from berth_server.app.embedded import helm
+from berth_server.app.wiring import StartError
+from berth_server.kube.client.exchange import Response
+from tests.unit.inspection.simulate.test_forecasts import DATA
+from tests.unit.inspection.simulate.test_updates import release
+
+
+def thing(kind, name="data", **rest):
+    return {"apiVersion": "v1", "kind": kind, "metadata": {"name": name, "namespace": "ns"}, **rest}
+
+
+def revision(version, objects, hooks=()):
+    before = [ReleaseHook(json.dumps(hook), ["pre-upgrade"]) for hook in hooks]
+    return HelmRelease("r", "ns", version, "\n---\n".join(map(json.dumps, objects)), before)
+
+
+def secret(content):
+    return thing("Secret", "r.v1", data={"release": b64encode(b64encode(content)).decode()})
+
+
+@pytest.fixture
+def upgrade(monkeypatch):
+    """The `old` objects and the hooks exist. With a `status`, each write fails."""
+
+    async def run(old, new, hooks=(), status=None, served=None):
+        stored = secret(gzip.compress(msgspec.json.encode(revision(1, old))))
+        kinds = [{"kind": one["kind"], "name": one["kind"], "namespaced": True} for one in (*old, *new, *hooks)]
+        by_suffix = {f"{one['kind']}/{one['metadata']['name']}": one for one in (*old, *hooks)}
+        by_suffix |= {"/v1": {"resources": kinds}, "/secrets": {"items": [stored]}} | (served or {})
+
+        class Connection:
+            async def request(self, method, path, *, params, body=None, **_):
+                if method == "GET":
+                    found = next((one for suffix, one in by_suffix.items() if path.endswith(suffix)), None)
+                    return Response(200 if found else 404, msgspec.json.encode(found))
+                assert params["dryRun"] == "All"
+                return Response(status["code"], msgspec.json.encode(status)) if status else Response(200, body)
+
+        monkeypatch.setattr(helm, "Connection", lambda *_, **__: nullcontext(Connection()))
+        return await helm.try_release(revision(2, new, hooks), "", "", as_user="", as_groups=(), force=False)
+
+    return run
+
+
+@pytest.mark.parametrize("code", [400, 422, 500])
+@pytest.mark.parametrize(("kind", "want_quoted"), [("Secret", False), ("ConfigMap", True)])
+async def test_a_refusal_does_not_quote_a_secret(upgrade, code, kind, want_quoted):
+    status = {"code": code, "message": 'data.key: "hunter2"', "details": {"causes": [{"field": "data.key"}]}}
+    tried = await upgrade([thing(kind)], [thing(kind), thing(kind, "new")], [thing(kind, "hook")], status)
+    assert [("data.key" in one.refusal, "hunter2" in one.refusal) for one in tried] == [(True, want_quoted)] * 3
+
+
+@pytest.mark.parametrize(("code", "want"), [(409, (False, False)), (403, (False, True)), (422, (True, False))])
+async def test_a_hook_that_still_exists(upgrade, code, want):
+    (hook,) = await upgrade([], [], [thing("Job")], {"code": code})
+    assert (bool(hook.refusal), bool(hook.doubt)) == want
+
+
+@pytest.mark.parametrize("code", [429, 503])
+async def test_a_hook_does_not_pass_unchecked(upgrade, code):
+    with pytest.raises(StartError, match=str(code)):
+        await upgrade([], [], [thing("Job")], {"code": code})
+
+
+@pytest.mark.parametrize(("api_version", "want_refused"), [("v1", True), ("example.com/v1", False)])
+async def test_a_new_crd_excuses_only_its_own_objects(upgrade, api_version, want_refused):
+    crd = thing("CustomResourceDefinition", spec={"group": "example.com", "names": {"kind": "Service"}})
+    _, service = await upgrade([], [crd, thing("Service", apiVersion=api_version)], status={"code": 422})
+    assert bool(service.refusal) == want_refused
+
+
+@pytest.mark.parametrize(
+    ("metadata", "want"),
+    [
+        pytest.param({}, 1, id="deleted"),
+        pytest.param({"annotations": {"helm.sh/resource-policy": "keep"}}, 0, id="kept"),
+        pytest.param({"name": "other"}, 0, id="unused"),
+        pytest.param({"namespace": "other"}, 0, id="elsewhere"),
+    ],
+)
+@pytest.mark.parametrize(
+    ("kind", "field", "value"),
+    [("PersistentVolumeClaim", "volumes", DATA), ("ServiceAccount", "serviceAccountName", "data")],
+)
+async def test_a_release_drops_what_its_pods_need(upgrade, metadata, want, kind, field, value):
+    dropped = thing(kind)
+    dropped["metadata"] |= metadata
+    workload = put(release(), ("spec", "template", "spec", field), value)
+    tried = await upgrade([dropped, workload], [workload])
+    assert len(of_upgrade(tried, "ns", "").warnings) == want
+
+
+ACCOUNT = [thing("ServiceAccount")]
+
+
+@pytest.mark.parametrize(
+    ("old", "hooks", "want"), [([], [], 1), (ACCOUNT, [], 0), ([], ACCOUNT, 0)], ids=["new", "exists", "hook"]
+)
+async def test_a_hook_runs_before_the_releases_service_account_exists(upgrade, old, hooks, want):
+    hook = thing("Pod", spec={"serviceAccountName": "data"})
+    tried = await upgrade(old, ACCOUNT, [*hooks, hook])
+    assert len(of_upgrade(tried, "ns", "").warnings) == want
+
+
+def mounted(**source):
+    return {"volumes": [{"name": "v", **source}], "containers": [{"volumeMounts": [{"name": "v"}]}]}
+
+
+def uses(kind, **options):
+    field, reference = kind[0].lower() + kind[1:], {"name": "data", **options}
+    return {
+        "env": {"containers": [{"env": [{"valueFrom": {f"{field}KeyRef": reference}}]}]},
+        "envFrom": {"initContainers": [{"envFrom": [{f"{field}Ref": reference}]}]},
+        "volume": mounted(**{field: {"secretName" if kind == "Secret" else "name": "data", **options}}),
+        "projected": mounted(projected={"sources": [{field: reference}]}),
+        "unmounted": mounted(projected={"sources": [{field: reference}]}) | {"containers": []},
+    }
+
+
+@pytest.mark.parametrize("optional", [False, True])
+@pytest.mark.parametrize("use", uses("Secret"))
+@pytest.mark.parametrize("kind", ["ConfigMap", "Secret"])
+async def test_pods_need_their_configuration(upgrade, kind, use, optional):
+    pod, both = thing("Pod", spec=uses(kind, optional=optional)[use]), [thing("ConfigMap"), thing("Secret")]
+    want = [] if optional or use == "unmounted" else [f"Pod data: its Pods need {kind} data"]
+    later_hooks = await upgrade([], [], [pod, *both], served={f"{kind}/data": None})
+    for tried in (await upgrade(both, [pod]), await upgrade([], both, [pod]), later_hooks):
+        assert [warning.partition(",")[0] for warning in of_upgrade(tried, "ns", "").warnings] == want
+
+
+CRD = thing("CustomResourceDefinition", spec={"group": "example.com", "names": {"kind": "Widget"}})
+EXCUSED = {
+    "role": ([thing("Role"), thing("RoleBinding")], [], 403),
+    "quota": ([thing("ResourceQuota"), thing("PersistentVolumeClaim")], [], 403),
+    "hook": ([], [thing("Role"), thing("RoleBinding")], 403),
+    "namespace": ([thing("Namespace", "ns"), thing("ConfigMap")], [], 404),
+    "crd": ([CRD, thing("Widget", apiVersion="example.com/v2")], [], 404),
+}
+
+
+@pytest.mark.parametrize(("new", "hooks", "code"), EXCUSED.values(), ids=EXCUSED)
+async def test_an_object_that_was_not_validated_has_a_note(upgrade, new, hooks, code):
+    _, tried = await upgrade([], new, hooks, {"code": code})
+    assert (bool(tried.note), tried.refusal, tried.doubt) == (True, "", "")
+
+
+PACKED = gzip.compress(b"{}", mtime=0)
+CORRUPT = {
+    "no-data": thing("Secret", "r.v1"),
+    "no-base64": thing("Secret", "r.v1", data={"release": "YQ=="}),
+    "no-gzip": secret(b"text"),
+    "cut": secret(PACKED[:12]),
+    "garbled": secret(PACKED[:10] + b"\xff" * 9),
+    "no-release": secret(PACKED),
+}
+
+
+@pytest.mark.parametrize("stored", CORRUPT.values(), ids=CORRUPT)
+async def test_a_corrupt_release_is_named(upgrade, stored):
+    with pytest.raises(StartError, match=r"Secret ns/r\.v1: data\.release"):
+        await upgrade([], [], served={"/secrets": {"items": [stored]}})
+
+
+@pytest.mark.parametrize(("driver", "served"), [("sql", {}), ("", {"/secrets": {}})], ids=["exported", "only-for-helm"])
+async def test_another_storage_driver_is_named(upgrade, monkeypatch, driver, served):
+    monkeypatch.setenv("HELM_DRIVER", driver)
+    with pytest.raises(StartError, match="HELM_DRIVER"):
+        await upgrade([], [], served=served)
+
+
+async def test_a_null_entry_in_the_last_revision_is_named(upgrade):
+    schemas = {"v1.ServiceAccount": {"properties": {"secrets": {"x-kubernetes-patch-merge-key": "name"}}}}
+    kinds = [{"kind": "ServiceAccount", "name": "ServiceAccount", "namespaced": True}]
+    old, new = (thing("ServiceAccount", secrets=[entry]) for entry in (None, {"name": "a"}))
+    (tried,) = await upgrade([old], [new], served={"/v1": {"resources": kinds, "components": {"schemas": schemas}}})
+    assert "null entry in secrets" in tried.doubt
+
+
+async def test_a_null_object_in_the_last_revision_is_an_error(upgrade):
+    with pytest.raises(InputError, match="needs apiVersion"):
+        await upgrade([thing("List", items=[None])], [])
