@@ -18,6 +18,7 @@ from benchmarks.history import history
 from benchmarks.hopeless_gang import hopeless_gang
 from benchmarks.latency import latency
 from benchmarks.linting import linting
+from benchmarks.lived_in.holds import holds
 from benchmarks.lived_in.leader import leader
 from benchmarks.measure import Figure, yardstick
 from benchmarks.memory import memory
@@ -55,6 +56,7 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "crowding": crowding,
     "hopeless-gang": hopeless_gang,
     "busy-leader": leader,
+    "holds": holds,
     "linting": linting,
     "reading": reading,
     "starting": starting,

@@ -172,3 +172,11 @@
   limit: {at_least: 1}
 - name: busy leader, longest step in renew deadlines
   limit: {at_most: 0.05}
+- name: holds, share kept
+  limit: {at_least: 1}
+- name: holds, share of a core
+  limit: {at_most: 0.15}
+- name: holds, Score against idle
+  limit: {at_most: 2}
+- name: holds, seconds until a loss is known
+  limit: {at_most: 2}

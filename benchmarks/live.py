@@ -11,7 +11,7 @@ from typing import Any
 import uvloop
 
 from benchmarks.measure import Figure
-from berth_server.observability.logging import log_loop_error
+from berth_server.observability.log_setup import log_loop_error
 from testkit.cluster.binaries import MISSING, find
 from testkit.cluster.processes import CRDS, Cluster, running
 from testkit.e2e.process import ANY_PORT, process

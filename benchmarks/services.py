@@ -49,6 +49,6 @@ def service_of(store: EmbeddedStore, kinds: Kinds = KINDS, *, standing: bool = T
             log=Silent(),
             jitter=lambda: 0.0,
             replica=Replica("bench"),
-            standing_at=micros(STAMP) if standing else None,
+            frozen_at=micros(STAMP) if standing else None,
         )
     )

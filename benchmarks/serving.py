@@ -73,10 +73,12 @@ def server(cluster: Path) -> contextlib.AbstractAsyncContextManager[str]:
 
 @contextlib.asynccontextmanager
 async def _process(*words: str) -> AsyncIterator[str]:
-    """Run a module, and yield the address in its first line."""
+    """Run a module, and yield the address that it prints."""
     process = await asyncio.create_subprocess_exec(sys.executable, "-m", *words, stdout=asyncio.subprocess.PIPE)
     assert process.stdout is not None
     line = (await process.stdout.readline()).decode()
+    if '"starting"' in line:
+        line = (await process.stdout.readline()).decode()
     found = re.search(r"127\.0\.0\.1:[0-9]+", line)
     assert found, f"the server did not start: {line}"
     # The server logs every write, and would block on a full pipe.

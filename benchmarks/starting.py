@@ -18,6 +18,7 @@ from berth.embedded import serving
 
 ROUNDS: Final = 5
 QUICKSTART: Final = Path(__file__).parents[1] / "examples" / "quickstart.yaml"
+SMALL: Final = QUICKSTART.with_name("full-cluster.yaml")
 BARE: Final = "import click, grpc.aio, berth.v1.placement_service_pb2_grpc"
 """The imports that any gRPC command line client needs."""
 COMMAND: Final = "from berth.cli import main; main()"
@@ -29,6 +30,7 @@ async def _measure(environment: dict[str, str]) -> list[Figure]:
         cases = {
             "Python, click, gRPC and the messages imported": (BARE,),
             "berth get runs": (COMMAND, "get", "runs", "-n", "data"),
+            "berth why on a small file": (COMMAND, "why", "-A", f"--cluster={SMALL}"),
             "berth --help": (COMMAND, "--help"),
         }
         return [

@@ -66,7 +66,7 @@ def item(
 def state_of(candidates: int, *, odd: bool = False, seed: int = 1) -> ClusterState:
     """Return a state with one pool of randomly loaded candidates. With `odd`, capacities have no common denominator."""
     rng = random.Random(seed)
-    state = ClusterState(standing_at=0)
+    state = ClusterState(frozen_at=0)
     for number in range(candidates):
         runs = rng.choice((997, 1009, 1013, 1019, 1021, 1031)) * rng.randrange(7, 99) if odd else 64
         capacity = {"runs": runs, "gpu": 8, "memory": 2**34 + (rng.randrange(1000) if odd else 0)}

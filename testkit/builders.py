@@ -103,7 +103,7 @@ def spec_json(
     return spec
 
 
-def pod(
+def runtime_pod(
     name: str = "p1",
     *,
     namespace: str = "ns",

@@ -18,6 +18,7 @@ from berth_server.app.dump_records import RECORDS
 from berth_server.app.wiring import engines_of
 from berth_server.config.file import Config
 from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.reservations import ReservationsConfig
 from berth_server.driver.loop import OWNER, Driver
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
@@ -74,7 +75,7 @@ class Harness:
         *objects: Json,
         held: bool = False,
         standing: bool = True,
-        standing_at: int = NOW,
+        frozen_at: int = NOW,
         engine: Engine | None = None,
         wall: int = NOW,
         tracer: Tracer | None = None,
@@ -87,6 +88,7 @@ class Harness:
         store: GatedStore | None = None,
         preemption: PreemptionConfig | None = None,
         recorder: Recorder | None = None,
+        reservations: ReservationsConfig | None = None,
     ) -> None:
         self.clock = clock or FakeClock(wall=wall)
         self.kinds = kinds
@@ -97,7 +99,7 @@ class Harness:
         self.api.load(objects)
         self.metrics = metrics or new_metrics()
         self.log = NullLog()
-        self.standing_at = standing_at if standing else None
+        self.frozen_at = frozen_at if standing else None
         self.writer = StatusWriter(self.store, lambda: instant(self.clock.wall()))
         profiles = engines_of(config, kinds) if config else {"default": engines or {"Run": engine or Engine(PROFILE)}}
         self.service = PlacementService(
@@ -111,9 +113,10 @@ class Harness:
                 log=self.log,
                 jitter=lambda: 0.0,
                 replica=Replica("test", leader=leader),
-                standing_at=self.standing_at,
+                frozen_at=self.frozen_at,
                 tracer=tracer or NoTracer(),
                 preemption=preemption or PreemptionConfig(),
+                reservations=reservations or ReservationsConfig(),
                 recorder=recorder or NoEvents(),
             )
         )
@@ -126,7 +129,7 @@ class Harness:
         """List every kind, as the service does at startup, but start no watches."""
         for kind in self.kinds.followed:
             await self.relist(kind)
-        self.service.callers.records.take_over()
+        self.service.callers.take_over()
         self._time = asyncio.create_task(self.service.timers.keep(), name="time")
         self._time.add_done_callback(lambda _: self.kill())
         return self
@@ -293,6 +296,10 @@ class Harness:
         """Reserve capacity for a Run on a Runtime Pod."""
         question = ReserveRequest(self.run(name, namespace), self.pod(pod, namespace), owner, **more)
         return (await self.service.reserve(question)).reservation
+
+    async def bind_target(self, name: str, pod: str = "p1") -> results.BindResult:
+        """Reserve and bind in one call. Like a driver's, that reservation does not outlast a failed write."""
+        return await self.service.bind(BindRequest((self.run(name), self.pod(pod)), OWNER))
 
     async def bind(self, reservation_id: str, *, owner: str = OWNER, **more: Any) -> results.BindResult:
         return await self.service.bind(BindRequest(reservation_id, owner, **more))

@@ -91,7 +91,7 @@ def check_same(harness: Harness) -> None:
 
 def check_rebuilt(harness: Harness, everything: Iterable[Seen]) -> None:
     """SAME: the state equals a new one that is built from `everything` and the reservations."""
-    state = ClusterState(harness.standing_at)
+    state = ClusterState(harness.frozen_at)
     for seen in everything:
         _tell(state, seen, harness)
     for reservation in harness.service.reservations:
@@ -108,7 +108,7 @@ def _tell(state: ClusterState, seen: Seen, harness: Harness) -> None:
             state.put_item(seen)
         case Candidate():
             # With a running clock, a pulse depends on when the heartbeat was first seen, which no object records.
-            pulse = harness.service.state.heartbeats._pulses.get(seen.uid) if harness.standing_at is None else None
+            pulse = harness.service.state.heartbeats._pulses.get(seen.uid) if harness.frozen_at is None else None
             state.put_candidate(seen, monotonic=harness.clock.monotonic(), wall=harness.clock.wall(), pulse=pulse)
         case Related():
             state.put_related(seen)

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from testkit.builders import Json, node, pod
+from testkit.builders import Json, node, runtime_pod
 from testkit.group_objects import member_pod, member_run
 from testkit.harness import Harness
 from testkit.pods import node_json, node_of
@@ -39,11 +39,14 @@ class Runs:
 
     def place(self, name: str, room: int, **labels: str) -> list[Json]:
         """See Members."""
-        return [node(f"node-{name}", labels=_keys(labels)), pod(name, capacity={"runs": room}, node=f"node-{name}")]
+        return [
+            node(f"node-{name}", labels=_keys(labels)),
+            runtime_pod(name, capacity={"runs": room}, node=f"node-{name}"),
+        ]
 
     def member(self, name: str, group: str = "g", *, on: str = "", **more: Any) -> Json:
         """See Members."""
-        return member_run(name, group, on=pod(on) if on else None, **more)
+        return member_run(name, group, on=runtime_pod(on) if on else None, **more)
 
     def node(self, place: str) -> str:
         """See Members."""

@@ -66,7 +66,9 @@ class Events(NoEvents):
 class Preempting(Harness):
     """`settings` are those of PreemptionConfig. With `after`, it is the next leader of that service's cluster."""
 
-    def __init__(self, *things: Json, after: Harness | None = None, kinds: Kinds = KINDS, **settings: Any) -> None:
+    def __init__(
+        self, *things: Json, after: Harness | None = None, kinds: Kinds = KINDS, reservations=None, **settings: Any
+    ) -> None:
         clock = FakeClock() if after is None else after.clock
         self.events = Events()
         if after is not None:
@@ -81,6 +83,7 @@ class Preempting(Harness):
             store=GatedStore(GracefulStore(kinds, clock) if after is None else after.api),
             preemption=PreemptionConfig(**{"enabled": True} | settings),
             recorder=self.events,
+            reservations=reservations,
         )
         self.log.exception = self._bug
 

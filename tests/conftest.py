@@ -59,9 +59,13 @@ def pytest_sessionstart() -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests whose fixtures need other programs, so that `make test` leaves them out. Put long files first."""
-    longest_timeout = Counter()
+    """Mark what `make test` leaves out: tests that need other programs, and most of a table. Put long files first."""
+    longest_timeout, cases_seen = Counter(), Counter()
     for item in items:
+        if (sample := item.get_closest_marker("one_in")) and not item.get_closest_marker("slow"):
+            if cases_seen[item.function] % sample.args[0]:
+                item.add_marker("costly")
+            cases_seen[item.function] += 1
         for fixture in MARKER_OF_FIXTURE.keys() & getattr(item, "fixturenames", ()):
             item.add_marker(MARKER_OF_FIXTURE[fixture])
         if timeout := item.get_closest_marker("timeout"):

@@ -1,4 +1,4 @@
-"""Berth and kube-scheduler on lived-in clusters. Prints the first tables of the performance and sizing pages."""
+"""Berth and kube-scheduler on lived-in clusters. Looks for cliffs, and prints the table of the sizing page."""
 
 import argparse
 import sys
@@ -21,8 +21,6 @@ from testkit.lived_in import loading
 from testkit.lived_in.cluster import LivedIn
 
 SIZES: Final = (200, 1_000)
-BURSTS: Final = 3
-CONFIG: Final = {"preemption": {"enabled": True}}
 
 
 @dataclass(slots=True)
@@ -81,11 +79,11 @@ def _on_new_cluster(size: int, *, compared: bool) -> list[Figures]:
 
 async def _measure(cluster: Cluster, world: LivedIn, *, compared: bool) -> list[Figures]:
     """Return Berth's figures and, if `compared`, kube-scheduler's for the same Pods."""
-    bursts, preemptors = [loads.burst(world) for _ in range(BURSTS)], loads.preemptors(world)
+    bursts, preemptors = [loads.burst(world) for _ in range(loads.BURSTS)], loads.preemptors(world)
     results = []
     for scheduler in (berth, kube_scheduler) if compared else (berth,):
         print(f"{scheduler.__name__} on {len(world.nodes):,} Nodes", file=sys.stderr)
-        async with started(cluster, world.objects, scheduler, CONFIG) as track:
+        async with started(cluster, world.objects, scheduler, loads.CONFIG) as track:
             start_cpu = cpu_seconds(track.pids)
             rates, cpus = zip(*[await track.time(burst) for burst in bursts], strict=True)
             figures = Figures(start_cpu, Lap(median(rates), median(cpus)), peak_bytes(track.pids) / 2**20)

@@ -57,7 +57,10 @@ async def _measure(cluster: Cluster) -> list[Figure]:
         serving = server.until("serving", PATIENCE_SECONDS)
         server.until("leading", PATIENCE_SECONDS)
         async with admin(cluster) as api, asyncio.TaskGroup() as tasks:
-            load = [tasks.create_task(callers.run(serving["listen"][0])), tasks.create_task(_update(api, world))]
+            load = [
+                tasks.create_task(callers.run(serving["listen"][0])),
+                tasks.create_task(update_statuses(api, world)),
+            ]
             await asyncio.to_thread(loading.add, cluster, arriving)
             await _until_done(api, server, callers)
             for task in load:
@@ -102,7 +105,8 @@ def _pods(objects: Sequence[Json]) -> list[Json]:
     return [thing for thing in objects if thing["kind"] == "Pod"]
 
 
-async def _update(api: Api, world: LivedIn) -> None:
+async def update_statuses(api: Api, world: LivedIn) -> None:
+    """Write what kubelets and controllers would, until cancelled."""
     for thing in world.status_updates():
         path = f"{loading.collection(thing)}/{thing['metadata']['name']}/status"
         with suppress(NotFoundError):  # it was preempted

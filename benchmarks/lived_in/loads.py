@@ -15,6 +15,8 @@ from testkit.lived_in.nodes import Node, listed_image
 from testkit.lived_in.objects import stored
 
 UNRELATED, UNRELATED_NAMESPACES = 4_000, 400
+BURSTS: Final = 3
+CONFIG: Final = {"preemption": {"enabled": True}}
 BURST, PREEMPTORS = 600, 10
 _PLAIN: Final = {"kind": "Deployment", "cpu": 100, "memory": 64, "anti_affinity": "", "spreading": ""}
 

@@ -58,6 +58,8 @@ class Track:
 
     def __init__(self, api: Api, etcd: grpc.aio.Channel) -> None:
         self.pids: Sequence[int] = ()
+        self.start_seconds = 0.0
+        """From the start of the process to its first binding."""
         self.written: set[str] = set()
         self._api = api
         self._etcd = etcd
@@ -68,7 +70,7 @@ class Track:
         """Wait until the Pods of a load are bound. Then delete its objects."""
         pods = [_timed(thing) for thing in load.objects if thing["kind"] == "Pod"]
         await self.add([thing for thing in load.objects if thing["kind"] != "Pod"])
-        await self._until_idle()
+        await self.until_idle()
         uids, sent, done = {pod["metadata"]["uid"] for pod in pods}, 0, 0
         began, before = time.monotonic(), cpu_seconds(self.pids)
         async with asyncio.timeout(PATIENCE_SECONDS):
@@ -80,7 +82,7 @@ class Track:
                 earlier, done = done, len(uids & self._bound.keys())
                 await self.put(load.churn[earlier:done])
         seconds = max(self._bound[uid] for uid in uids) - began
-        await self._until_idle()
+        await self.until_idle()
         lap = Lap(len(pods) / seconds, (cpu_seconds(self.pids) - before) / len(pods))
         await self.remove(load.objects)
         return lap
@@ -147,7 +149,7 @@ class Track:
                     return
                 await asyncio.sleep(0.05)
 
-    async def _until_idle(self) -> None:
+    async def until_idle(self) -> None:
         """Wait for a quiet second, for 15 s at most."""
         for _ in range(15):
             before = cpu_seconds(self.pids)
@@ -164,10 +166,14 @@ async def started(
     address = cluster.etcd_url.removeprefix("http://")
     async with admin(cluster) as api, grpc.aio.insecure_channel(address, [("grpc.enable_http_proxy", 0)]) as etcd:
         track = Track(api, etcd)
+        # The last scheduler was killed, and the next must not wait for its Lease to expire.
+        await track.delete(["leases/default/berth", "leases/kube-system/kube-scheduler"])
+        began = time.monotonic()
         with scheduler(cluster, config) as track.pids:
             async with asyncio.TaskGroup() as tasks:
                 helpers = [tasks.create_task(track.follow_bindings()), tasks.create_task(fail_on_exit(track.pids))]
                 await track.catch_up()
+                track.start_seconds = time.monotonic() - began
                 yield track
                 for helper in helpers:
                     helper.cancel()

@@ -26,12 +26,12 @@ CONFIG: Final = {
 
 
 @contextmanager
-def berth(cluster: Cluster, config: Mapping[str, Any], *flags: str) -> Iterator[Sequence[int]]:
+def berth(cluster: Cluster, config: Mapping[str, Any], *flags: str, listen: str = ANY_PORT) -> Iterator[Sequence[int]]:
     """Run `berth-server serve`. The variable BENCH_WRAPPER can name a command prefix, such as a profiler."""
     path = cluster.folder / "berth.yaml"
     path.write_text(yaml.safe_dump({**CONFIG, **config}))
     source = (f"--config={path}", f"--kubeconfig={cluster.kubeconfig()}")
-    command = [COMMAND, "serve", *source, f"--listen={ANY_PORT}", f"--metrics-listen={ANY_PORT}", *flags]
+    command = [COMMAND, "serve", *source, f"--listen={listen}", f"--metrics-listen={ANY_PORT}", *flags]
     with _running([*os.environ.get("BENCH_WRAPPER", "").split(), *command], cluster.folder / "berth.log") as pid:
         yield [pid]
 

@@ -10,6 +10,7 @@ from tempfile import mkdtemp
 import click
 import uvloop
 
+from testkit.churn.routed import RoutedRun
 from testkit.churn.run import churn
 from testkit.churn.shared import GUARDS, churn_beside
 from testkit.cluster.binaries import MISSING, find
@@ -18,14 +19,17 @@ from testkit.cluster.binaries import MISSING, find
 @click.command()
 @click.argument("seconds", type=click.IntRange(0))
 @click.option("--seed", default=secrets.randbits(32), help="Seed of the workloads and faults; by default a new one.")
-@click.option("--beside", type=click.Choice(GUARDS), help="Share the Nodes with kube-scheduler, with this guard.")
+@click.option("--beside", type=click.Choice([*GUARDS, "routed"]), help="Run kube-scheduler too, with this guard.")
 @click.option("--no-faults", is_flag=True, help="Inject no faults. Preemptions and gangs must then succeed.")
 def main(seconds: int, seed: int, beside: str | None, *, no_faults: bool) -> None:
     """Churn for at least SECONDS. Exits with 1 after a violation, and then keeps the logs and etcd's data."""
     binaries = find() or sys.exit(MISSING)
     folder = Path(mkdtemp(prefix="berth-churn-"))
     print(f"--seed {seed} repeats this run; the logs are in {folder}", file=sys.stderr)
-    run = partial(churn_beside, guard=beside) if beside else partial(churn, has_faults=not no_faults)
+    if beside in GUARDS:
+        run = partial(churn_beside, guard=beside)
+    else:
+        run = partial(churn, has_faults=not no_faults, mode=RoutedRun if beside else None)
     report = uvloop.run(run(binaries, folder, seconds, seed))
     print(report)
     if report.problems:

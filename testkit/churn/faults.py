@@ -11,8 +11,9 @@ from random import Random
 from typing import Final
 
 from testkit.churn.checker.checking import Checker
-from testkit.churn.checker.state import is_deleted
+from testkit.churn.checker.state import is_deleted, node_name
 from testkit.churn.replicas import USER, Replica, Replicas
+from testkit.churn.workloads import CALLED
 from testkit.cluster.api import JSON
 from testkit.cluster.berth import until
 from testkit.cluster.processes import Cluster
@@ -42,11 +43,17 @@ class Faults:
         self._rng = rng
         self._disturb: Callable[[], Awaitable[JSON]] | None = None
         self._disturbed = 0
+        self._is_kill_due = False
         self._tracks: list[Mapping[str, Fault]] = [
             {"leader killed": self._kill, "leader frozen": self._freeze, "API server restarted": self._restart},
             {"webhook slow": lambda: self._webhook(self._delay), "webhook refusing": lambda: self._webhook(self._deny)},
         ]
         self.counts = Counter({name: 0 for track in self._tracks for name in track})
+
+    def keep_only_failovers(self) -> None:
+        failovers = {"leader killed": self._kill, "leader frozen": self._freeze}
+        self._tracks = [failovers]
+        self.counts = Counter(dict.fromkeys(failovers, 0))
 
     async def play(self, is_over: Callable[[], bool]) -> None:
         """Play each fault once, and then more until `is_over`. None is in effect when this returns."""
@@ -60,12 +67,29 @@ class Faults:
         if self._disturb is not None and self._rng.random() >= 0.5:
             self._disturbed += 1
             response = await self._disturb()
+        elif self._is_kill_due and await self._is_between_binds(request):
+            self._is_kill_due = False
+            self._checker.split_gangs.add(request["name"].removesuffix("-1"))
+            for leader in self._replicas.leaders:
+                leader.kill()
+            response = _refusal(500)
+        if response == _refusal(403) and request.get("subResource") != "status":
+            self._checker.forbidden.add(request["name"])
         if response["allowed"] and request["operation"] == "DELETE":
             # During a delay, the Pod's controller may have deleted it.
             pod = self._checker.state.get("Pod", request["namespace"], request["name"])
             if not is_deleted(pod):
                 self._checker.owed_events.deleted_by_berth.add(pod["metadata"]["uid"])
         return response
+
+    async def _is_between_binds(self, request: JSON) -> bool:
+        """Delay the bind of the second member of a caller's gang, and return whether the first is bound by then."""
+        gang, _, number = request["name"].rpartition("-")
+        if request.get("subResource") != "binding" or not gang.startswith(CALLED) or number != "1":
+            return False
+        await asyncio.sleep(1)
+        first = self._checker.state.get("Pod", request["namespace"], f"{gang}-0")
+        return bool(first and node_name(first))
 
     async def _play(self, track: Mapping[str, Fault], rng: Random, is_over: Callable[[], bool]) -> None:
         while True:
@@ -91,9 +115,11 @@ class Faults:
         await until(lambda: owed.keys().isdisjoint(so_far), what, patience=PATIENCE)
 
     async def _kill(self) -> None:
+        """Kill the leader between the binds of a held gang. For all its other work, that is a random moment."""
         await self.see_owed_events()
         leader = await self._leader()
-        leader.kill()
+        self._is_kill_due = True
+        await until(lambda: not self._is_kill_due, "a caller's gang is bound in part", patience=PATIENCE)
         await self._succession(leader)
 
     async def _freeze(self) -> None:
@@ -130,5 +156,9 @@ class Faults:
         return {"allowed": True}
 
     async def _deny(self) -> JSON:
-        # 403 is a definite refusal. After 500 Berth cannot know whether the write was applied.
-        return {"allowed": False, "status": {"code": self._rng.choice((403, 500)), "message": "refused by the test"}}
+        # 403 is a definite refusal, and 429 one that passes. After 500 Berth cannot know whether the write was applied.
+        return _refusal(self._rng.choice((403, 429, 500)))
+
+
+def _refusal(code: int) -> JSON:
+    return {"allowed": False, "status": {"code": code, "message": "refused by the test"}}

@@ -55,10 +55,10 @@ class Replica:
         """End the process, save its log, and return what is wrong with it."""
         self.read()
         expected = not self.has_ended or self.was_killed or "lost leadership: exiting" in self.messages
-        lines = [*self.process.said, *self.process.stderr().splitlines()]
+        entries = [*self.process.said, self.process.stderr()]
         self.process.close()
-        self.log.write_text("\n".join(lines))
-        problems = [f"{self.log.name} has a traceback: {line}" for line in lines if "Traceback" in line]
+        self.log.write_text("\n".join(entries))
+        problems = [f"{self.log.name} has a traceback: {entry}" for entry in entries if "Traceback" in entry]
         if not expected:
             problems.append(f"{self.log.name}: the replica ended by itself with code {self.process.popen.returncode}")
         return problems
@@ -67,9 +67,9 @@ class Replica:
 class Replicas:
     """`problems` holds the tracebacks and unexpected exits of the replicas that have ended."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, settings: dict = CONFIG) -> None:
         config = cluster.folder / "berth.json"
-        config.write_text(json.dumps(CONFIG))
+        config.write_text(json.dumps(settings))
         self._folder = cluster.folder
         self._flags = (
             *("--cluster", "kubernetes", "--kubeconfig", str(cluster.kubeconfig(USER)), "--config", str(config)),

@@ -16,16 +16,17 @@ from testkit.churn.checker.feed import changes
 from testkit.churn.checker.gangs import PartlyBoundGangs
 from testkit.churn.checker.liveness import waiting_in_vain
 from testkit.churn.checker.outcomes import BOUND, LOST, Outcomes
+from testkit.churn.checker.state import Change
 from testkit.churn.client import Client
 from testkit.churn.faults import OF_BERTH, PATIENCE, REVIEWED, Faults
-from testkit.churn.replicas import Replicas
+from testkit.churn.replicas import CONFIG, Replicas
 from testkit.cluster.admission import configuration, reviewing
 from testkit.cluster.api import admin
 from testkit.cluster.berth import until
 from testkit.cluster.binaries import Binaries
 from testkit.cluster.controllers import DEVICES, VOLUMES, controlling
 from testkit.cluster.gates import scheduling_flags
-from testkit.cluster.kubelet import fake_kubelet
+from testkit.cluster.kubelet import Kubelet, fake_kubelet
 from testkit.cluster.observer import JSON_STORAGE
 from testkit.cluster.processes import Cluster, running
 from testkit.cluster.realistic.objects import Objects
@@ -35,7 +36,7 @@ from testkit.oracle.pods.world import labels
 CONTROLLERS: Final = ("deployment", "replicaset", "statefulset", "job", "disruption", "garbage-collector")
 GATES: Final = ("--feature-gates=GenericWorkload=true",)
 """Without this gate, the controller manager makes no device claims for the members of a gang."""
-_LEAST_BOUND: Final = 0.95
+LEAST_BOUND: Final = 0.95
 """The share of preemptors and of reservations that must be bound, among those that no higher priority displaces."""
 _QUIET_SECONDS: Final = 3
 """Nothing may fit for this long, so that the controllers have made the Pods and claims that were still to come."""
@@ -56,7 +57,15 @@ class Report:
         return "\n".join([f"Churn with seed {self.seed} {verdict} after {self.seconds:.0f} s", *counts, *self.problems])
 
 
-async def churn(binaries: Binaries, folder: Path, seconds: float, seed: int, *, has_faults: bool = True) -> Report:
+async def churn(
+    binaries: Binaries,
+    folder: Path,
+    seconds: float,
+    seed: int,
+    *,
+    has_faults: bool = True,
+    mode: "type[Run] | None" = None,
+) -> Report:
     """Churn for at least `seconds`, and until every fault and milestone has happened. `folder` gets the logs.
 
     The first violation ends the run. Without faults, preemptions and gangs must also succeed. Call on the main thread.
@@ -64,7 +73,7 @@ async def churn(binaries: Binaries, folder: Path, seconds: float, seed: int, *, 
     report, began = Report(seed), time.monotonic()
     flags = (*scheduling_flags("PodGroupProtection"), *JSON_STORAGE)
     with running(binaries, folder, folder / "none", flags=flags) as cluster:
-        run = _Run(cluster, seed, has_faults=has_faults)
+        run = (mode or Run)(cluster, seed, has_faults=has_faults)
         try:
             with controlling(cluster, *CONTROLLERS, *VOLUMES, *DEVICES, flags=GATES), closing(run.replicas):
                 await run.play(seconds)
@@ -74,21 +83,18 @@ async def churn(binaries: Binaries, folder: Path, seconds: float, seed: int, *, 
     report.counts = {**run.checker.counts, "replicas started": run.replicas.started}
     report.counts |= {f"callers told {told}": count for told, count in sorted(run.callers.told.items())}
     report.problems += run.replicas.problems
-    if has_faults:
-        report.counts |= run.faults.counts
-    else:
-        _evaluate_outcomes(report, run)
+    run.evaluate(report)
     return report
 
 
-def _evaluate_outcomes(report: Report, run: "_Run") -> None:
+def _evaluate_outcomes(report: Report, run: "Run") -> None:
     preemptions, _ = run.outcomes.results()
     report.counts |= {f"preemptors {result}": count for result, count in sorted(preemptions.items())}
-    if preemptions[BOUND] < _LEAST_BOUND * (preemptions[BOUND] + preemptions[LOST]):
-        report.problems.append(f"fewer than {_LEAST_BOUND:.0%} of the preemptors were bound")
+    if preemptions[BOUND] < LEAST_BOUND * (preemptions[BOUND] + preemptions[LOST]):
+        report.problems.append(f"fewer than {LEAST_BOUND:.0%} of the preemptors were bound")
     told = run.callers.told
-    if told["Bound"] < _LEAST_BOUND * (told.total() - told["Revoked"]):
-        report.problems.append(f"fewer than {_LEAST_BOUND:.0%} of the callers' reservations were bound")
+    if told["Bound"] < LEAST_BOUND * (told.total() - told["Revoked"]):
+        report.problems.append(f"fewer than {LEAST_BOUND:.0%} of the callers' reservations were bound")
     report.problems += [f"gang {gang} stayed partly bound" for gang in run.partly_bound.late()]
 
 
@@ -98,18 +104,20 @@ def _sentences(error: BaseException) -> list[str]:
     return [str(error)]
 
 
-class _Run:
+class Run:
     """Raises AssertionError for a violation, and for a wait in vain."""
 
-    def __init__(self, cluster: Cluster, seed: int, *, has_faults: bool) -> None:
+    client_class = Client
+
+    def __init__(self, cluster: Cluster, seed: int, *, has_faults: bool, config: dict = CONFIG) -> None:
         self._cluster = cluster
         self._seed = seed
         self._has_faults = has_faults
         self.checker = Checker()
         self.outcomes = Outcomes()
         self.partly_bound = PartlyBoundGangs()
-        self.replicas = Replicas(cluster)
-        self.callers = Callers(self.replicas, self.checker.state, Random(f"callers {seed}"), has_faults=has_faults)
+        self.replicas = Replicas(cluster, config)
+        self.callers = Callers(self.replicas, self.checker, Random(f"callers {seed}"), has_faults=has_faults)
         self.faults = Faults(cluster, self.replicas, self.checker, Random(f"faults {seed}"))
 
     async def play(self, seconds: float) -> None:
@@ -129,9 +137,9 @@ class _Run:
             start(self._check())
             objects = Objects(api)
             await objects.discover("scheduling.k8s.io/v1beta1", "admissionregistration.k8s.io/v1")
-            client = Client(objects)
+            client = self.client_class(objects)
             await client.create(configuration("churn", webhook, REVIEWED, OF_BERTH))
-            await site.build(client, kubelet)
+            await self.build(client, kubelet)
             start(site.provision(client, self.checker.state))
             start(self.replicas.supervise())
             await until(lambda: self.replicas.are_ready, "the replicas have started", patience=PATIENCE)
@@ -154,12 +162,25 @@ class _Run:
             await self._settle()
             await self.faults.see_owed_events()
 
+    async def build(self, client: Client, kubelet: Kubelet) -> None:
+        await site.build(client, kubelet)
+
+    def follow(self, revision: int, change: Change) -> None:
+        """See a change before the checker applies it."""
+        if not self._has_faults:
+            self.outcomes.follow(revision, self.checker.state, change)
+            self.partly_bound.follow(self.checker.state, change)
+
+    def evaluate(self, report: Report) -> None:
+        if self._has_faults:
+            report.counts |= self.faults.counts
+        else:
+            _evaluate_outcomes(report, self)
+
     async def _check(self) -> None:
         async with aclosing(changes(self._cluster.etcd_url)) as feed:
             async for revision, change in feed:
-                if not self._has_faults:
-                    self.outcomes.follow(revision, self.checker.state, change)
-                    self.partly_bound.follow(self.checker.state, change)
+                self.follow(revision, change)
                 self.checker.check(revision, change)
                 lines = [f"{name}, at revision {at}: {sentence}" for at, name, sentence in self.checker.violations]
                 assert not lines, "\n".join(lines)

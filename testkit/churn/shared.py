@@ -8,6 +8,7 @@ from collections import Counter
 from contextlib import AsyncExitStack, ExitStack, aclosing
 from pathlib import Path
 from random import Random
+from tempfile import TemporaryDirectory
 from typing import Final
 
 import yaml
@@ -46,7 +47,8 @@ async def churn_beside(binaries: Binaries, folder: Path, seconds: float, seed: i
         cluster = stack.enter_context(running(binaries, folder, folder / "none", flags=flags))
         stack.enter_context(controlling(cluster, *CONTROLLERS, *VOLUMES, *DEVICES, flags=GATES))
         berth_flags = _berth_flags(cluster, guard)
-        berth = Replica(berth_flags, folder / "berth.log")
+        socket = Path(stack.enter_context(TemporaryDirectory())) / "berth"
+        berth = Replica(berth_flags, folder / "berth.log", socket)
         stack.callback(lambda: report.problems.extend(berth.close()))
         await until(lambda: berth.read() or "serving" in berth.messages, "Berth serves", patience=PATIENCE)
         extenders = _printed_extenders(berth_flags) if guard == "extender" else []

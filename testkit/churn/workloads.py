@@ -11,7 +11,7 @@ from typing import Final
 
 from berth_server.objects.item import PLACED_BY
 from testkit.churn.client import Client
-from testkit.churn.site import NAMESPACES, PRIORITIES, RACK, TAINT
+from testkit.churn.site import NAMESPACES, NODES, PRIORITIES, RACK, TAINT
 from testkit.cluster.api import JSON
 from testkit.cluster.kubelet import Exit
 from testkit.cluster.realistic.plan import manifest
@@ -22,6 +22,7 @@ from testkit.oracle.pods.world import HOST
 
 LIVE_WORKLOADS: Final = 14
 """Together they ask for somewhat more cpu than the cluster has."""
+CALLED: Final = "called-"
 _STEP_SECONDS: Final = 1.0
 _RUN_SECONDS: Final = "example.com/run-seconds"
 _STOP_SECONDS: Final = "example.com/stop-seconds"
@@ -185,9 +186,9 @@ def _make(rng: Random, serial: int, recipe: tuple[Step, ...]) -> Workload:
 
 
 def for_caller(rng: Random, serial: int) -> Workload:
-    """Return a bare Pod, or a gang of two, that the driver leaves alone."""
+    """Return a bare Pod, one that follows its stand-in, or a gang of two, that the driver leaves alone."""
     workload = _make(rng, serial, (_toleration,))
-    workload.name, workload.size = f"called-{serial}", rng.choice((1, 1, 2))
+    workload.name, workload.size = f"{CALLED}{serial}", rng.choice((1, 2))
     workload.pod["containers"][0]["resources"]["requests"] = {"cpu": "250m"}
     rng.choice((_selector, _toleration, _anti_affinity, _provisioned_volume))(rng, workload)
     workload.labels[PLACED_BY] = "churn"
@@ -200,11 +201,35 @@ def for_caller(rng: Random, serial: int) -> Workload:
             priorityClassName=priority,
         )
         workload.pod["schedulingGroup"] = {"podGroupName": workload.name}
-    for number in range(workload.size):
-        pod = manifest("Pod", f"{workload.name}-{number}", workload.namespace, spec=workload.pod)
-        pod["metadata"] |= workload.template["metadata"]
-        workload.objects.append(pod)
+    workload.objects += [_bare_pod(workload, str(number)) for number in range(rng.randint(workload.size, 2))]
     return workload
+
+
+def contestants(rng: Random, serial: int) -> tuple[JSON, JSON, JSON]:
+    """Return three Pods that need only the same port of one Node: its user, a rival, and a caller's."""
+    workload, node = _make(rng, serial, (_toleration,)), rng.choice(NODES)
+    workload.name = f"contest-{serial}"
+    workload.pod["nodeSelector"] = {HOST: node}
+    port = {"containerPort": 80, "hostPort": 10_000 + serial % 10_000}
+    workload.pod["containers"][0] |= {"ports": [port], "resources": {"requests": {"cpu": "0"}}}
+    running = _bare_pod(workload, "running", priorityClassName="high", nodeName=node)
+    rival = _bare_pod(workload, "rival", priorityClassName="low")
+    workload.labels[PLACED_BY] = "churn"
+    return running, rival, _bare_pod(workload, "waiter", priorityClassName="medium")
+
+
+def _bare_pod(workload: Workload, suffix: str, **spec: object) -> JSON:
+    pod = manifest("Pod", f"{workload.name}-{suffix}", workload.namespace, spec=workload.pod | spec)
+    pod["metadata"] |= workload.template["metadata"]
+    return pod
+
+
+def endless_job(name: str, namespace: str, spec: JSON) -> JSON:
+    """Return a Job that runs one short Pod after another."""
+    pod = {"restartPolicy": "Never", "containers": [{"name": "main", "image": "main"}], **spec}
+    workload = Workload(name, namespace, 1, pod, {_STOP_SECONDS: "0.5", _RUN_SECONDS: "15"})
+    workload.add("Job", completions=100_000, template=workload.template)
+    return workload.objects[-1]
 
 
 def _share(rng: Random, workload: Workload) -> None:

@@ -17,7 +17,7 @@ from typing import Final
 
 from typing_extensions import override
 
-from testkit.cluster.api import JSON, Api
+from testkit.cluster.api import JSON, MERGE_PATCH, Api
 from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.kube_scheduler import LOOK, RECORDED, Extender
 from testkit.oracle.pods.random_pods import pod
@@ -45,7 +45,8 @@ _MESSAGE: Final = re.compile(r"0/(\d+) nodes are available: (.*?)\.(?: |$)")
 class Said:
     """kube-scheduler's diagnosis of a Pod that it could not place.
 
-    `considered` is 0 if its view was incomplete: it saw no Node, or retried between the extender call and the message.
+    `considered` is 0 if its view was incomplete: it saw no Node, PreFilter missed an object such as a volume, or it
+    retried between the extender call and the message.
     """
 
     feasible: set[str]
@@ -92,6 +93,17 @@ class Comparison(ABC):
         await self._api.create(_new({**shape, "metadata": shape["metadata"] | {"name": name}}))
         return name
 
+    async def _refresh_nodes(self) -> None:
+        """Make kube-scheduler copy every Node into its snapshot again, and give its watches time to catch up.
+
+        A copy records how many Nodes have each image, and is renewed only when that Node changes. So a cycle that runs
+        while the Nodes of a world still arrive leaves wrong scores of ImageLocality behind.
+        """
+        change = {"metadata": {"annotations": {"refreshed": str(next(self._numbers))}}}
+        for node in (await self._api.send("GET", PLURALS["Node"]))["items"]:
+            await self._api.send("PATCH", path_of_object(node | {"kind": "Node"}), change, content_type=MERGE_PATCH)
+        await asyncio.sleep(0.2)
+
     async def _make(self, there: World) -> None:
         await in_parallel(
             self._create(each) for each in (*there.nodes, *there.volumes, *there.claims, *there.csi_nodes)
@@ -133,7 +145,7 @@ class Agreement(Comparison):
         for _ in range(ASKED_ANEW):
             if not different:
                 break
-            await asyncio.sleep(0.2)
+            await self._refresh_nodes()
             different, verdict = await self._look(shape)
         if different or not verdict.feasible:
             return different
@@ -183,6 +195,8 @@ class Agreement(Comparison):
         words: Counter[str] = Counter()
         for part in parsed[2].split(", "):
             number, _, word = part.partition(" ")
+            if not number.isdecimal():
+                return Said(feasible, 0, Counter(), message)
             words[word] = int(number)
         is_one_attempt = words.pop(RECORDED, 0) == len(feasible)
         return Said(feasible, int(parsed[1]) if is_one_attempt else 0, words, message)

@@ -35,6 +35,7 @@ class Berth:
         return self._sample(name, **labels)
 
     def _sample(self, name: str, **labels: str) -> float:
+        assert self.parts.registry is not None
         return self.parts.registry.get_sample_value(name, labels) or 0.0
 
     @property

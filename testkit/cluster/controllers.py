@@ -28,7 +28,7 @@ CLEANUP: Final = ("garbage-collector", "namespace")
 
 
 @contextmanager
-def controlling(cluster: Cluster, *controllers: str, flags: tuple[str, ...] = ()) -> Iterator[None]:
+def controlling(cluster: Cluster, *controllers: str, flags: tuple[str, ...] = ()) -> Iterator[Process]:
     """Run the controllers, named as in `--controllers` but without the suffix `-controller`. Call on the main thread.
 
     `flags` are added to the command line, for example the `--feature-gates` that the API server has.
@@ -52,7 +52,7 @@ def controlling(cluster: Cluster, *controllers: str, flags: tuple[str, ...] = ()
     process.start()
     try:
         process.wait_until(lambda: _is_healthy(port))
-        yield
+        yield process
     finally:
         process.kill()
 

@@ -109,7 +109,7 @@ async def hanging(_exchange: Exchange) -> None:
     await asyncio.Event().wait()
 
 
-class Held:
+class HeldRequest:
     """A fault that withholds the last byte until it is released; the client gets no answer."""
 
     def __init__(self) -> None:

@@ -58,6 +58,8 @@ class Kubelet:
     ) -> None:
         self.dead: set[str] = set()
         """The Nodes on which no Pod starts or stops any more."""
+        self.bound: dict[str, str] = {}
+        """The name of every Pod that has had a Node, by UID."""
         self._gets_ready = gets_ready
         self._attaches = attaches
         self._storage: dict[tuple[str, str, str], JSON] = {}
@@ -143,6 +145,7 @@ class Kubelet:
 
     def _on_pod(self, change: str, pod: JSON) -> None:
         uid = pod["metadata"]["uid"]
+        self.bound[uid] = pod["metadata"]["name"]
         if change == "DELETED":
             self._stopping.discard(uid)
             self._cancel_worker(uid)

@@ -53,7 +53,7 @@ class ProfileAgreement(Comparison):
             if theirs == ours:
                 self.judged[("unschedulable", "one Node", "scored")[min(len(ours), 2)]] += 1
                 return []
-            await asyncio.sleep(0.2)
+            await self._refresh_nodes()
         return [f"under {name}, kube-scheduler has {theirs} and Berth {ours}"]
 
     async def _both(self, shape: JSON) -> tuple[Scores, Scores]:

@@ -15,7 +15,7 @@ from testkit.e2e.process import ROOT, environment, short_directory
 from testkit.fakes.static_api import CAUSE, static_api
 
 _INSTALLS: Final = re.compile(r"^(?:\$ )?([^#\n]*\b(?:pipx|uv tool) install [^#\n]*)", re.MULTILINE)
-_SOURCES: Final = ("client", "server", "pyproject.toml", "README.md", "LICENSE", ".gitignore")
+_SOURCES: Final = ("client", "server", "tools", "pyproject.toml", "README.md", "LICENSE", ".gitignore")
 
 
 def documented() -> list[str]:

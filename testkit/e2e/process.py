@@ -12,7 +12,7 @@ import sys
 import tempfile
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -71,12 +71,20 @@ class Process:
         while (line := self.line(deadline)) is not None:
             if line.startswith("{") and (said := json.loads(line))["msg"] == message:
                 return dict(said)
-        raise AssertionError(f"the server ended without saying {message!r}: {self.stderr()}")
+        raise AssertionError(f"the server ended without saying {message!r}: {self.said[-5:]} {self.stderr()}")
 
     def until_serving(self) -> str:
         """Return the first address that it listens on, once it serves; all of them are in `listen`."""
         self.listen = self.until("serving")["listen"]
         return self.listen[0]
+
+    def warnings(self) -> list[dict[str, Any]]:
+        """Return the warnings and errors so far, of both outputs. Every line must be JSON."""
+        with suppress(queue.Empty):
+            while self.line(deadline=0) is not None:
+                pass
+        lines = map(json.loads, (*self.said, *self.stderr().splitlines()))
+        return [line for line in lines if line["level"] in {"warning", "error"}]
 
     def signal(self, number: signal.Signals) -> None:
         self.popen.send_signal(number)

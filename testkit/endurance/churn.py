@@ -8,7 +8,7 @@ from typing import Final
 from berth_server.api.ports import ObjectRef
 from berth_server.kube.client.connection import MERGE_PATCH
 from berth_server.kube.memory.store import EmbeddedStore
-from testkit.builders import Json, avoids, pod, run, term
+from testkit.builders import Json, avoids, run, runtime_pod, term
 from testkit.cluster.api import Api
 from testkit.cluster.kruntimes import alive, in_parallel
 from testkit.group_objects import member_run, pod_group
@@ -119,7 +119,7 @@ class Churn:
 
     def _runtime_pod(self, runtime: str) -> Json:
         spec = {"containers": [{"name": "runtimed", "image": "runtimed"}]}
-        return {**pod(next(self._names), runtime=runtime, capacity={"runs": 9}), "spec": spec}
+        return {**runtime_pod(next(self._names), runtime=runtime, capacity={"runs": 9}), "spec": spec}
 
     async def _add(self, thing: Json, ticks: int) -> Json:
         kept = {key: thing["metadata"].get(key) for key in ("namespace", "name", "labels", "annotations")}

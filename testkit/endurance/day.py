@@ -88,6 +88,7 @@ class Day:
     def assigned(self) -> int:
         """How many assignments the server has counted."""
         labels = {"result": "scheduled"}
+        assert self.parts.registry is not None
         return int(self.parts.registry.get_sample_value("kruntimes_scheduler_sync_total", labels) or 0)
 
     async def minute(self) -> None:
@@ -146,6 +147,7 @@ async def day_on(cluster: Cluster | Path, seed: int) -> AsyncIterator[Day]:
             await stack.enter_async_context(parts.connection)
             churn = Churn(ApiWrites(await stack.enter_async_context(admin(cluster))), seed)
         parts.metrics.create_all_series()
+        assert parts.registry is not None
         exposition = serve_metrics(parts.registry, "127.0.0.1", 0)
         stack.callback(exposition.close)
         server = build_server(

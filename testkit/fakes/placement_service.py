@@ -180,6 +180,25 @@ class FakeService:
         return results.ReserveResult(make_snapshot(), make_reservation())
 
     async def renew(self, question: requests.RenewRequest) -> results.ReservationInfo:
+        await self._authorize(question, [question.reservation_id])
+        await self._meet(question)
+        return make_reservation()
+
+    async def renew_batch(self, question: requests.RenewBatchRequest) -> dict[str, results.Failure]:
+        await self._authorize(question, [each for renewal in question.renewals for each in renewal.reservation_ids])
+        await self._meet(question)
+        return {}
+
+    async def _authorize(self, question, reservation_ids) -> None:
+        for held in filter(None, map(self.reservation, reservation_ids)):
+            if question.authorize:
+                await question.authorize(held.namespace)
+
+    async def wait_for_reservation(self, question: requests.WaitRequest) -> results.WaitResult:
+        await self._meet(question)
+        return results.WaitResult([make_reservation()])
+
+    async def transfer(self, question: requests.TransferRequest) -> results.ReservationInfo:
         await self._meet(question)
         return make_reservation()
 

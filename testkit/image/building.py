@@ -66,7 +66,7 @@ def build() -> Image:
     """Build the base, unless it is here, and the image. Concurrent callers take turns and reuse the layers."""
     with (ROOT / "Dockerfile").open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        _build()
+        make("image", f"IMAGE={IMAGE}")
     return Image()
 
 
@@ -90,13 +90,14 @@ def export_program(program: Path, archive: Path, name: str) -> None:
     _run(["buildah", "commit", "--quiet", "--rm", container, f"docker-archive:{archive}:{name}"])
 
 
-def _build() -> None:
+def make(*arguments: str) -> None:
+    """Run a target of the Makefile that builds the image. Build its base first, unless that is here."""
     if not _run(["podman", "images", "--quiet", BASE]).strip():
         with TemporaryDirectory() as folder:
             archive = Path(folder) / "base.tar"
             _run(["mmdebstrap", "--quiet", "--variant=minbase", f"--include={PACKAGES}", SUITE, str(archive)])
             _run(["podman", "import", "--quiet", str(archive), BASE])
-    _run(["make", "--no-print-directory", "image", f"BASE={BASE}", f"IMAGE={IMAGE}", f"BUILD_FLAGS={_flags()}"])
+    _run(["make", "--no-print-directory", *arguments, f"BASE={BASE}", f"BUILD_FLAGS={_flags()}"])
 
 
 def _flags() -> str:

@@ -1,7 +1,8 @@
 """Judges the gangs of one namespace from the writes to etcd. It imports nothing from Berth.
 
-Every Pod needs one cpu of the namespace's only Node. A *run* is the Pods with one value of the annotation RUN, or else
-those of one Job. Time passes in rounds, and the scheduler has seen all that happened before the current one.
+A Pod needs one cpu of the namespace's Nodes, or else more than they will ever have. A *run* is the Pods with one value
+of the annotation RUN, or else those of one Job. Time passes in rounds, and the scheduler has seen all that happened
+before the current one.
 """
 
 from collections import Counter, defaultdict
@@ -10,6 +11,7 @@ from typing import Any, Final
 
 JSON = dict[str, Any]
 RUN: Final = "example.com/run"
+PLACED_BY: Final = "berth.dev/placed-by"
 _MIN_COUNT: Final = "berth.dev/min-count"
 
 
@@ -19,6 +21,8 @@ class Checker:
     def __init__(self) -> None:
         self.problems: list[str] = []
         self.waves = 0
+        self.is_held = False
+        """Whether a caller holds a PodGroup of the Workload API. Its other runs wait meanwhile."""
         self._objects: defaultdict[str, dict[str, JSON]] = defaultdict(dict)
         self._succeeded: Counter[str] = Counter()
         self._least_needed: dict[str, int] = {}
@@ -69,7 +73,7 @@ class Checker:
             needed, waiting = self._needed(run), [pod for pod in pods if not is_bound(pod)]
             if needed is None:
                 yield "some Pods have lost their owner"
-            elif waiting and self._has_room(pods, needed):
+            elif waiting and not (self.is_held or is_callers(waiting[0])) and self._has_room(pods, needed):
                 said = {
                     condition.get("message") for pod in waiting for condition in pod["status"].get("conditions", ())
                 }
@@ -109,13 +113,21 @@ class Checker:
         return runs
 
     def _has_room(self, pods: list[JSON], needed: int) -> bool:
-        free = sum(int(node["status"]["allocatable"]["cpu"]) for node in self.all("Node")) - self.used
+        if not all(map(can_fit, pods)):
+            return False
+        used = Counter(pod["spec"].get("nodeName") for pod in self.all("Pod") if not has_ended(pod))
+        sizes = Counter(
+            {node["metadata"]["name"]: int(node["status"]["allocatable"]["cpu"]) for node in self.all("Node")}
+        )
+        free = (sizes - used).total()
         return len(pods) >= needed and free >= max(needed - sum(map(is_bound, pods)), 1)
 
     def _needed(self, run: str) -> int | None:
         """Return the minimum of a run's next wave, or None if its workload is deleted."""
         workloads = [*self.all("Job"), *self.all("Deployment"), *self.all("StatefulSet")]
         owners = [owner for owner in workloads if _annotations(owner["spec"]["template"]).get(RUN, _uid(owner)) == run]
+        if bare := [pod for pod in self.all("Pod") if not _owner(pod) and _run_of(pod) == run]:
+            return self._minimum({"spec": {"template": bare[0]}})
         if not owners:
             return None
         minimum = self._minimum(owners[0])
@@ -137,6 +149,14 @@ def is_bound(pod: JSON) -> bool:
     return "nodeName" in pod["spec"]
 
 
+def is_callers(pod: JSON) -> bool:
+    return PLACED_BY in pod["metadata"]["labels"]
+
+
+def can_fit(pod: JSON) -> bool:
+    return pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] == "1"
+
+
 def has_ended(pod: JSON) -> bool:
     return pod["status"]["phase"] in ("Succeeded", "Failed")
 
@@ -150,7 +170,7 @@ def _uid(raw: JSON) -> str:
 
 
 def _owner(pod: JSON) -> str:
-    return pod["metadata"]["ownerReferences"][0]["uid"]
+    return next((owner["uid"] for owner in pod["metadata"].get("ownerReferences", ())), "")
 
 
 def _annotations(raw: JSON) -> dict[str, str]:

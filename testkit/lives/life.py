@@ -1,4 +1,4 @@
-"""One history: what users, containers and a queue do to one gang, in a namespace and on a Node of its own."""
+"""One history: what users, containers and a queue do to one gang, in a namespace and on Nodes of its own."""
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -6,13 +6,15 @@ from datetime import UTC, datetime, timedelta
 from random import Random
 from typing import Final
 
-from berth_server.api.ports import NotFoundError
+import berth
+from berth_server.api.ports import ConflictError, NotFoundError
 from berth_server.kube.client.connection import MERGE_PATCH
 from testkit.cluster.api import JSON, Api
 from testkit.cluster.realistic.objects import Objects
 from testkit.declared_gangs import LABEL, SOURCES
-from testkit.lives.checker import RUN, Checker, has_ended, is_live
+from testkit.lives.checker import PLACED_BY, RUN, Checker, has_ended, is_bound, is_callers, is_live
 from testkit.pods import pod_json
+from testkit.volumes import CLAIM, COMPLETED, mounts, provisioned, waiting_claim
 
 GANG: Final = "train"
 _SOURCES: Final = {source.name: source for source in SOURCES}
@@ -20,8 +22,12 @@ _SERVICES: Final = ("Deployment", "StatefulSet")
 SORTS: Final = (
     *((kind, way) for way in (*_SOURCES, "PodGroup") for kind in ("Job", "Jobs", "CronJob", *_SERVICES)),
     *((kind, way) for way in ("all", "spec.scheduling") for kind in ("Job", "CronJob")),
+    *(("Pods", way) for way in _SOURCES),
 )
-"""Each kind of workload with each way to declare its gang. `Jobs` are a leader and its workers."""
+"""Each kind of workload with each way to declare its gang.
+
+`Jobs` are a leader and its workers, and `Pods` have no controller.
+"""
 _Step = Callable[[], Awaitable[None]]
 
 
@@ -38,12 +44,20 @@ class Life:
         self._serial = 0
         self._next: _Step | None = None
         self._clock = datetime.now(UTC) - timedelta(hours=1)
+        self.shares_claim = self._random.random() < 0.25
+        self._cpu, self._labels = "1", {}
+        """What varies in the template from run to run."""
+        self._held, self._reservation_id = None, ""
 
     async def begin(self) -> None:
         """Create the namespace, the Node, the PodGroup and the workload."""
         await self._objects.create({"kind": "Namespace", "metadata": {"name": self.name}})
         cpu = self._size + self._random.choice((-1, 0, 0, 1, 1))
-        await self._objects.create(node(self.name, cpu))
+        for each in self._nodes(cpu):
+            await self._objects.create(each)
+        if self.shares_claim:
+            spec = waiting_claim("data", accessModes=["ReadWriteMany"])["spec"]
+            await self._objects.create(self._object(CLAIM, "data", spec))
         if group := self._group():
             await self._api.send("POST", self._groups_path(group), group)
         await self._submit()
@@ -53,9 +67,10 @@ class Life:
         jobs, is_service = self._unfinished_jobs(), self.kind in _SERVICES
         is_short = sum(map(is_live, self.checker.all("Pod"))) > len(self._running())
         can_repeat = self.kind == "CronJob" or (self.kind == "Job" and not (self.way == "PodGroup" and jobs))
+        can_overlap = self.kind == "CronJob" or (self.kind == "Job" and self.way != "PodGroup")
         weights: dict[_Step, int] = {
             self.change_room: 5 if is_short else 2,
-            self.reuse_name: 1,
+            self.reuse_name: 3 if is_service else 1,
             self.succeed: 5 * bool(self._running() and not is_service),
             # A Job doubles its delay of ten seconds after each failure.
             self.fail: 2 * bool(self._running() and (is_service or "fail" not in self.steps)),
@@ -66,11 +81,15 @@ class Life:
             self.scale: 2 * (is_service or bool(jobs and self.kind != "Jobs")),
             self.edit: 3 * is_service + (self.kind == "CronJob" and not self._group()),
             self.run_again: 3 * (can_repeat and len(jobs) < 3),
+            self.run_by_mistake: 2 * (can_overlap and len(jobs) < 3),
+            self.run_for_caller: 2 * (can_overlap and len(jobs) < 3),
         }
+        if self.kind == "Pods":
+            weights = {self.change_room: 1, self.collect: 1, self.finish: 0 if is_short else 4}
         (step,) = self._random.choices(list(weights), list(weights.values()))
         if self._next is not None:
             step, self._next = self._next, None
-        elif step in (self.resume, self.run_again) and self._random.random() < 0.6:
+        elif step in (self.resume, self.run_again, self.reuse_name) and self._random.random() < 0.6:
             step, self._next = self.leave_too_little, step
         self.steps.append(step.__name__)
         with suppress(NotFoundError):  # a controller has deleted the Pod
@@ -85,7 +104,75 @@ class Life:
         await self._set_room(self.checker.used + self._minimum - 1)
 
     async def _set_room(self, cpu: int) -> None:
-        await self._objects.patch(node(self.name, cpu), node(self.name, cpu), "/status")
+        for each in self._nodes(cpu):
+            await self._objects.patch(each, each, "/status")
+
+    def _nodes(self, cpu: int) -> list[JSON]:
+        if not self.shares_claim:
+            return [node(self.name, cpu)]
+        return [node(self.name, cpu - cpu // 2), node(f"{self.name}.b", cpu // 2)]
+
+    async def provision(self) -> None:
+        """Give the claim a volume that all Nodes reach, once the scheduler asks for it."""
+        for claim in self.checker.all(CLAIM):
+            if volume := provisioned(claim):
+                name = volume["metadata"]["name"]
+                del volume["spec"]["nodeAffinity"]
+                with suppress(ConflictError):  # the checker has not seen the previous call yet
+                    await self._objects.create(volume | {"metadata": {"name": name}})
+                bound = {"metadata": {"annotations": {COMPLETED: "yes"}}, "spec": {"volumeName": name}}
+                await self._objects.patch(claim, bound)
+
+    async def finish(self) -> None:
+        """Let Pods without a controller succeed. The next ones come in two steps."""
+        await self._end(self._running(), "Succeeded")
+        self._next = self.create_first
+
+    async def create_first(self) -> None:
+        self._serial += 1
+        await self._create_pods(range(1))
+        self._next = self.create_rest
+
+    async def create_rest(self) -> None:
+        await self._create_pods(range(1, self._size))
+
+    async def _create_pods(self, numbers: range) -> None:
+        for number in numbers:
+            pod = {"kind": "Pod", **self._template(str(self._serial))}
+            pod["metadata"] |= {"name": f"{GANG}-{self._serial}-{number}", "namespace": self.name}
+            await self._objects.create(pod)
+
+    async def run_by_mistake(self) -> None:
+        """Start a run that can never fit. The next has a corrected template, and room."""
+        await self._set_room(self.checker.used + self._size)
+        await self.run_again(cpu="100")
+        self._next = self.run_again
+
+    async def run_for_caller(self) -> None:
+        """Start a run that `call` holds while the next arrives. The checker sees no hold, so there is room for all."""
+        await self._set_room(50)
+        await self.run_again(labels={PLACED_BY: "caller"})
+        self._next = self.run_again
+
+    async def renew(self, client: berth.Client) -> None:
+        if self._held is not None:
+            with suppress(berth.BerthError):  # Berth may be down, and `call` reports a loss
+                await client.renew_reservation(self._reservation_id, hold=120)
+
+    async def call(self, client: berth.Client) -> None:
+        """Between two rounds, hold the caller's new run, or bind the one that is held."""
+        try:
+            if self._held is not None:
+                held, self._held = self._held, None
+                if (await client.bind_group(held)).failed:
+                    self.checker.problems.append("the caller's run was not bound")
+            elif self.steps[-1:] == ["run_for_caller"]:
+                *_, newest = (pod for pod in self.checker.all("Pod") if is_callers(pod) and not is_bound(pod))
+                self._held = berth.pod(newest["metadata"]["name"], namespace=self.name, uid=newest["metadata"]["uid"])
+                self._reservation_id = (await client.reserve_group(self._held, hold=120)).reservation_id
+        except berth.BerthError as error:
+            self.checker.problems.append(f"the caller has failed: {error}")
+        self.checker.is_held = self._held is not None and self.way == "PodGroup"
 
     async def succeed(self) -> None:
         running = self._running()
@@ -123,12 +210,14 @@ class Life:
         workload = self._workload()
         await self._objects.patch(workload, {"spec": workload["spec"]})
 
-    async def run_again(self) -> None:
+    async def run_again(self, cpu: str = "1", labels: JSON | None = None) -> None:
         """Start another run beside the others. A CronJob makes up for a time that it has missed."""
+        self._cpu, self._labels = cpu, labels or {}
         self._serial += 1
         if self.kind == "Job":
             await self._objects.create(self._job(f"{GANG}-{self._serial}", self._size))
             return
+        await self._objects.replace(self._workload(), "/spec/jobTemplate", self._workload()["spec"]["jobTemplate"])
         self._clock += timedelta(minutes=1)
         await self._objects.patch(self._workload(), {"spec": {"schedule": self._schedule()}})
         # After a new schedule the controller sleeps until the next time. Any other change wakes it.
@@ -142,6 +231,9 @@ class Life:
 
     async def _submit(self) -> None:
         self._serial += 1
+        if self.kind == "Pods":
+            await self._create_pods(range(self._size))
+            return
         if self.kind == "Jobs":
             for name, size in (("workers", self._size - 1), ("leader", 1)):
                 await self._objects.create(self._job(name, size, run=str(self._serial)))
@@ -172,7 +264,11 @@ class Life:
         if self.kind == "CronJob":
             job = {"spec": self._job(GANG, self._size)["spec"]}
             return self._object(self.kind, GANG, {"schedule": self._schedule(), "timeZone": "UTC", "jobTemplate": job})
-        spec = {"replicas": self._size, "selector": {"matchLabels": {"app": GANG}}, "template": self._template(GANG)}
+        spec = {
+            "replicas": self._size,
+            "selector": {"matchLabels": {"app": GANG}},
+            "template": self._template(str(self._serial)),
+        }
         policy = {"podManagementPolicy": "Parallel"} if self.kind == "StatefulSet" else {}
         return self._object(self.kind, GANG, spec | policy)
 
@@ -186,8 +282,13 @@ class Life:
     def _template(self, run: str, **spec: object) -> JSON:
         if self.way == "PodGroup":
             spec["schedulingGroup"] = {"podGroupName": GANG}
-        metadata = {"labels": {"app": GANG}, "annotations": {RUN: run} if run else {}}
-        template = {"metadata": metadata, "spec": pod_json(nodeSelector={"life": self.name}, **spec)["spec"]}
+        if self.shares_claim:
+            spec["volumes"] = mounts("data")
+        metadata = {"labels": {"app": GANG, **self._labels}, "annotations": {RUN: run} if run else {}}
+        template = {
+            "metadata": metadata,
+            "spec": pod_json(cpu=self._cpu, nodeSelector={"life": self.name}, **spec)["spec"],
+        }
         if self.way == "all":
             return LABEL.join(template, GANG, "all")
         return _SOURCES[self.way].join(template, GANG, self._minimum) if self.way in _SOURCES else template
@@ -207,7 +308,7 @@ class Life:
 
 
 def node(name: str, cpu: int) -> JSON:
-    """Build the Node that the Pods with the node selector `life: NAME` go to."""
+    """Build the Node that the Pods with the node selector `life: NAME` go to. NAME ends at a dot."""
     amounts = {"cpu": str(cpu), "pods": "110"}
     status = {"capacity": amounts, "allocatable": amounts}
-    return {"kind": "Node", "metadata": {"name": name, "labels": {"life": name}}, "status": status}
+    return {"kind": "Node", "metadata": {"name": name, "labels": {"life": name.partition(".")[0]}}, "status": status}

@@ -1,7 +1,12 @@
-"""Runs many histories side by side on one API server, in rounds. In some rounds Berth is down, and starts afresh."""
+"""Runs many histories side by side on one API server, in rounds.
+
+In some rounds Berth is down, and starts afresh. In every other round the garbage collector is slow.
+"""
 
 import asyncio
 import json
+import os
+import signal
 import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -10,6 +15,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
+from berth import Client
 from testkit.churn.checker.feed import changes
 from testkit.cluster.api import admin
 from testkit.cluster.binaries import require
@@ -17,15 +23,16 @@ from testkit.cluster.controllers import controlling
 from testkit.cluster.gates import scheduling_flags, workload_flags
 from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.kubelet import fake_kubelet
-from testkit.cluster.processes import Cluster, Process, running
+from testkit.cluster.processes import Cluster, Process, free_port, running
 from testkit.cluster.realistic.objects import Objects, eventually
 from testkit.declared_gangs import COSCHEDULING, VOLCANO, crd_of
-from testkit.e2e.process import ANY_PORT, COMMAND
+from testkit.e2e.process import COMMAND
 from testkit.lives.life import Life, node
-from testkit.pods import pod_json
+from testkit.pods import class_json, pod_json
+from testkit.volumes import CLAIM
 
-_CONTROLLERS: Final = ("deployment", "replicaset", "statefulset", "job", "cronjob", "garbage-collector")
-_KINDS: Final = ("Pod", "Node", "Job", "CronJob", "Deployment", "StatefulSet", "PodGroup")
+_CONTROLLERS: Final = ("deployment", "replicaset", "statefulset", "job", "cronjob")
+_KINDS: Final = ("Pod", "Node", "Job", "CronJob", "Deployment", "StatefulSet", "PodGroup", CLAIM)
 _CONFIG: Final = {
     "kinds": {"run": {"mode": "off"}, "pod": {"mode": "schedule"}},
     "groups": {"podGroup": "v1beta1"},
@@ -55,29 +62,50 @@ class _Rounds:
     async def follow(self) -> None:
         async for _, change in changes(self._cluster.etcd_url):
             metadata = (change.after or change.before)["metadata"]
-            life = self.lives.get(metadata.get("namespace") or metadata["name"])
+            life = self.lives.get(metadata.get("namespace") or metadata["name"].partition(".")[0])
             if life is not None and change.kind in _KINDS:
                 life.checker.follow(change.before, change.after)
                 self._last_write = time.monotonic()
             elif change.is_bind:
                 self._probed = metadata["name"]
 
-    async def play(self, berth: Process, rounds: int, restarts: Sequence[int]) -> None:
+    async def play(
+        self, berth: Process, collector: Process, client: Client, rounds: int, restarts: Sequence[int]
+    ) -> None:
         await in_parallel((life.begin() for life in self._sound()), at_once=4)
         await self._settle("probe")
         for number in range(rounds):
             if number in restarts:
                 berth.kill()
+            if number % 2:
+                os.kill(collector.pid, signal.SIGSTOP)
             await in_parallel((life.step() for life in self._sound()), at_once=4)
             if number in restarts:
                 berth.start()
+            if number % 2:
+                await self._catch_up(f"probe-{number}-uncollected")
+                os.kill(collector.pid, signal.SIGCONT)
             await self._settle(f"probe-{number}")
+            if callers := [life for life in self._sound() if "run_for_caller" in life.steps[-2:]]:
+                await in_parallel((life.call(client) for life in callers), at_once=4)
+                await self._settle(f"probe-{number}-called")  # which also gives Berth the time to store the holds
+
+    async def renew(self, client: Client) -> None:
+        while True:
+            await asyncio.gather(*(life.renew(client) for life in self._sound()))
+            await asyncio.sleep(20)
+
+    async def provision(self) -> None:
+        while True:
+            for life in self._sound():
+                await life.provision()
+            await asyncio.sleep(0.5)
 
     def _sound(self) -> list[Life]:
         return [life for life in self.lives.values() if not life.checker.problems]
 
-    async def _settle(self, probe: str) -> None:
-        """Wait until nothing is overdue. A new Pod on a new Node shows that Berth and the checkers have caught up."""
+    async def _catch_up(self, probe: str) -> None:
+        """Wait until the writes stop. A new Pod on a new Node shows that Berth and the checkers have caught up."""
 
         async def is_bound() -> bool:
             return self._probed == probe
@@ -87,6 +115,12 @@ class _Rounds:
         await self._objects.create({"kind": "Pod", "metadata": {"name": probe, "namespace": "default"}, "spec": spec})
         await eventually("Berth to bind a Pod without a gang", is_bound)
         self._last_write = time.monotonic()
+        while (left := self._last_write + _QUIET_SECONDS - time.monotonic()) > 0:  # noqa: ASYNC110 -- writes extend it
+            await asyncio.sleep(left)
+
+    async def _settle(self, probe: str) -> None:
+        """Wait until nothing is overdue."""
+        await self._catch_up(probe)
         while (quiet := time.monotonic() - self._last_write) < _STUCK_SECONDS:
             if quiet > _QUIET_SECONDS and not any(any(life.checker.overdue()) for life in self._sound()):
                 break
@@ -105,19 +139,28 @@ async def live(folder: Path, seeds: range, rounds: int, server: str = COMMAND) -
     with (
         running(require(), folder, folder, flags=flags) as cluster,
         controlling(cluster, *_CONTROLLERS, flags=workload_flags()[1:]),
+        controlling(cluster, "garbage-collector") as collector,
     ):
-        async with admin(cluster) as api, fake_kubelet(cluster), asyncio.TaskGroup() as tasks:
-            objects, berth = Objects(api), _berth(cluster, server)
+        address = f"127.0.0.1:{free_port()}"
+        async with (
+            admin(cluster) as api,
+            fake_kubelet(cluster),
+            Client(address, deadline=60) as client,
+            asyncio.TaskGroup() as tasks,
+        ):
+            objects, berth = Objects(api), _berth(cluster, server, address)
             await objects.discover()
+            await objects.create(class_json() | {"metadata": {"name": "standard"}})
             lives = [Life(seed, api, objects) for seed in seeds]
             game = _Rounds(cluster, objects, lives)
-            following = tasks.create_task(game.follow())
+            background = [tasks.create_task(work) for work in (game.follow(), game.provision(), game.renew(client))]
             berth.start()
             try:
-                await game.play(berth, rounds, restarts)
+                await game.play(berth, collector, client, rounds, restarts)
             finally:
                 berth.kill()
-                following.cancel()
+                for task in background:
+                    task.cancel()
     problems = [
         f"{life.name} ({life.kind}, {life.way}) after {', '.join(['begin', *life.steps])}: {problem}"
         for life in lives
@@ -125,12 +168,13 @@ async def live(folder: Path, seeds: range, rounds: int, server: str = COMMAND) -
     ]
     problems += [line for line in (folder / "berth.log").read_text().splitlines() if "Traceback" in line]
     steps = Counter(step for life in lives for step in life.steps) + Counter(restart_berth=len(restarts))
+    steps["share_claim"] = sum(life.shares_claim for life in lives)
     return Report(problems, sum(life.checker.waves for life in lives), steps)
 
 
-def _berth(cluster: Cluster, server: str) -> Process:
+def _berth(cluster: Cluster, server: str, address: str) -> Process:
     config = cluster.folder / "berth.json"
     config.write_text(json.dumps(_CONFIG))
     where = ("--cluster", "kubernetes", "--kubeconfig", str(cluster.kubeconfig()), "--config", str(config))
-    quiet = ("--listen", ANY_PORT, "--metrics-listen", "off", "--leader-elect", "off", "--events", "off")
+    quiet = ("--listen", address, "--metrics-listen", "off", "--leader-elect", "off", "--events", "off")
     return Process([server, "serve", *where, *quiet], cluster.folder / "berth.log")

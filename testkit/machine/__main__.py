@@ -9,6 +9,7 @@ import traceback
 from typing import Final
 
 from testkit.machine import histories
+from testkit.machine.callers.machine import CallersMachine
 from testkit.machine.claims.machine import ClaimsMachine
 from testkit.machine.declared import DeclaredMachine
 from testkit.machine.holds.machine import HoldsMachine
@@ -22,6 +23,7 @@ MACHINES: Final = {
     "claims": ClaimsMachine,
     "declared": DeclaredMachine,
     "holds": HoldsMachine,
+    "callers": CallersMachine,
 }
 BATCH: Final = 250
 """Histories per Hypothesis run. Limited because Hypothesis keeps every example in memory."""

@@ -13,7 +13,7 @@ from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
 from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.objects.timestamps import instant
-from testkit.builders import NOW, Json, ago, avoids, joins, pod, run, term
+from testkit.builders import NOW, Json, ago, avoids, joins, run, runtime_pod, term
 from testkit.group_objects import FOLLOWED, RACK, member_pod, member_run
 from testkit.harness import PROFILE
 from testkit.machine.cluster import key_of, uid_of
@@ -133,7 +133,7 @@ class Runs:
     def candidate(self, number: int, room: int) -> Json:
         """See Kind."""
         capacity = {"runs": room} | ({"bytes": _HUGE - (number == 0)} if self._huge else {})
-        return pod(f"p{number % 3}", namespace="other" if number == 3 else "ns", capacity=capacity)
+        return runtime_pod(f"p{number % 3}", namespace="other" if number == 3 else "ns", capacity=capacity)
 
     def resize(self, room: int) -> Json:
         """See Kind."""

@@ -17,7 +17,7 @@ from berth_server.framework.engine import Engine
 from berth_server.observability.metrics import Metrics
 from berth_server.state.freshness import Pulse
 from berth_server.state.reservations import Reservation
-from testkit.builders import Json, pod
+from testkit.builders import Json, runtime_pod
 from testkit.fakes.clock import FakeClock
 from testkit.harness import Harness, new_metrics
 from testkit.machine.cluster import Cluster, Snapshot, uid_of
@@ -25,7 +25,7 @@ from testkit.machine.kinds import Choice, Kind, Reserved
 from testkit.machine.loop import Gates, SteppedLoop
 from testkit.machine.network import Network
 
-_FRESH: Final = pod()["status"]["conditions"]
+_FRESH: Final = runtime_pod()["status"]["conditions"]
 
 
 class _SlowCalls:
@@ -127,7 +127,7 @@ class Replica(Harness):
     def judge(self, item: Json, *, all_fresh: bool = False) -> Choice:
         """Ask the oracle about an item in the view. The server decides which heartbeats are fresh."""
         candidates = list(self.candidates().values())
-        if self.standing_at is None:
+        if self.frozen_at is None:
             candidates = [self._restamped(each, is_fresh=all_fresh) for each in candidates]
         return self.kind.judge(item, list(self.view(self.kind.items).values()), candidates, self.reserved())
 

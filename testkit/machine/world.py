@@ -10,7 +10,7 @@ from unittest.mock import patch
 
 from berth_server.objects.clock import SECOND
 from berth_server.objects.steps import ShortSteps
-from testkit.builders import MONOTONIC, NOW, Json, ago, pod
+from testkit.builders import MONOTONIC, NOW, Json, ago, runtime_pod
 from testkit.fakes.clock import FakeClock
 from testkit.machine.client import Client
 from testkit.machine.cluster import Cluster
@@ -97,7 +97,11 @@ class World:
 
     def heartbeat(self) -> Json:
         """Return the patch for a candidate's heartbeat at the current time."""
-        return {"status": {"conditions": pod(stamp=self.stamp())["status"]["conditions"]}} if self._heartbeats else {}
+        return (
+            {"status": {"conditions": runtime_pod(stamp=self.stamp())["status"]["conditions"]}}
+            if self._heartbeats
+            else {}
+        )
 
     # --- processes ------------------------------------------------------------------------------------------------
 

@@ -1,1 +1,1 @@
-"""One-line defects that the state machine must find. See docs/contributing/testing.md."""
+"""One-line defects that a state machine or the unit tests must find. See docs/contributing/testing.md."""

@@ -1,10 +1,11 @@
-"""Installs and runs Kueue and Karpenter on a test API server. Call these on the main thread."""
+"""Installs and runs Kueue, Karpenter and operators on a test API server. Call these on the main thread."""
 
 import json
 import urllib.request
 from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -13,17 +14,56 @@ import yaml
 
 from testkit.cluster.api import JSON
 from testkit.cluster.processes import Cluster, Process, free_port, install, install_crd
+from testkit.declared_gangs import VOLCANO, crd_of
 from testkit.needs import skip
-from testkit.neighbours.binaries import require
+from testkit.neighbours.binaries import OPERATORS, TOOLS
 
 KUEUE_API: Final = "kueue.x-k8s.io/v1beta2"
 KARPENTER_APIS: Final = ("karpenter.sh/v1", "karpenter.kwok.sh/v1alpha1")
 
 
+@dataclass(frozen=True)
+class Operator:
+    """An operator of sigs.k8s.io, with the configuration that it needs for the tests."""
+
+    project: str
+    program: str
+    api: str
+    config: JSON
+
+
+JOB_SET: Final = Operator("jobset", "jobset", "jobset.x-k8s.io/v1alpha2", {"featureGates": {"ElasticJobSet": True}})
+LEADER_WORKER_SET: Final = Operator(
+    "lws", "cmd", "leaderworkerset.x-k8s.io/v1", {"gangSchedulingManagement": {"schedulerProvider": "volcano"}}
+)
+
+
+@contextmanager
+def operating(cluster: Cluster, operator: Operator) -> Iterator[None]:
+    """Run an operator, with its webhooks for its own kind and for Pods."""
+    folder, port, health = OPERATORS.require(), free_port(), free_port()
+    manifests = folder / "sigs.k8s.io" / operator.project
+    install_crd(cluster, crd_of(VOLCANO, has_status=False))
+    for path in manifests.glob("*.x-k8s.io_*.yaml"):
+        install_crd(cluster, yaml.load(path.read_text(), yaml.CSafeLoader))
+    client = _serve_tls(cluster.folder, port)
+    _register_webhooks(cluster, manifests / "manifests.yaml", client, "", operator.api.partition("/")[0])
+    config = {
+        "apiVersion": f"config.{operator.project}.x-k8s.io/v1alpha1",
+        **_manager_config(cluster, port, health),
+        "internalCertManagement": {"enable": False},
+        **operator.config,
+    }
+    path = cluster.folder / f"{operator.project}.json"
+    path.write_text(json.dumps(config))
+    with _running(cluster, folder / operator.program, (f"--config={path}",), health):
+        yield
+
+
 @contextmanager
 def karpenter(cluster: Cluster) -> Iterator[None]:
     """Run Karpenter. It creates Nodes, which the caller must make Ready."""
-    folder, health = require(), free_port()
+    folder, health = TOOLS.require(), free_port()
     if Path("/proc/net/route").read_text(encoding="ascii").count("\n") > 1:
         skip("Karpenter listens on all addresses, so it needs the network namespace of make test-neighbours")
     for crd in (*folder.glob("karpenter.*.yaml"), *folder.glob("autoscaling.*.yaml")):
@@ -36,7 +76,7 @@ def karpenter(cluster: Cluster) -> Iterator[None]:
 @contextmanager
 def kueue(cluster: Cluster) -> Iterator[None]:
     """Run Kueue for Jobs, with its webhooks."""
-    folder, port, health = require(), free_port(), free_port()
+    folder, port, health = TOOLS.require(), free_port(), free_port()
     client = _serve_tls(cluster.folder, port)
     for path in folder.glob("kueue.*.yaml"):
         crd = yaml.load(path.read_text(), yaml.CSafeLoader)
@@ -46,21 +86,27 @@ def kueue(cluster: Cluster) -> Iterator[None]:
         crd["spec"]["conversion"] = {"strategy": "Webhook", "webhook": webhook}
         install_crd(cluster, crd)
     cluster.call("POST", "/api/v1/namespaces/kube-system/secrets", {"metadata": {"name": "kueue-webhook-server-cert"}})
-    _register_webhooks(cluster, folder / "manifests.yaml", client)
+    _register_webhooks(cluster, folder / "manifests.yaml", client, "batch", "kueue.x-k8s.io")
     config = {
         "apiVersion": f"config.{KUEUE_API}",
-        "kind": "Configuration",
+        **_manager_config(cluster, port, health),
         "namespace": "kube-system",
-        "webhook": {"host": "127.0.0.1", "port": port, "certDir": str(cluster.folder)},
-        "health": {"healthProbeBindAddress": f"127.0.0.1:{health}"},
-        "metrics": {"bindAddress": "0"},
-        "leaderElection": {"leaderElect": False},
         "integrations": {"frameworks": ["batch/job"]},
         "featureGates": {"VisibilityOnDemand": False},
     }
     (cluster.folder / "kueue.json").write_text(json.dumps(config))
     with _running(cluster, folder / "kueue", (f"--config={cluster.folder / 'kueue.json'}",), health):
         yield
+
+
+def _manager_config(cluster: Cluster, port: int, health: int) -> JSON:
+    return {
+        "kind": "Configuration",
+        "webhook": {"host": "127.0.0.1", "port": port, "certDir": str(cluster.folder)},
+        "health": {"healthProbeBindAddress": f"127.0.0.1:{health}"},
+        "metrics": {"bindAddress": "0"},
+        "leaderElection": {"leaderElect": False},
+    }
 
 
 def _serve_tls(folder: Path, port: int) -> JSON:
@@ -72,12 +118,12 @@ def _serve_tls(folder: Path, port: int) -> JSON:
     return {"url": f"https://127.0.0.1:{port}", "caBundle": b64encode(authority.cert_pem.bytes()).decode()}
 
 
-def _register_webhooks(cluster: Cluster, manifests: Path, client: JSON) -> None:
+def _register_webhooks(cluster: Cluster, manifests: Path, client: JSON, *api_groups: str) -> None:
     for configuration in yaml.safe_load_all(manifests.read_text()):
         hooks = [
             hook | {"clientConfig": client | {"url": client["url"] + hook["clientConfig"]["service"]["path"]}}
             for hook in configuration["webhooks"]
-            if hook["rules"][0]["apiGroups"] in (["batch"], ["kueue.x-k8s.io"])
+            if hook["rules"][0]["apiGroups"][0] in api_groups
         ]
         path = f"/apis/{configuration['apiVersion']}/{configuration['kind'].lower()}s"
         cluster.call("POST", path, configuration | {"webhooks": hooks})

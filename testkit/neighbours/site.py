@@ -1,4 +1,4 @@
-"""A cluster with its controllers, a scheduler, and Kueue or Karpenter.
+"""A cluster with its controllers, a scheduler, and Kueue, Karpenter or an operator.
 
     async with site(folder, "berth", with_kueue=True) as here:
         await here.apply(*example("kueue"), *example("queued-gang"))
@@ -32,7 +32,7 @@ from testkit.cluster.kubelet import Kubelet, fake_kubelet
 from testkit.cluster.processes import Cluster, running
 from testkit.cluster.realistic.objects import Objects
 from testkit.markdown import ROOT
-from testkit.neighbours.programs import KARPENTER_APIS, KUEUE_API, karpenter, kueue
+from testkit.neighbours.programs import KARPENTER_APIS, KUEUE_API, Operator, karpenter, kueue, operating
 
 T = TypeVar("T")
 SCHEDULERS: Final = ("berth", "default-scheduler")
@@ -110,7 +110,13 @@ class Site:
 
 @asynccontextmanager
 async def site(
-    folder: Path, scheduler: str, *, with_kueue: bool = False, with_karpenter: bool = False, config: Config = CONFIG
+    folder: Path,
+    scheduler: str,
+    *,
+    with_kueue: bool = False,
+    with_karpenter: bool = False,
+    operator: Operator | None = None,
+    config: Config = CONFIG,
 ) -> AsyncIterator[Site]:
     """Run a cluster without Nodes. kube-scheduler always runs, and Berth too if it is the `scheduler`."""
     # The network namespace has no default route from which the API server could take its address.
@@ -123,7 +129,10 @@ async def site(
         if with_karpenter:
             stack.enter_context(karpenter(cluster))
             apis += KARPENTER_APIS
-        stack.enter_context(controlling(cluster, "job", "deployment", "replicaset", "garbage-collector"))
+        if operator:
+            stack.enter_context(operating(cluster, operator))
+            apis.append(operator.api)
+        stack.enter_context(controlling(cluster, "job", "deployment", "replicaset", "statefulset", "garbage-collector"))
         stack.enter_context(scheduling(binaries.scheduler, cluster, folder, profiles=[]))
         objects, berth = Objects(await stack.enter_async_context(admin(cluster))), None
         await objects.discover(*apis)

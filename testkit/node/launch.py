@@ -9,7 +9,7 @@ import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -54,8 +54,16 @@ def missing() -> str:
     return ""
 
 
-def launch(arguments: Sequence[str], folder: Path) -> int:
-    """Build the images and run Python with these arguments inside the namespaces; return its exit code."""
+def _export_checkout(folder: Path) -> None:
+    building.build()
+    building.export(building.IMAGE, folder / "berth.tar", f"{REPOSITORY}:{VERSION}")
+
+
+def launch(arguments: Sequence[str], folder: Path, export: Callable[[Path], None] = _export_checkout) -> int:
+    """Run Python with these arguments inside the namespaces; return its exit code.
+
+    `export` puts archives of Berth's images into the folder.
+    """
     environment = {
         # Not the whole environment: the host's proxies, kubeconfig and pytest settings mean nothing inside.
         **{name: os.environ[name] for name in ("TERM", "LANG", "KUBEBUILDER_ASSETS") if name in os.environ},
@@ -68,9 +76,8 @@ def launch(arguments: Sequence[str], folder: Path) -> int:
         "CONTAINERD_NAMESPACE": "k8s.io",
         "PYTEST_ADDOPTS": "-p no:cacheprovider -p no:hypothesispytest",  # both write to the checkout
     }
-    building.build()
     try:
-        building.export(building.IMAGE, folder / "berth.tar", f"{REPOSITORY}:{VERSION}")
+        export(folder)
         building.export_program(program("pause"), folder / "pause.tar", PAUSE_IMAGE)
         return run_isolated([sys.executable, *arguments], folder, environment)
     finally:
@@ -84,7 +91,7 @@ def _path() -> str:
     return os.pathsep.join([*map(str, first), os.environ["PATH"], "/usr/sbin", "/sbin"])
 
 
-def main() -> int | str:
+def main(arguments: Sequence[str], export: Callable[[Path], None] = _export_checkout) -> int | str:
     """Return the exit code, or the reason why nothing was run."""
     if reason := missing():
         return reason
@@ -92,11 +99,11 @@ def main() -> int | str:
         signal.signal(number, lambda received, _: sys.exit(128 + received))
     folder = Path(tempfile.mkdtemp(prefix="berth-node-"))
     print(f"building the image and starting the node; its logs are in {folder}, and stay if it fails", flush=True)
-    code = launch(sys.argv[1:], folder)
+    code = launch(arguments, folder, export)
     if not code:
         shutil.rmtree(folder)
     return code
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

@@ -135,7 +135,7 @@ def _retry_delay_lasts(run: Json, now: Fraction) -> bool:
         return False
     policy = part(run, "spec").get("retryPolicy") or {}
     backoff = parse_duration(policy.get("backoff"))
-    first = DEFAULT_BACKOFF_SECONDS if backoff is None else backoff
+    first = DEFAULT_BACKOFF_SECONDS if backoff is None or backoff <= 0 else backoff
     delay: Fraction = min(MAX_BACKOFF_SECONDS, first * 2 ** min(attempt - 2, 100))
     since = parse_instant(ended.get("lastTransitionTime"))
     return (now if since is None else min(since, now)) + delay > now

@@ -36,7 +36,7 @@ def listing(kind: str, objects: Sequence[Mapping[str, Any]], version: int = 1) -
 def reader_of(world: World, kinds: Iterable[str] = tuple(KINDS.followed)) -> Reader:
     """Return a reader whose state has `world`'s objects, ingested in the order of `kinds`, and its reservations."""
     clock = FakeClock(wall=micros(world.as_of))
-    state = ClusterState(standing_at=micros(world.as_of))
+    state = ClusterState(frozen_at=micros(world.as_of))
     ingest = Ingest(DeafStore(), state, KINDS, clock, NullLog())
     for kind in kinds:
         ingest.replace(listing(kind, world.objects))

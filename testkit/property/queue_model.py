@@ -65,8 +65,8 @@ class Model:
         self.records: dict[str, Record] = {}
         self.history: list[ClusterEvent] = []
         self.turns: dict[int, list[PoolKey]] = {}
-        self.budget = Precedence()
-        """Only its budget is used; `test_precedence.py` tests that."""
+        self.precedence = Precedence()
+        """Only its allowance is used; `test_precedence.py` tests that."""
 
     def among(self, *states: KeyState) -> list[Record]:
         """Return the records in these states."""
@@ -124,7 +124,7 @@ class Model:
         first = min((record, *woken), key=lambda each: each.key.order)
         needs = 0 if first.key.priority > record.key.priority else BURST_SECONDS / 2
         record.is_early = False
-        if first is record or first.state is not BACKOFF or self.budget.budget(now) <= needs:
+        if first is record or first.state is not BACKOFF or self.precedence.allowance(now) <= needs:
             return record
         if record.state is ACTIVE:
             record.state = IN_FLIGHT
@@ -175,7 +175,7 @@ class Model:
                 record.state, record.reasons = UNSCHEDULABLE, reasons
                 record.attempts += 1
                 if record.is_early:
-                    self.budget.charge(record.started, now)
+                    self.precedence.charge(record.started, now)
                 record.until = now + delay(record.attempts)
             case Wait(reason=WaitReason.ERROR, until=until):
                 record.state = BACKOFF

@@ -27,8 +27,8 @@ from testkit.builders import (
     decoded,
     joins,
     node,
-    pod,
     run,
+    runtime_pod,
     term,
     workspace,
 )
@@ -138,7 +138,7 @@ class ChangingCluster:
                 self._write(key, thing, "label restored" if restored else "label written")
             case 3 | 4:
                 capacity = self.rng.choice(CAPACITIES)
-                thing["metadata"]["annotations"] = pod(capacity=capacity)["metadata"]["annotations"]
+                thing["metadata"]["annotations"] = runtime_pod(capacity=capacity)["metadata"]["annotations"]
                 self._write(key, thing, "capacity changed")
             case _:
                 thing["status"] = self._new_pod(key)["status"]
@@ -146,7 +146,7 @@ class ChangingCluster:
 
     def _new_pod(self, key: Key) -> Json:
         _, namespace, name = key
-        return pod(
+        return runtime_pod(
             name,
             namespace=namespace,
             uid=f"{namespace}/{name} of {self._version + 1}",

@@ -11,7 +11,7 @@ import berth
 from berth import whatif
 from berth.v1.simulation_pb2 import ClusterChange
 from berth_server.objects.timestamps import format_time, instant
-from testkit.builders import NOW, Json, metadata, pod, run
+from testkit.builders import NOW, Json, metadata, run, runtime_pod
 from testkit.group_objects import RACK, composite, pod_group
 from testkit.members import KINDS
 from testkit.oracle.pods import random_pods, worlds
@@ -135,7 +135,7 @@ def _copies(scenario: Scenario, candidate: Json, name: str) -> list[Json]:
     new = deepcopy(candidate)
     new["metadata"] |= {"name": name, "uid": f"{candidate['metadata']['uid']}/{name}", "deletionTimestamp": None}
     if new["kind"] == "Pod":
-        return [new | {"status": pod(stamp=format_time(instant(scenario.now)))["status"]}]
+        return [new | {"status": runtime_pod(stamp=format_time(instant(scenario.now)))["status"]}]
     new["metadata"]["labels"]["kubernetes.io/hostname"] = name
     new["spec"].pop("unschedulable", None)
     new["status"].pop("images", None)

@@ -5,6 +5,7 @@ import pytest
 from testkit.churn.checker.checking import Checker, invariants
 from testkit.churn.checker.gangs import START_SECONDS, PartlyBoundGangs
 from testkit.churn.checker.liveness import NO_PROVISIONER, SELECTED_NODE, waiting_in_vain
+from testkit.churn.checker.outcomes import Outcomes
 from testkit.churn.checker.preemption import LEASE_NAME
 from testkit.churn.checker.state import Change, State, key_of
 from testkit.cluster.realistic.plan import manifest
@@ -113,6 +114,7 @@ SITE = [
 BIG, SMALL = on("a1", pod("big", "2")), pod("small")
 M1, M2 = member("m1"), member("m2")
 LOW, HIGH = on("a1", pod("low", priority=1)), pod("high", priority=5)
+RESERVED = {"type": "PodScheduled", "status": "False", "reason": "Reserved"}
 NOMINATED = with_status(HIGH, nominatedNodeName="a1")
 ATTACHED = [volume("v", "a1"), volume_claim("p-data", "v"), *bound("a1", with_volume("p"))]
 FULL = [on(name, pod(f"filler-{name}", "2")) for name in ("a1", "a2", "b1")]
@@ -169,6 +171,11 @@ VIOLATIONS = {
     "victim of equal priority": ([HIGH, pod("p", priority=5), preempted("p", "high")], "victim priority", "priority 5"),
     "victim above a gang": ([gang(2), pod("p", priority=6), preempted("p", "g")], "victim priority", "priority 6"),
     "no nomination": ([LOW, HIGH, with_status(LOW, **VICTIM)], "victim nomination", "ns/low became a victim"),
+    "only a caller's record": (
+        [LOW, with_status(NOMINATED, conditions=[RESERVED]), with_status(LOW, **VICTIM)],
+        "victim nomination",
+        "ns/low became a victim",
+    ),
     "nomination of equal priority": (
         [LOW, with_status(pod("p", priority=1), nominatedNodeName="a1"), with_status(LOW, **VICTIM)],
         "victim nomination",
@@ -300,3 +307,43 @@ def test_a_gang_must_complete_its_start(in_time, later, want_late):
             state.apply(change)
         now[0] += START_SECONDS + 1
     assert gangs.late() == want_late
+
+
+@pytest.mark.parametrize(
+    ("cpu", "priority", "want"),
+    [
+        pytest.param("2", 5, 1, id="equal"),
+        pytest.param("2", 0, 1, id="lower"),
+        pytest.param("2", 9, 0, id="higher"),
+        pytest.param("1", 0, 0, id="both fit"),
+    ],
+)
+def test_who_displaces_a_preemptor(cpu, priority, want):
+    victim = on("a1", pod("victim", "2", priority=0, schedulerName="berth"))
+    preemptor = pod("preemptor", priority=5, schedulerName="berth")
+    marked = with_status(victim, **VICTIM)
+    history = [
+        node("a1"),
+        victim,
+        preemptor,
+        with_status(preemptor, nominatedNodeName="a1"),
+        marked,
+        terminating(marked),
+    ]
+    history += [*bound("a1", pod("other", cpu, priority=priority, schedulerName="berth")), preemptor]
+    state, outcomes = State(), Outcomes()
+    for revision, raw in enumerate(history):
+        change = Change(raw["kind"], state.get(raw["kind"], *key_of(raw)), raw)
+        outcomes.follow(revision, state, change)
+        state.apply(change)
+    assert len(outcomes.displaced()) == want
+
+
+@pytest.mark.parametrize(("priority", "want"), [(9, []), (0, ["victim priority"])], ids=["higher", "equal"])
+def test_an_event_names_a_labelled_gang_by_the_uid_of_its_run(priority, want):
+    member = pod("member", priority=priority)
+    member["metadata"]["labels"] = {"berth.dev/pod-group-name": "g"}
+    member["metadata"]["annotations"] = {"berth.dev/min-count": "1", "berth.dev/topology-key": "rack"}
+    event = preempted("victim", "of-the-run") | {"related": {"kind": "PodGroup", "namespace": "ns", "name": "g"}}
+    violations = replay([pod("victim", priority=0), member, event]).violations
+    assert [invariant for _, invariant, _ in violations] == want

@@ -177,7 +177,7 @@ def cluster(full):
 
 VERBS = {
     "why pod/web": NO_FIT,
-    "why pod/ours": "fits on n1",
+    "why pod/ours": "no scheduler named berth has answered",
     "why job": "fits on runtime-1",
     "why group/g": "lacks 1 member",
     "explain pod/web": "InsufficientCPU",
@@ -229,13 +229,10 @@ RIGHTS = {
     "no-groups": (FOR_PODS, [], "why group/g", None, "error: you may not list podgroups.scheduling.k8s.io"),
     "no-members": (GROUPS, [], "get groups", "PodGroup", "so the members of groups are not counted"),
     "no-volumes": (["pods", "nodes"], [], "explain pod/web", "Insuff", "so the volumes of Pods are not evaluated"),
-    "only-what-the-pod-needs": (
-        ["pods", "nodes", "namespaces", *SPREAD[1:], *BUDGETS, *ADMISSION, *GROUPS, "runs", "persistentworkspaces"],
-        [],
-        "why pod/web",
-        NO_FIT,
-        "",
-    ),
+    "only-what-the-pod-needs": (["pods", "nodes"], [], "why pod/web", NO_FIT, ""),
+    "no-node-of-a-bound-pod": (["pods"], [], "why big -n other", "bound to n1", "not list nodes, so the answer leaves"),
+    "a-typo-needs-no-nodes": ([], ["pods"], "why pod/typo", None, "there is no Pod typo"),
+    "no-deployments": ([], ["pods", *SPREAD], "why deploy/typo", None, "may not list deployments.apps"),
     "no-nodes": (["pods"], [], "explain pod/web", None, "error: you may not list nodes: to compute the free resources"),
     "pods-of-one-namespace": (["nodes"], ["pods"], "why pod/web --exit-code", None, "pods outside namespace shop"),
     "namespace-is-enough-for-a-run": ([], EVERYTHING, "why run/job", "fits on runtime-1", "only in namespace shop"),

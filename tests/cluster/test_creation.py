@@ -11,8 +11,8 @@ import pytest
 from berth import whatif
 from berth.v1 import simulation_pb2 as pb
 from berth.v1.simulation_pb2 import SimulateResponse
-from berth_server.inspection.simulate.budget import SimulationLimits
 from berth_server.inspection.simulate.creator import Creator
+from berth_server.inspection.simulate.limits import SimulationLimits
 from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.codec.simulation import simulate_question
 from testkit.cluster.api import admin

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -13,7 +14,7 @@ from berth.cli.findings import State
 from berth_server.app.doctor import examine
 from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import kinds_of
-from berth_server.config.file import Config
+from berth_server.config.file import Config, parse_config
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
 from berth_server.config.resolve import resolve
@@ -58,14 +59,18 @@ async def test_what_is_well(shared_cluster: Cluster) -> None:
     lines = said.splitlines()
     assert {line.split()[0] for line in lines} == {"ok"}
     assert f"ok       connection   {shared_cluster.url} is v1." in said
-    for line in (
-        "ok       served       runs.kruntimes.io v1alpha1 is served",
-        "ok       rights       may patch runs/status of kruntimes.io everywhere",
-        "ok       rights       may create tokenreviews of authentication.k8s.io everywhere",
-        f"ok       rights       may update leases of coordination.k8s.io in namespace {namespace}",
-    ):
-        assert line in lines
-    assert f"{namespace}/berth is held by berth-0_uuid, renewed " in lines[-1]
+    assert f"{namespace}/berth is held by berth-0_uuid, renewed " in said
+    assert [line.split()[1] for line in lines] == ["connection", "clock", "lease", "served", "rights"]
+    settings = Settings(auth="kubernetes")
+    rights = list(needed_rights(settings, Config(), Kinds(kinds_of(settings, Config())), namespace))
+    assert lines[-1].endswith(f"needs and has: {len(rights)}")
+
+
+@pytest.mark.parametrize("mode", ["off", "auto"])
+async def test_what_berth_does_not_use_is_no_warning(bare_cluster: Cluster, mode: str) -> None:
+    settings = Settings(kubeconfig=str(bare_cluster.kubeconfig("nobody")))
+    config = parse_config(f"kinds: {{pod: {{mode: schedule}}, run: {{mode: {mode}}}}}")
+    assert {each.check async for each in examine(settings, config) if each.state is not State.OK} == {"rights"}
 
 
 async def test_what_is_missing_has_a_remedy(shared_cluster: Cluster) -> None:
@@ -76,20 +81,21 @@ async def test_what_is_missing_has_a_remedy(shared_cluster: Cluster) -> None:
         "failed   rights       may not patch runs/status of kruntimes.io everywhere\n"
         "                      -> Add verb patch on resource runs/status of apiGroup kruntimes.io to Berth's role.\n"
     ) in said
-    failed = [line for line in said.splitlines() if line.startswith("failed")]
-    assert said.count(" -> ") == len(failed) > 10
+    states = re.findall(r"^\w+", said, re.MULTILINE)
+    assert said.count(" -> ") == len(states) - states.count("ok") > 10
+    assert states == sorted(states, key=["failed", "warning", "ok"].index)
 
 
 @pytest.mark.parametrize(
     ("kinds", "want_code", "want"),
     [
         pytest.param("{}", 0, "warning  kinds        there is nothing to schedule", id="defaults"),
-        pytest.param("{pod: {mode: read}}", 0, "ok       served       runs.kruntimes.io v1alpha1 is not", id="auto"),
+        pytest.param("{pod: {mode: read}}", 0, "ok       add-on       runs.kruntimes.io v1alpha1 is not", id="auto"),
         pytest.param(
             "{run: {mode: schedule}}", 1, "-> Install kruntimes, or set kinds.run.mode to auto.", id="required"
         ),
         pytest.param("{pod: {mode: schedule}}", 0, "the API server drops spec.schedulingGroup", id="no-gate"),
-        pytest.param("{run: {mode: off}, pod: {mode: schedule}}", 0, "may create pods/binding", id="off"),
+        pytest.param("{run: {mode: off}, pod: {mode: schedule}}", 0, "ok       rights", id="off"),
     ],
 )
 async def test_without_kruntimes(bare_cluster: Cluster, tmp_path: Path, kinds: str, want_code: int, want: str) -> None:

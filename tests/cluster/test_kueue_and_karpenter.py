@@ -192,7 +192,7 @@ async def test_why_says_what_karpenter_does(tmp_path, scheduler):
             node_class, merge_patch(pool, starting), deployment("web", 1, "3"), deployment("huge", 1, "30")
         )
         text = await here.why("deployment/web", "Pod should schedule on: nodeclaim/general-")
-        assert "a Node is coming" in text.partition("\n")[0]
+        assert "a Node is coming" in text.splitlines()[2]
         assert "REMEDY_KIND_REQUESTS" not in await here.why("deployment/web", "NodeComing", "-o", "json")
         text = await here.why("deployment/huge", "karpenter will add no Node (FailedScheduling")
         assert "no instance type" in text

@@ -149,7 +149,8 @@ async def test_foreign_conditions_stay_as_they_are(shared_cluster: Cluster) -> N
             await api.patch("Run", namespace, name, {"status": {"conditions": [FOREIGN]}})
         await api.patch("Run", namespace, "cancelled", {"spec": {"cancelRequested": True}}, status=False)
         async with serving(shared_cluster.kubeconfig()):
-            waiting = await until_status(api, namespace, "waits", message="0/0 runtime pods: NoRuntimePods")
+            want_message = "0/0 runtime pods: NoRuntimePods; waiting for available runtime pods"
+            waiting = await until_status(api, namespace, "waits", message=want_message)
             cancelled = await until_status(api, namespace, "cancelled", phase="Cancelled")
             failed = await until_status(api, namespace, "failed", phase="Failed")
             pod = await add_pod(api, namespace, "p", {"runs": 1})

@@ -5,27 +5,24 @@ import pytest
 from testkit.cluster.api import admin
 from testkit.cluster.berth import serving
 from testkit.cluster.many_pods import PODS, check_bound, create_nodes, create_pods
-from testkit.cluster.processes import Cluster
 from testkit.cluster.rate import placing_rate
 from tests.cluster.test_pods import SCHEDULER, SCHEDULING
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
-async def test_two_thousand_pods(shared_cluster: Cluster) -> None:
+async def test_two_thousand_pods(new_cluster) -> None:
     """All Pods are bound, no Node is overcommitted, and no reservation remains."""
-    async with admin(shared_cluster) as api:
+    # On a shared cluster, deleting all of this could take longer than the API server allows for one request.
+    cluster = new_cluster()
+    async with admin(cluster) as api:
         namespace = await api.new_namespace()
         await create_nodes(api)
-        try:
-            await create_pods(api, namespace, PODS, SCHEDULER)
-            async with serving(shared_cluster.kubeconfig(), config=SCHEDULING, driven=False) as berth:
-                await placing_rate(berth)
-                await berth.quiet()
-                assert berth.metric("berth_assumed") == 0
-                assert berth.metric("berth_overcommitted_candidates") == 0
-                assert berth.scheduled == PODS
-            await check_bound(api, namespace)
-        finally:
-            await api.clear(namespace)
-            await api.send("DELETE", "/api/v1/nodes", {"gracePeriodSeconds": 0})
+        await create_pods(api, namespace, PODS, SCHEDULER)
+        async with serving(cluster.kubeconfig(), config=SCHEDULING, driven=False) as berth:
+            await placing_rate(berth)
+            await berth.quiet()
+            assert berth.metric("berth_assumed") == 0
+            assert berth.metric("berth_overcommitted_candidates") == 0
+            assert berth.scheduled == PODS
+        await check_bound(api, namespace)

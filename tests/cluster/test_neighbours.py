@@ -45,7 +45,7 @@ async def test_no_taint_outlasts_a_stop_a_crash_or_an_uninstall(bare_cluster_of,
         for taints in (False, True):
             preemption = {"enabled": True, "taintNodes": taints}
             config.write_text(yaml.safe_dump({"kinds": {"pod": {"mode": "schedule"}}, "preemption": preemption}))
-            assert ("Berth shares Nodes with another scheduler" in await run("doctor", *flags)) != taints
+            assert "Berth shares Nodes with another scheduler" in await run("doctor", *flags)
         await create(api, [URGENT])
 
         for ending, want in ((signal.SIGTERM, [OTHER]), (signal.SIGKILL, TAINTED)):

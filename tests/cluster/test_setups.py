@@ -1,38 +1,95 @@
-"""Each file of "Choose a set-up" installs, and a server with its configuration and account places what it should."""
+"""Each file of "Choose a set-up" installs, and a server with its configuration and account places what it should.
+
+Neither doctor and no alert finds fault with it.
+"""
 
 import base64
 import re
 import subprocess
+import time
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 import yaml
 
 from berth_server.app.doctor import KRUNTIMES_LEASE
 from testkit import markdown
-from testkit.cluster.processes import CRDS
-from testkit.e2e.process import ANY_PORT, process
+from testkit.chart.alerts import continued, judged, scrape
+from testkit.cluster.processes import CRDS, free_port
+from testkit.e2e.process import ANY_PORT, COMMAND, environment, process
 from tests.chart.conftest import chart, tools
 from tests.chart.test_setups import FILES, PAGE
-from tests.cluster.test_chart import NAMESPACE, PODS, add_pod, server_kubeconfig
+from tests.cluster.test_chart import NAMESPACE, PODS, add_pod, server_kubeconfig, token_of
 
 __all__ = ["chart", "tools"]  # fixtures
 pytestmark = pytest.mark.cluster
+PATIENT = ("--lease-duration", "300s", "--renew-deadline", "240s")
+"""A busy machine must not cost the leader its Lease."""
+NOT_OF_SPEED = 'alertname!~"BerthDecidesSlowly|BerthEventLoopStalls"'
+"""These two would measure the other tests on this machine."""
 
 
 @contextmanager
 def installed(chart, cluster, name, folder):
-    """Install the chart and, because no kubelet runs, start its server here, on loopback."""
-    rendered = chart.install(cluster.kubeconfig(), NAMESPACE, yaml.safe_load(FILES[name].read_text()))
+    """Install the chart and, because no kubelet runs, start its server here, on loopback. It must end up healthy.
+
+    Yields a function that runs the commands of the release's alerts, and further ones, with the token of the notes.
+    """
+    values = yaml.safe_load(FILES[name].read_text())
+    rendered = chart.install(cluster.kubeconfig(), NAMESPACE, values)
     for file, data in rendered["Secret"]["data"].items():
         (folder / file).write_bytes(base64.b64decode(data))
     for file, text in rendered.named("ConfigMap", "berth")["data"].items():
         (folder / file).write_text(re.sub(r"/etc/berth/\w+", str(folder), text).replace("[::]:8888", ANY_PORT))
+    (folder / "token").write_text(token_of(cluster, "berth-viewer", "berth"))
     flags = ("--config", str(folder / "berth.yaml"), "--kubeconfig", server_kubeconfig(cluster, folder))
-    with process(*flags, "--listen", ANY_PORT, "--health-listen", ANY_PORT, "--metrics-listen", "off") as server:
+    metrics = f"127.0.0.1:{free_port()}"
+    ports = ("--listen", ANY_PORT, "--health-listen", ANY_PORT, "--metrics-listen", metrics)
+    with process(*flags, *ports, *PATIENT) as server:
+        variables = environment() | {
+            "BERTH_SERVER": server.until_serving(),
+            "BERTH_CA_FILE": str(folder / "ca.crt"),
+            "BERTH_TOKEN_FILE": str(folder / "token"),
+        }
         server.until("leading")
-        yield
+
+        def follow_the_alerts(*more):
+            rule = chart.render(values | {"metrics": {"prometheusRule": {"enabled": True}}})["PrometheusRule"]
+            suggested = set(re.findall(r"`(berth [^`]+)`", str(rule)))
+            assert len(suggested) >= 5
+            for line in (*sorted(suggested), *more):
+                run_without_warning(line.replace("decisions", "decisions --once").split(), variables)
+
+        yield follow_the_alerts
+        first = scrape_at_rest(metrics)
+        assert len(run_without_warning(["berth-server", "doctor", *flags], environment()).splitlines()) <= 15
+        run_without_warning(["berth", "doctor"], variables)
+        second = scrape_at_rest(metrics)
+    judged(chart, folder, continued(first, second), set(), values, among=NOT_OF_SPEED)
     assert not [line for line in server.said if "forbidden" in line]
+
+
+def scrape_at_rest(address):
+    """Gauges lag behind by some seconds."""
+    for _ in range(60):
+        series = scrape(address)
+        if series["berth_leader"] and not series['berth_pending{queue="active"}']:
+            break
+        time.sleep(1)
+    return series
+
+
+def run_without_warning(command, variables):
+    program, *arguments = command
+    done = subprocess.run(
+        [Path(COMMAND).with_name(program), *arguments], env=variables, capture_output=True, text=True, check=False
+    )
+    output = done.stdout + done.stderr
+    print("$", *command, "\n", output)
+    assert done.returncode == 0, output
+    assert not re.search(r"warning|failed|may not|cannot list|not allowed", output, re.IGNORECASE), output
+    return output
 
 
 def add_node(cluster, name, cpu, labels=None, taints=()):
@@ -54,26 +111,31 @@ def kubectl(tools, bare_cluster, tmp_path):
     ("name", "want_nodes"),
     [
         pytest.param("only-ask", [None, None], id="only-ask"),
+        pytest.param("all-pods", [None, "dedicated"], id="all-pods"),
         pytest.param("second-scheduler", [None, "dedicated"], id="second-scheduler"),
         pytest.param("extender", [None, "dedicated"], id="extender"),
         pytest.param("replace-kube-scheduler", ["shared", "dedicated"], id="replace-kube-scheduler"),
     ],
 )
 def test_pods(chart, bare_cluster, kubectl, name, want_nodes, tmp_path):
-    """`want_nodes` are those of a Pod of default-scheduler, and of the page's Pod."""
+    """`want_nodes` are those of an earlier Pod of default-scheduler, and of the page's Pod."""
     page = PAGE.read_text()
     key, value, effect = re.findall(r"the taint `(\w+)=(\w+):(\w+)`", page)[0]
     add_node(bare_cluster, "shared", "64")
     add_node(bare_cluster, "dedicated", "4", {key: value}, [{"key": key, "value": value, "effect": effect}])
     add_pod(bare_cluster, "default", "default-scheduler", "1")
+    kubectl('run dns -n kube-system --image dns --overrides {"spec":{"nodeName":"shared"}}')
     (tmp_path / "hello.yaml").write_text(*markdown.blocks(page, "yaml"))
     (apply, want_created), (wait, want_met) = re.findall(r"^\$ kubectl (.+)\n(.+)$", page, re.MULTILINE)
     assert kubectl(apply) == want_created
-    with installed(chart, bare_cluster, name, tmp_path):
+    with installed(chart, bare_cluster, name, tmp_path) as follow_the_alerts:
         if want_nodes[0]:
             kubectl(wait.replace("hello", "default"))
         if want_nodes[1]:
             assert kubectl(wait) == want_met
+        if name == "second-scheduler":
+            kubectl("create deployment web --image web")
+            follow_the_alerts("berth version", "berth why pod/default", "berth why web")
     assert [pod["spec"].get("nodeName") for pod in bare_cluster.call("GET", PODS)["items"]] == want_nodes
 
 
@@ -83,7 +145,8 @@ def test_kruntimes(chart, bare_cluster, kubectl, tmp_path):
     kubectl("wait crd --all --for condition=Established")
     kubectl("create namespace kruntimes-system")
     kubectl(f"apply -f {markdown.ROOT}/examples/cluster")
-    with installed(chart, bare_cluster, "kruntimes", tmp_path):
+    with installed(chart, bare_cluster, "kruntimes", tmp_path) as follow_the_alerts:
         assert kubectl(f"get lease {KRUNTIMES_LEASE} -n kruntimes-system -o jsonpath={{.spec.holderIdentity}}")
         kubectl("wait run/hello --for jsonpath={.status.message}")
         assert "NoRuntimePods" in kubectl("get run/hello -o jsonpath={.status.message}")
+        follow_the_alerts("berth why run/hello")

@@ -42,7 +42,8 @@ async def starting(path: Path, config: Config | None = None) -> AsyncIterator[tu
 
 
 def said(berth: Berth, part: str) -> list[str]:
-    return [line for line, _ in berth.log.lines if part in line]
+    texts = (text for line, values in berth.log.lines for text in (line, values.get("reason", "")))
+    return [text for text in texts if part in text]
 
 
 async def test_rights_that_lack(shared_cluster: Cluster) -> None:

@@ -41,7 +41,7 @@ async def test_the_gate_stops_only_an_upgrade_that_gets_stuck(bare_cluster_of, t
     cluster = bare_cluster_of("1.38", flags=FLAGS)
     terminal = Terminal(cluster, tmp_path)
     terminal.environment |= {"RELEASE": "web", "CHART": "./chart", "NAMESPACE": "default"}
-    grant, gate = markdown.blocks((TASKS / "forecast.md").read_text(), "sh", "bash")
+    grant, gate, read_only_gate = markdown.blocks((TASKS / "forecast.md").read_text(), "sh", "bash")
     (role,) = markdown.blocks((TASKS / "pending-pod.md").read_text(), "yaml")
     (tmp_path / "role.yaml").write_text(role)
     config = Config(pods=PodsConfig(mode="schedule", scheduler_names=("default-scheduler",)))
@@ -50,20 +50,28 @@ async def test_the_gate_stops_only_an_upgrade_that_gets_stuck(bare_cluster_of, t
             for name in ("node-1", "node-2"):
                 await kubelet.add_node(name, {"cpu": "4"})
             await terminal.output("""
-                sed s/1.29/1.28/ examples/upgrade/web.yaml | kubectl apply -f -
-                kubectl rollout status deployment/web
                 mkdir -p chart/templates
                 echo '{apiVersion: v2, name: web, version: 1.0.0}' > chart/Chart.yaml
+                sed s/1.29/1.28/ examples/upgrade/web.yaml > chart/templates/web.yaml
+                helm install web chart
+                kubectl rollout status deployment/web
                 sed 's/: 0}/: {{ .Values.unavailable }} }/' examples/upgrade/web.yaml > chart/templates/web.yaml
                 kubectl apply -f role.yaml
                 kubectl create serviceaccount ci
             """)
             await terminal.output(grant)
+            admin = terminal.environment["KUBECONFIG"]
             await act_as(terminal, "default", "ci")
             for unavailable, want_code in ((0, 3), (1, 0)):
                 (tmp_path / "values.yaml").write_text(f"unavailable: {unavailable}")
-                done = await terminal.run(gate)
+                done = await terminal.run(read_only_gate)
                 assert done.returncode == want_code, done.stdout + done.stderr
+            await terminal.output(f"""
+                export KUBECONFIG={admin}
+                kubectl create role helm --verb get,list,create,update,patch --resource deployments,secrets
+                kubectl create rolebinding helm --role helm --serviceaccount default:ci
+            """)
+            assert "The rollout completes" in await terminal.output(gate)
 
 
 async def test_the_controller_holds_and_binds(bare_cluster_of, tmp_path):

@@ -1,6 +1,6 @@
 """Everyday reasons for which Pods wait, with kube-scheduler and the controllers.
 
-The first line of `berth why` names the cause. Once the first remedy is applied, the whole workload runs.
+`berth why` leads with the cause. Once the first remedy is applied, the whole workload runs.
 """
 
 import json
@@ -23,6 +23,7 @@ from testkit.pods import class_json, node_json, pod_json
 from testkit.remedies import CONTROL_PLANE, CORDON, REQUIRED, applied
 from testkit.volumes import COMPLETED, HOSTNAME, SELECTED_NODE, STATIC, free_volume, mounts, waiting_claim
 from tests.unit.cli.asking import berth
+from tests.unit.cli.test_why_workloads import CRASHING, DONE, HEALTHY, PROBED, UNREADY
 
 pytestmark = pytest.mark.cluster
 
@@ -97,6 +98,10 @@ def waiting_container(reason, message=""):
     return {"containerStatuses": [{"name": "main", "image": "main:1", "imageID": "", "state": state}]}
 
 
+def unready(*containers):
+    return pod(on="w1", status={"conditions": [UNREADY], "containerStatuses": list(containers)})
+
+
 def spread(key):
     return [OF_APP | {"topologyKey": key, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}]
 
@@ -116,6 +121,10 @@ class Case(NamedTuple):
     """Whether kube-scheduler writes a condition on the Pods that it does not bind."""
     release: dict | None = None
     """A new version of the last object, which is applied once its Pods have settled."""
+
+    def is_shown_by(self, text):
+        lead = 1 if self.subject == "pod/p" else 3  # the counts of a workload come first
+        return self.want_cause in "\n".join(text.splitlines()[:lead]) and self.want_fact in text
 
 
 LOCAL = [class_json(provisioner=STATIC), free_volume("local", on=["w1"])]
@@ -221,7 +230,7 @@ CASES = {
     ),
     "replicas": Case(
         [node(), workload("Deployment", 7, "2")],
-        "5 of 7 Pods Pending: insufficient cpu",
+        "2 of 7 ready, 7 updated; 5 of 7 Pods Pending",
         "ADD",
         "3 more",
         "deploy/web",
@@ -276,7 +285,7 @@ CASES |= {
         release=workload("StatefulSet", 2, "3"),
     ),
     "template-to-fix": Case(
-        [*CLOUD, workload("StatefulSet", 3, "100")], "insufficient cpu", "REQUESTS", "at most 1960m", "sts/web"
+        [*CLOUD, workload("StatefulSet", 3, "100")], "it requests 100 cpu", "REQUESTS", "at most 1960m", "sts/web"
     ),
     "later-replicas": Case(
         [CLOUD[0], workload("StatefulSet", 3, of_pod=ALONE)],
@@ -320,6 +329,34 @@ CASES |= {
         "ADD",
         "LimitRange defaults sets a default request of 8Gi memory",
     ),
+}
+PARTITIONED = {"updateStrategy": {"rollingUpdate": {"partition": 2}}}
+CASES |= {
+    "crash-loop": Case([node(), unready(CRASHING)], "container app is in CrashLoopBackOff", want_fact="OOMKilled"),
+    "probe": Case([node(), unready(PROBED)], "readiness probe", want_fact="kubectl logs p -c proxy"),
+    "sidecar": Case([node(), unready(HEALTHY, {"name": "app", "state": DONE})], "container proxy still runs"),
+    "lost-node": Case(
+        [unhealthy("unreachable", type="Ready", status="Unknown"), unready(HEALTHY)], "w1, which is unreachable"
+    ),
+    "deleted": Case(
+        [node(), pod(on="w1", terminating=True)], "terminating on w1", want_fact="deadline of its deletion"
+    ),
+    "no-berth": Case([node(), pod(scheduler="berth")], "no scheduler named berth", is_tried=False),
+    "healthy": Case([node(), workload("Deployment", 2)], "deployment/web: 2 of 2 ready, 2 updated", subject="web"),
+    "scaled-to-zero": Case([node(), workload("Deployment", 0)], "It is scaled to zero", subject="deploy/web"),
+    "paused": Case(
+        [node(), workload("Deployment", 2)],
+        "2 of 2 ready, 0 updated\n  It is paused",
+        subject="deploy/web",
+        release=workload("Deployment", 2, "2", paused=True),
+    ),
+    "partition": Case(
+        [node(), workload("StatefulSet", 2, **PARTITIONED)],
+        "0 updated\n  Its rollingUpdate.partition is 2",
+        subject="sts/web",
+        release=workload("StatefulSet", 2, "2", **PARTITIONED),
+    ),
+    "no-controller": Case([workload("Job", 1, managedBy="example.com/none")], "has not yet seen", subject="job/web"),
 }
 
 
@@ -411,7 +448,7 @@ class Stage:
             self.change_to([*self.objects[:-1], case.release])
         if case.subject != "pod/p" or not case.is_tried or RETAINED in case.objects:
             # A controller or a provisioning scheduler takes several steps.
-            self.wait_until(lambda: all(map(self.why(case.subject).__contains__, (case.want_cause, case.want_fact))))
+            self.wait_until(lambda: case.is_shown_by(self.why(case.subject)))
         if case.is_tried:
             self.wait_until(lambda: all(pod["status"].get("conditions") for pod in self.unbound()))
 
@@ -458,8 +495,7 @@ def test_the_first_line_is_the_cause_and_the_first_remedy_works(cluster, name, r
     stage.play(case)
 
     text = stage.why(case.subject)
-    assert case.want_cause in text.partition("\n")[0], text
-    assert case.want_fact in text
+    assert case.is_shown_by(text), text
 
     assert unexplained_warnings(cluster, stage.namespace, case.subject, stage.why) == []
     answer = json.loads(stage.why(case.subject, "-o", "json"))

@@ -118,8 +118,9 @@ def test_the_answer_has_all_that_describe_has(cluster, name):
     why = staged(cluster, name, case)
     # A controller may write its Event after its status.
     want_words = case.said.message if case.said else "seccompProfile.type"
+    lead = 1 if case.subject.startswith("pod/") else 3  # the counts and the state of a workload come first
     cluster.apiserver.wait_until(
-        lambda: want_words in (text := why(case.subject)) and case.want_cause in text.partition("\n")[0]
+        lambda: want_words in (text := why(case.subject)) and case.want_cause in "".join(text.splitlines()[:lead])
     )
     assert unexplained_warnings(cluster, name, case.subject, why) == []
     if case.said:
@@ -165,6 +166,7 @@ async def test_an_unknown_gang_is_not_blamed_on_the_configuration(cluster):
         built(cluster.kubeconfig(), Config(pods=PodsConfig(mode="read"))) as server,
         listening(server.parts) as rpc,
     ):
+        await server.service.start()
         await rpc.set_synced(synced=True)
         result = await asyncio.to_thread(berth, "why", "group/g", "--server", str(rpc.addresses[0]))
         await server.service.stop()

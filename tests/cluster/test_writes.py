@@ -13,7 +13,7 @@ from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.state.reservations import State
 from testkit.cluster.api import JSON, Api
 from testkit.cluster.berth import Berth, serving, until
-from testkit.cluster.faults import LANDED, LOST, Held, answering, resetting
+from testkit.cluster.faults import LANDED, LOST, HeldRequest, answering, resetting
 from testkit.cluster.processes import Cluster
 from testkit.cluster.proxy import Exchange, Proxy, Request, passing, proxying
 from testkit.cluster.tenant import BOTH_KINDS, Tenant, tenant_on
@@ -117,7 +117,7 @@ async def test_an_outcome_that_nobody_knows(shared_cluster: Cluster, kind: str, 
 async def test_a_write_that_lands_late_is_kept_out(shared_cluster: Cluster, kind: str, impatient: None) -> None:
     """The proxy delays the write's last byte until Berth has invalidated it, so the write gets a conflict."""
     async with world(shared_cluster, kind) as here:
-        held = Held()
+        held = HeldRequest()
         here.proxy.on(assignment, held)
         await here.create("a")
         async with here.serving() as berth:
@@ -130,7 +130,7 @@ async def test_a_write_that_lands_late_is_kept_out(shared_cluster: Cluster, kind
 async def test_a_write_that_lands_before_the_fence(shared_cluster: Cluster, kind: str, impatient: None) -> None:
     """The capacity stays reserved while the write is in flight. When it is applied, Berth detects the assignment."""
     async with world(shared_cluster, kind) as here:
-        held, fenced = Held(), Held()
+        held, fenced = HeldRequest(), HeldRequest()
         here.proxy.on(assignment, held)
         here.proxy.on(fence, fenced)
         here.proxy.always(fence, resetting)
@@ -151,7 +151,7 @@ async def test_a_write_that_lands_before_the_fence(shared_cluster: Cluster, kind
 async def test_the_server_kills_a_late_write(shared_cluster: Cluster, kind: str) -> None:
     """A write that is delayed beyond its `?timeout` gets a 504 and is never applied."""
     async with world(shared_cluster, kind) as here:
-        held = Held()
+        held = HeldRequest()
         here.proxy.on(assignment, held)
         # Block the invalidating write, so that only the server's timeout stops the late one.
         here.proxy.on(fence, resetting, times=3)

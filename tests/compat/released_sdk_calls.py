@@ -67,6 +67,18 @@ def read_as_of_0ca53d41(client):
     assert not client.simulate(manifest("large", cpu="3"), remedies=True).fits
 
 
+def hold_as_of_0f26a100(client):
+    """Hold a gang, and hold, renew and bind a Run."""
+    with client.hold_group(client.list_groups().groups[0]) as held:
+        assert len(held.reservations) == 2
+    with pytest.raises(berth.errors.NotFoundError) as failure:
+        client.get_reservation(held.reservation)
+    assert failure.value.cause == "Released"
+    with client.hold(client.list_runs(names=["c"]).runs[0]) as held:
+        assert client.renew_reservation(held.reservation, hold=60).id == held.reservation.id
+        assert held.bind().candidate.name == "p1"
+
+
 def place(client):
     """Reserve, release and bind a Run."""
     (listed,) = client.list_runs(namespace="ns", names=["a"]).runs
@@ -115,6 +127,8 @@ if __name__ == "__main__":
         if sys.argv[2] not in ("b25db46", "34482939"):
             read_as_of_0ca53d41(opened)
         place(opened)
+        if sys.argv[2] not in ("b25db46", "34482939", "0ca53d41"):
+            hold_as_of_0f26a100(opened)
         place_group(opened)
     asyncio.run(stream(sys.argv[1]))
     sys.stdout.write(berth.__file__)

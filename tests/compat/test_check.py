@@ -46,6 +46,7 @@ def copy(tmp_path):
     return Copy(tmp_path)
 
 
+@pytest.mark.costly
 @pytest.mark.e2e
 @pytest.mark.parametrize(
     ("files", "pattern", "replacement", "want"),
@@ -113,6 +114,7 @@ def test_a_breaking_change_fails_and_cannot_be_recorded(copy, files, pattern, re
     assert copy.snapshots() == before
 
 
+@pytest.mark.costly
 @pytest.mark.e2e
 @pytest.mark.parametrize(
     ("surface", "files", "pattern", "addition"),
@@ -132,6 +134,7 @@ def test_an_addition_is_protected_once_it_is_recorded(copy, surface, files, patt
     assert "break users" in copy.check(surface).stderr
 
 
+@pytest.mark.costly
 @pytest.mark.e2e
 @pytest.mark.parametrize(
     ("reason", "want_code"), [pytest.param("Why.", 0, id="with-a-reason"), pytest.param("", 1, id="without")]

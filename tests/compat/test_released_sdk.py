@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.e2e.process import DEADLINE, environment, serving
 from testkit.group_objects import member_run, pod_group
 from testkit.markdown import ROOT
@@ -22,6 +22,7 @@ from tools.compat import RELEASES
 HERE = Path(__file__).parent
 
 
+@pytest.mark.one_in(4)
 @pytest.mark.e2e
 @pytest.mark.parametrize("commit", RELEASES)
 def test_the_released_sdk_calls_every_rpc(tmp_path, commit):
@@ -31,7 +32,7 @@ def test_the_released_sdk_calls_every_rpc(tmp_path, commit):
     runs = run("a"), run("b"), run("c"), run("waits", runtime="none"), member_run("g1"), member_run("g2")
     pods = pod_json("web"), pod_json("low", on="n2", cpu="2"), pod_json("foreign", scheduler="other")
     nodes = node_json("n1"), node_json("n2")
-    cluster = Cluster(tmp_path, pod(capacity={"runs": 9}), *runs, pod_group("g"), *nodes, *pods)
+    cluster = Cluster(tmp_path, runtime_pod(capacity={"runs": 9}), *runs, pod_group("g"), *nodes, *pods)
     with serving("--driver", "off", cluster=cluster.path) as (_, target):
         result = subprocess.run(  # noqa: S603 - our own script
             [sys.executable, HERE / "released_sdk_calls.py", target, commit],

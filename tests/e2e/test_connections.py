@@ -14,6 +14,7 @@ IDLE = 1500
 LIMITED = ("sh", "-c", 'ulimit -Sn 1024 && exec "$@"', "sh")
 
 
+@pytest.mark.costly
 def test_idle_connections_beyond_the_soft_limit() -> None:
     """The server starts with a soft limit of 1,024 open files, as it does under systemd and containerd."""
     flags = ("--cluster", str(QUICKSTART), "--listen", ANY_PORT, "--metrics-listen", "off")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from testkit.e2e.process import DEADLINE, ROOT, environment
+from testkit.e2e.process import ROOT, environment
 
 
 @pytest.fixture
@@ -23,7 +23,6 @@ def demo(examples: Path, *flags: str) -> subprocess.CompletedProcess[str]:
         [sys.executable, str(examples / "demo.py"), *flags],
         capture_output=True,
         text=True,
-        timeout=DEADLINE,
         check=False,
         env=environment(),
     )

@@ -1,23 +1,40 @@
 """The Go stubs, through the example program in go/example."""
 
+import asyncio
 import os
 import subprocess
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
+from berth_server.api.ports import FencedError, ThrottledError
+from berth_server.auth import rights
+from berth_server.objects.access import User
+from berth_server.rpc.deadlines import CallDeadlines
+from berth_server.rpc.server import build_server
 from testkit import needs
 from testkit.e2e.process import ROOT, serving
+from testkit.fakes.reviewer import FakeReviewer, access_control
+from testkit.pods import node_json, node_of, pod_json
+from testkit.preempting import Preempting
+from tests.unit.rpc.rig import ANY_PORT
+from tests.unit.rpc.test_tls import Files
+
+pytestmark = [pytest.mark.programs, pytest.mark.timeout(900)]
 
 
-@pytest.mark.programs
-@pytest.mark.timeout(900)
-def test_a_go_client_places_runs_and_keeps_its_connection(tmp_path: Path) -> None:
-    """It pings every 10 s. A server with gRPC's default policy closes the connection at the fourth ping."""
-    program = tmp_path / "example"
+@pytest.fixture(scope="module")
+def program(tmp_path_factory) -> Path:
+    program = tmp_path_factory.mktemp("go") / "example"
     # Use the same flags as `make proto`, to reuse the packages that it compiled.
     build = [needs.tool("go", "see https://go.dev/dl"), "build", "-trimpath", "-o", str(program), "./example"]
     subprocess.run(build, cwd=ROOT / "go", env={**os.environ, "GOTOOLCHAIN": "auto"}, check=True)  # noqa: S603 - ours
+    return program
+
+
+def test_a_go_client_places_runs_and_keeps_its_connection(program: Path) -> None:
+    """It pings every 10 s. A server with gRPC's default policy closes the connection at the fourth ping."""
     with serving("--driver", "off") as (_, address):
         flags = ["-server", address, "-namespace", "web", "-idle", "45s"]
         command = [str(program), *flags, "render-news", "resize-images", "no-such-run"]
@@ -28,3 +45,38 @@ def test_a_go_client_places_runs_and_keeps_its_connection(tmp_path: Path) -> Non
         "resize-images: waits: 0/0 runtime pods: NoRuntimePods",
         "no-such-run: refused: UNKNOWN_ITEM",
     ]
+
+
+async def test_it_holds_a_pod_with_tls_and_a_token_through_faults(program: Path, tmp_path: Path) -> None:
+    """It has the rights of examples/controller-rbac.yaml."""
+    files = Files(tmp_path)
+    files.write()
+    files.put("servers.crt", files.servers.cert_pem.bytes())
+    (token := tmp_path / "token").write_text("secret\n")
+    granted = [right.within("ns") for right in (rights.READ, rights.RESERVE, rights.BIND, rights.ITEMS)]
+    reviewer = FakeReviewer({"secret": User("me")}, {("me", right) for right in (*granted, rights.CANDIDATES)})
+    h = await Preempting(node_json(), pod_json("model")).start()
+    h.store.failures = [ThrottledError("busy", retry_after=1), FencedError("the Lease is late")]
+    h.service.renew = AsyncMock(wraps=h.service.renew)
+    secured = {"certificates": files.certificates(mutual=False), "access": access_control(reviewer, h.clock, h.log)}
+    server = build_server(
+        [ANY_PORT], h.service, h.inspector, h.metrics, deadlines=CallDeadlines(clock=h.clock), **secured
+    )
+    await server.start()
+    flags = [
+        "-server",
+        str(server.addresses[0]),
+        "-ca",
+        tmp_path / "servers.crt",
+        "-token-file",
+        token,
+        "-namespace",
+        "ns",
+    ]
+    try:
+        command = [program, *flags, "-prepare", "3s", "pod/model"]
+        done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True)
+    finally:
+        await server.stop(0)
+    assert (done.stdout, done.stderr, node_of(h, "model")) == ("pod/model: bound to n1\n", "", "n1")
+    h.service.renew.assert_awaited()

@@ -1,5 +1,6 @@
 """A server that cannot start prints a one-line error. It exits with 2 for a usage error, and with 1 otherwise."""
 
+import json
 import socket
 import sys
 from collections.abc import Iterator
@@ -32,7 +33,7 @@ os.execv(sys.argv[1], sys.argv[1:])
 def refusal(server: Process) -> str:
     """Return the only line of stderr of a server that could not start."""
     assert server.exit_code() == 1
-    assert server.said == []
+    assert [json.loads(line)["msg"] for line in server.said] in ([], ["starting"])
     (line,) = server.stderr().splitlines()
     assert line.startswith("berth-server: ")
     return line.removeprefix("berth-server: ")
@@ -70,6 +71,7 @@ def test_a_wrong_value_is_named(given: dict[str, str], want_sentence: str) -> No
         assert refusal(server).startswith(want_sentence)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("content", "want_sentence"),
     sampled(
@@ -103,6 +105,7 @@ def test_two_servers_do_not_share_a_port() -> None:
             assert check_health(channel) == "SERVING"
 
 
+@pytest.mark.costly
 def test_the_port_of_the_metrics_may_be_taken(taken_port: int) -> None:
     """The server refuses to start rather than run without metrics."""
     where = f"127.0.0.1:{taken_port}"
@@ -110,6 +113,7 @@ def test_the_port_of_the_metrics_may_be_taken(taken_port: int) -> None:
         assert refusal(server) == f"cannot serve metrics on {where}: address already in use"
 
 
+@pytest.mark.costly
 def test_a_socket_that_nobody_listens_on_is_replaced(sockets: Path) -> None:
     """A stale socket file left by a killed server does not block startup."""
     path = sockets / "berth.sock"
@@ -130,6 +134,7 @@ def test_a_socket_in_use_is_left_to_its_owner(sockets: Path) -> None:
             assert check_health(channel) == "SERVING"
 
 
+@pytest.mark.costly
 def test_a_port_that_one_may_not_have() -> None:
     """Binding a privileged port requires CAP_NET_BIND_SERVICE."""
     if not FREE_PORTS.exists() or int(FREE_PORTS.read_text()) <= 81:
@@ -138,6 +143,7 @@ def test_a_port_that_one_may_not_have() -> None:
         assert refusal(server) == "cannot listen on 127.0.0.1:81: permission denied"
 
 
+@pytest.mark.costly
 def test_a_folder_that_one_may_not_write_to(sockets: Path) -> None:
     """The server cannot create its socket in a read-only directory."""
     sockets.chmod(0o500)
@@ -152,8 +158,8 @@ def test_a_deprecated_key_is_one_line_and_an_unknown_key_an_error(tmp_path: Path
     file = tmp_path / "berth.yaml"
     file.write_text("certificates: {a: {user: b}}")
     with serving("--config", str(file)) as (server, _):
-        want = f"berth-server: warning: {file}: certificates: is deprecated: rename it to certificateUsers"
-        assert server.stderr().splitlines() == [want]
+        want = f"{file}: certificates: is deprecated: rename it to certificateUsers"
+        assert [line["msg"] for line in server.warnings()] == [want]
     file.write_text("kinds: {pod: {mood: read}}")
     with process(*flags(config=str(file))) as server:
         assert refusal(server).startswith(f"{file}: kinds.pod.mood: is not known")

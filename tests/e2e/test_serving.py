@@ -2,6 +2,7 @@
 
 import stat
 import subprocess
+import sys
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -24,6 +25,7 @@ def check_health(channel: grpc.Channel, service: str = "") -> str:
     return str(health_pb2.HealthCheckResponse.ServingStatus.Name(answer.status))
 
 
+@pytest.mark.costly
 async def test_a_port_and_a_socket_serve_the_same(sockets: Path) -> None:
     """One process serves both addresses. Only the owner and the group can access the socket."""
     path = sockets / "berth.sock"
@@ -37,6 +39,7 @@ async def test_a_port_and_a_socket_serve_the_same(sockets: Path) -> None:
         assert stat.S_IMODE(path.stat().st_mode) == 0o660
 
 
+@pytest.mark.costly
 def test_health_and_reflection() -> None:
     """All services and the writer are healthy; a client without proto files finds the services and their methods."""
     with serving() as (_, address), grpc.insecure_channel(address) as channel:
@@ -46,9 +49,11 @@ def test_health_and_reflection() -> None:
         assert [name for name in database.get_services() if name.startswith("berth.")] == SERVICES
         methods = DescriptorPool(database).FindServiceByName("berth.v1.PlacementService").methods_by_name
         by_id = {"RenewReservation", "GetReservation", "Release"}
+        by_id |= {"RenewReservations", "WaitForReservation", "TransferReservation"}
         assert {"Filter", "Score", "Plan", "PlanBatch", "Reserve", "Bind", *by_id} == set(methods)
 
 
+@pytest.mark.costly
 def test_a_reader_serves_without_deciding() -> None:
     """PlacementService is SERVING, but the Writer health check is NOT_SERVING."""
     with serving("--role", "reader") as (_, address), grpc.insecure_channel(address) as channel:
@@ -56,6 +61,7 @@ def test_a_reader_serves_without_deciding() -> None:
         assert check_health(channel, "berth.v1.Writer") == "NOT_SERVING"
 
 
+@pytest.mark.costly
 def test_without_reflection_there_is_none() -> None:
     with serving("--reflection", "false") as (_, address), grpc.insecure_channel(address) as channel:
         with pytest.raises(grpc.RpcError) as caught:
@@ -63,6 +69,7 @@ def test_without_reflection_there_is_none() -> None:
         assert caught.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
 
+@pytest.mark.costly
 def test_it_shows_what_it_serves() -> None:
     """`--show` prints its summary even if stdout is a pipe."""
     with serving("--show") as (server, address):
@@ -73,6 +80,7 @@ def test_it_shows_what_it_serves() -> None:
         assert f"    {address} berth.v1.PlacementService/Score" in shown
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("flags", [["--version"], ["--help"], ["serve", "--help"]], ids=" ".join)
 def test_asking_the_command_itself(flags: list[str]) -> None:
     """Version and help go to stdout, with exit code 0."""
@@ -83,7 +91,10 @@ def test_asking_the_command_itself(flags: list[str]) -> None:
     assert done.stderr == ""
 
 
+@pytest.mark.costly
 def test_a_series_is_exported_before_its_first_use() -> None:
     address = f"127.0.0.1:{free_port()}"
     with serving("--metrics-listen", address), urlopen(f"http://{address}/metrics", timeout=DEADLINE) as response:
-        assert 'berth_preemptions_total{result="failed"} 0.0' in response.read().decode()
+        scrape = response.read().decode()
+    assert 'berth_preemptions_total{result="failed"} 0.0' in scrape
+    assert ("process_cpu_seconds_total" in scrape) == (sys.platform == "linux")

@@ -1,6 +1,7 @@
 """Graceful shutdown: the server stops cleanly and on time, and finishes the calls that it has started."""
 
 import asyncio
+import json
 import signal
 from collections.abc import AsyncIterator
 from contextlib import suppress
@@ -25,6 +26,7 @@ NOT_SERVING = health_pb2.HealthCheckResponse.NOT_SERVING
 NO_RETRIES = [("grpc.enable_retries", 0)]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("number", SIGNALS)
 @pytest.mark.parametrize(
     "flags",
@@ -56,6 +58,7 @@ async def statuses(channel: grpc.aio.Channel) -> AsyncIterator[int]:
             yield answer.status
 
 
+@pytest.mark.costly
 async def test_no_bind_is_cut_off(tmp_path: Path) -> None:
     """Under load, health turns NOT_SERVING, and each call either completes or is rejected before it starts."""
     cluster = tmp_path / "load.json"
@@ -91,6 +94,7 @@ async def waiting_call(channel: grpc.aio.Channel) -> asyncio.Task[placement_pb.S
     return call
 
 
+@pytest.mark.costly
 async def test_a_second_signal_ends_it_at_once() -> None:
     """The server exits even though the graceful shutdown is still waiting for a call."""
     with serving() as (server, address):
@@ -115,7 +119,7 @@ def test_a_signal_during_the_start_ends_it_at_once(number: signal.Signals) -> No
         until_it_reads(server)
         server.signal(number)
         assert server.exit_code() == -number
-        assert server.said == []
+        assert [json.loads(line)["msg"] for line in server.said] == ["starting"]
         assert server.stderr() == ""
 
 

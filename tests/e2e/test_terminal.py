@@ -62,6 +62,7 @@ def address() -> Iterator[str]:
         yield where
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("no_color", "name"),
     [pytest.param("", "train-vision-1", id="colours"), pytest.param("1", "train-vision-2", id="NO_COLOR")],
@@ -79,6 +80,7 @@ def test_top_updates_and_restores_the_terminal(address: str, no_color: str, name
         assert (CYAN in screen.shown) is not bool(no_color)
 
 
+@pytest.mark.costly
 def test_get_watches_until_ctrl_c(address: str) -> None:
     """A bind shows as a modified row."""
     with on_terminal("get runs etl-orders -n data -w", address) as screen:
@@ -104,6 +106,7 @@ def test_a_watch_of_decisions_survives_its_server(sockets: Path) -> None:
                 screen.until(b"decisions may have been missed")
 
 
+@pytest.mark.costly
 def test_a_slow_call_shows_progress() -> None:
     """The progress line is erased before the error is printed."""
     with socket.create_server(("127.0.0.1", 0)) as silent:

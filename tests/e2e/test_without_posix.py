@@ -34,6 +34,7 @@ def run(program, *arguments):
     return subprocess.run(command, env=environment(), capture_output=True, text=True, check=False)  # noqa: S603 - ours
 
 
+@pytest.mark.costly
 def test_why_answers_from_a_kubeconfig(tmp_path):
     with static_api() as api:
         file = kubeconfig(tmp_path, {"server": api.url}, me={})
@@ -42,6 +43,7 @@ def test_why_answers_from_a_kubeconfig(tmp_path):
     assert CAUSE in done.stdout
 
 
+@pytest.mark.costly
 def test_a_refreshed_token_is_saved(tmp_path):
     user = {"auth-provider": {"name": "oidc", "config": {"refresh-token": "first"}}}
     done = run(SAVE_TOKENS, kubeconfig(tmp_path, {"server": "https://unused.invalid"}, me=user))

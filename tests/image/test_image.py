@@ -4,6 +4,7 @@ import json
 import os
 import re
 import subprocess
+from importlib.metadata import version
 
 import pytest
 
@@ -31,7 +32,7 @@ def test_it_is_small_and_says_what_it_is(image: Image) -> None:
     assert image.size() < 250 * MIB
     labels = image.labels()
     assert labels["org.opencontainers.image.title"] == "berth"
-    assert re.fullmatch("[0-9a-f]{40}", labels["org.opencontainers.image.revision"])
+    assert re.fullmatch("[0-9a-f]{40}(-dirty)?", labels["org.opencontainers.image.revision"])
 
 
 def test_there_is_nothing_to_build_or_install_with(image: Image) -> None:
@@ -63,7 +64,7 @@ def test_its_bill_of_materials_is_the_lock(image: Image) -> None:
     locked = set(re.findall(r"^([a-z0-9-]+)==([^ ;]+)", lock, re.MULTILINE))
     assert {"grpcio", "numpy", "aiohttp"} <= found.keys()
     assert "hatchling" not in found
-    assert found.pop("berth-scheduler") == "0.1.0"
+    assert found.pop("berth-scheduler") == version("berth-scheduler")
     assert set(found.items()) <= locked
 
 
@@ -82,9 +83,10 @@ def test_it_serves(image: Image) -> None:
     command = image.command("serve", "--cluster", "/examples/quickstart.yaml", *flags, mounts=(mount,))
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:  # noqa: S603 -- our own
         assert server.stdout is not None
-        line = json.loads(server.stdout.readline())
+        first, line = (json.loads(server.stdout.readline()) for _ in range(2))
         asked = image.run("get", "runs", "-A", "--server", line["listen"][0], entrypoint="berth")
         server.terminate()
+        assert first["revision"] == image.labels()["org.opencontainers.image.revision"]
         assert "train-llm" in asked
         assert server.wait(30) == 0
 

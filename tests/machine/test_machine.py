@@ -7,7 +7,7 @@ import pytest
 from testkit.machine.holds.troubles import TROUBLES
 from testkit.machine.process import CI_HISTORIES, run_machine, span
 
-SAMPLE, SHARD = 50, 250
+SHARD = 250
 WANT_EVENTS = (
     "Runs assigned",
     "Pods assigned",
@@ -20,11 +20,12 @@ WANT_EVENTS = (
 )
 
 
-def test_the_first_histories_violate_no_invariant() -> None:
-    """The subset that `make test` runs."""
-    ran = run_machine(span(CI_HISTORIES[:SAMPLE]))
+@pytest.mark.parametrize("count", [8, pytest.param(50, marks=pytest.mark.costly)])
+def test_the_first_histories_violate_no_invariant(count: int) -> None:
+    """The samples for `make test`, and for the other Pythons."""
+    ran = run_machine(span(CI_HISTORIES[:count]))
     assert ran.returncode == 0, ran.stderr
-    assert int(ran.stdout.split()[0].replace(",", "")) >= 50 * SAMPLE
+    assert int(ran.stdout.split()[0].replace(",", "")) >= 50 * count
 
 
 @pytest.mark.slow
@@ -46,6 +47,7 @@ def test_a_history_depends_on_its_number_alone() -> None:
     assert forward == backward
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("histories", [range(10), pytest.param(range(10, 210), marks=pytest.mark.slow)], ids=span)
 def test_no_history_of_preemptions_violates_an_invariant(histories: range) -> None:
     """Pods and gangs preempt, and in the larger sample a new leader completes a unit."""
@@ -56,6 +58,7 @@ def test_no_history_of_preemptions_violates_an_invariant(histories: range) -> No
     assert [event for event in events if not re.search(rf"{event} \| [1-9]", ran.stdout)] == []
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("histories", [range(2), pytest.param(range(2, 60), marks=pytest.mark.slow)], ids=span)
 def test_no_history_of_holds_breaks_a_promise(histories: range) -> None:
     """With all features at once, the owner of every sort of hold runs in the end, and no preemptor evicts twice."""
@@ -68,6 +71,7 @@ def test_no_history_of_holds_breaks_a_promise(histories: range) -> None:
     assert len(histories) < 10 or [event for event in events if event not in ran.stdout] == []
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("histories", [range(10), pytest.param(range(10, 210), marks=pytest.mark.slow)], ids=span)
 def test_no_history_of_claims_violates_an_invariant(histories: range) -> None:
     """Pods and gangs wait for their claims, and PreBind succeeds, fails and is interrupted."""
@@ -82,6 +86,18 @@ def test_no_history_of_claims_violates_an_invariant(histories: range) -> None:
     assert [event for event in events if event not in ran.stdout] == []
 
 
+@pytest.mark.slow
+def test_no_history_of_callers_violates_an_invariant() -> None:
+    """Callers wait in line and pass reservations on, and faults strike between the binds of their gangs."""
+    ran = run_machine("--machine=callers", span(range(30)))
+    assert ran.returncode == 0, ran.stderr
+    events = ["callers served in line", "reservations passed on", "binds repeated by callers"]
+    events += ["faults between the binds of a gang", "failovers between the binds of a gang"]
+    events += [f"callers told {cause}" for cause in ("Bound", "BindFailed", "Expired")]
+    assert [event for event in events if not re.search(rf"{event} \| [1-9]", ran.stdout)] == []
+
+
+@pytest.mark.costly
 @pytest.mark.parametrize("histories", [range(10), pytest.param(range(10, 60), marks=pytest.mark.slow)], ids=span)
 def test_no_history_of_declared_gangs_violates_an_invariant(histories: range) -> None:
     """Gangs of every source outside the Workload API are placed."""

@@ -30,6 +30,7 @@ from testkit.node.launch import REPOSITORY, VERSION
 from testkit.node.release import USER, Release, container_id, idle_pod, is_ready, prepared
 from testkit.node.webhook import interrupting
 from testkit.reports import workload_json
+from tests.node import routing
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(3 * PATIENCE)]
 WAIT: Final = f"--wait --timeout {PATIENCE}s"
@@ -67,7 +68,7 @@ async def follow_the_notes() -> str:
     await sh("kill -KILL $(cat ~/forward.pid) || true; rm -f ~/forward.log")
     await sh(f"{forward} &> ~/forward.log & echo $! > ~/forward.pid")
     await until_prints("cat ~/forward.log", "Forwarding from")
-    return await until_prints(f"cd ~\n{calls}", ", leader)")
+    return await until_prints(f"cd ~\n{calls}", "leader)")
 
 
 async def test_install_with_defaults(release: Release) -> None:
@@ -319,13 +320,31 @@ async def test_why_quotes_the_kubelet_and_kueue(release: Release) -> None:
         {"apiVersion": "v1", "kind": "Pod", "name": "queued", "uid": queued["metadata"]["uid"]}
     ]
     await release.api.send("POST", "/apis/kueue.x-k8s.io/v1beta2/namespaces/default/workloads", workload)
-    await until_prints(f"kubectl create role reports --verb list --resource events,{name}", "created")
-    await sh("kubectl create rolebinding reports --role reports --group system:serviceaccounts:berth")
 
     await follow_the_notes()
     await until_prints(f"{BERTH} why pod/mounting", 'secret "cert" not found')
     await until_prints(f"{BERTH} why pod/queued", "Kueue has not admitted it: insufficient quota")
     await sh("kubectl delete pod mounting queued --force")
+
+
+async def test_why_explains_a_crash_loop_and_a_failing_probe(release: Release) -> None:
+    """The states and the warnings are those of the real kubelet."""
+    crashing, probed = idle_pod("default", "crashing"), idle_pod("default", "probed")
+    crashing["spec"]["containers"][0] |= {"image": f"{REPOSITORY}:{VERSION}", "args": ["--no-such-flag"]}
+    probed["spec"]["containers"][0]["readinessProbe"] = {"tcpSocket": {"port": 81}, "periodSeconds": 1}
+    await release.api.create(crashing)
+    await release.api.create(probed)
+    for want in ("Back-off restarting failed container", "Its last exit code was 2 (Error). Its restart count is"):
+        await until_prints(f"{BERTH} why pod/crashing", want)
+    for want in ("Readiness probe failed", "has not passed its startup or readiness probe"):
+        await until_prints(f"{BERTH} why pod/probed", want)
+    await sh("kubectl delete pod crashing probed --force")
+
+
+async def test_why_reads_workloads_with_the_rights_of_the_chart() -> None:
+    """Berth says that a workload does not exist only if both it and the caller may list them."""
+    for kind in ("Deployment", "CronJob"):
+        await until_prints(f"{BERTH} why {kind}/typo 2>&1 || true", f"there is no {kind} typo")
 
 
 async def test_a_repeated_failure_is_one_event(release: Release) -> None:
@@ -465,7 +484,7 @@ async def test_install_without_kruntimes(release: Release) -> None:
     await release.api.create(idle_pod("default", "unfit", nodeSelector={"no": "such"}))
     await sh(f"helm install berth charts/berth -n berth {WAIT}")
     await follow_the_notes()
-    assert "no Node has no=such" in await sh(f"{BERTH} why pod/unfit")
+    await until_prints(f"{BERTH} why pod/unfit", "no Node has no=such")
     await sh(f"helm uninstall berth -n berth {WAIT}")
     await until_prints("kubectl get pods -n berth", "No resources found")
 
@@ -524,6 +543,11 @@ async def test_replace_kube_scheduler(node: Node, release: Release) -> None:
     node.start_scheduler()
     await follow_the_page("The way back")
     assert await a_pod_starts(release, "back") == "default-scheduler"
+
+
+async def test_route_all_pods(node: Node) -> None:
+    """The step before has uninstalled Berth, and left kube-scheduler running."""
+    await routing.test_route_all_pods_and_go_back(node)
 
 
 async def test_the_gaps_are_short(handovers: Handovers) -> None:

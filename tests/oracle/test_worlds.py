@@ -12,6 +12,8 @@ from testkit.oracle.fields import Json, meta
 from testkit.oracle.rules import Verdict, judge
 from testkit.oracle.worlds import REQUIRED_FEATURES, World, features, random_world
 
+pytestmark = pytest.mark.costly  # they share their worlds, which take seconds to draw
+
 WORLDS = 400
 LEAST_SHARE = 0.05
 

@@ -58,6 +58,7 @@ def random_trial(random, state):
     return trial
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(8))
 async def test_kept_counts_equal_new_ones(seed) -> None:
     random, harness, existing, verdicts = Random(seed), await stage(pod_json()), set(), Counter()
@@ -87,6 +88,7 @@ async def test_kept_counts_equal_new_ones(seed) -> None:
     assert min(verdicts[True], verdicts[False]) > 50
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("attached", "want_bound"),
     [pytest.param(14, 6, id="half full"), pytest.param(24, 6, id="one slot left"), pytest.param(25, 0, id="full")],

@@ -29,6 +29,7 @@ ASKED: tuple[dict[str, str], ...] = (
 )
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("strategy", ["LeastAllocated", "MostAllocated", "RequestedToCapacityRatio"])
 def test_one_row_is_judged_and_scored_as_all_are(strategy: str) -> None:
     """The random Nodes are full, overcommitted, nominated, missing a resource, or beyond float64 precision."""

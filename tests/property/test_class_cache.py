@@ -151,6 +151,7 @@ class Churn:
         return row, np.bincount(codes, minlength=256).tolist()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("log_bound", "max_classes", "decisions"),
     [
@@ -179,6 +180,7 @@ def test_what_is_kept_is_what_is_computed(
     assert 2 <= kept <= max_classes, "nothing was kept, so nothing was tested"
 
 
+@pytest.mark.costly
 def test_a_row_is_judged_alike_alone_and_among_all(seed: int) -> None:
     """Filtering a subset of the rows gives the same codes as filtering all of them."""
     for world_seed in range(seed, seed + 60):

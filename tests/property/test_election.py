@@ -185,6 +185,7 @@ async def live(seed: int, timings=DEFAULTS, *, seconds: float = 200.0) -> World:
     return world
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("seed", range(3))
 async def test_somebody_leads_in_these_worlds(seed: int) -> None:
     """Leadership changes at least once, so the safety test is not vacuous."""

@@ -24,6 +24,7 @@ def worlds(chunk):
         yield number, *dependent_gangs(Random(base_seed() * 100_003 + number))
 
 
+@pytest.mark.costly
 @chunks
 async def test_skipping_gives_the_same_decision(chunk):
     skipped = 0
@@ -35,6 +36,7 @@ async def test_skipping_gives_the_same_decision(chunk):
     assert skipped >= WORLDS // 10
 
 
+@pytest.mark.costly
 @chunks
 async def test_the_search_finds_nothing_in_a_domain_that_is_ruled_out(chunk, monkeypatch):
     ruled_out = 0

@@ -28,6 +28,7 @@ def test_everybody_goes_where_the_oracle_says(seed: int) -> None:
     assert placed > 50
 
 
+@pytest.mark.costly
 def test_every_order_of_members(seed: int) -> None:
     """Placement is greedy, so the order of mixed members matters. Each order gives the oracle's result."""
     order_mattered = 0
@@ -46,6 +47,7 @@ def test_every_order_of_members(seed: int) -> None:
     assert order_mattered
 
 
+@pytest.mark.costly
 def test_all_or_nothing(seed: int) -> None:
     """GANG: a placed leaf has its minimum in one domain, and no member is placed twice or for a failed group."""
     for number in range(200):
@@ -56,6 +58,7 @@ def test_all_or_nothing(seed: int) -> None:
         _check(world, outcome)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("alike", [True, False], ids=["alike", "mixed"])
 def test_surveys_of_runs_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyPatch, *, alike: bool) -> None:
     """Batch and one-by-one evaluation agree on each domain's result, the placements, the rejections and the reasons."""
@@ -98,6 +101,7 @@ def _one_reason_a_shape(outcome: Outcome) -> Outcome:
     return replace(outcome, refused=refused, children=tuple(map(_one_reason_a_shape, outcome.children)))
 
 
+@pytest.mark.costly
 def test_a_tree_that_was_decided_can_be_taken(seed: int) -> None:
     """Reserving all placed members overcommits no candidate, whatever the evaluation tried and rolled back."""
     for number in range(200):

@@ -15,7 +15,7 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.queue.events import ADDED, ClusterEvent, QueueingHint, Scope
 from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.pending import PendingQueue
-from testkit.builders import pod, run, workspace
+from testkit.builders import run, runtime_pod, workspace
 from testkit.harness import Harness
 from testkit.waits import rejected
 from tests.property.test_wake import ENGINES, HINTS, WAITS, Event, capacity, comes, gone, label, ready, spec, status
@@ -39,6 +39,7 @@ REACH = {
 }
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize(
     ("kind", "reason", "change"),
     [pytest.param(*of, change, id=f"{of[1]} x {change.value}") for of, change in product(DECLARED, ChangeKind)],
@@ -61,12 +62,12 @@ def test_every_pair(kind: str, reason: str, change: ChangeKind) -> None:
 
 # --- events from real object changes -------------------------------------------------------------------------------
 
-BESIDE = pod("x1", runtime="js", capacity={"runs": 2, "gpu": 1})
+BESIDE = runtime_pod("x1", runtime="js", capacity={"runs": 2, "gpu": 1})
 BYSTANDERS = [BESIDE, run("busy", runtime="js", labels={"role": "other"}, on=BESIDE), workspace("unused", bound="x1")]
 OF_THE_ITEM = {"UnsupportedField", "MemberOfGroup"}
 """Reasons that no plugin owns. Only a change to the item itself resolves them."""
 EVENTS: dict[str, Event] = {
-    "a Pod comes beside": comes(pod("x2", runtime="js")),
+    "a Pod comes beside": comes(runtime_pod("x2", runtime="js")),
     "a Pod beside goes": gone("Pod", "x1"),
     "a Pod beside is not ready": ready("x1", ready="False"),
     "a Pod beside has more room": capacity("x1", runs=9),
@@ -76,7 +77,7 @@ EVENTS: dict[str, Event] = {
     "a Run beside is labelled": label("Run", "busy", role="new"),
     "a Run beside starts": comes(run("another", runtime="js", on=BESIDE)),
     "a workspace of nobody changes": status("PersistentWorkspace", "unused", phase="Lost"),
-    "a Pod comes": comes(pod("p8")),
+    "a Pod comes": comes(runtime_pod("p8")),
     "a Pod goes": gone("Pod", "p1"),
     "a Pod has more room": capacity("p1", runs=9),
     "a Pod is not ready": ready("p1", ready="False"),
@@ -104,6 +105,7 @@ class _Listening:
         return getattr(self._queue, name)
 
 
+@pytest.mark.one_in(11)
 @pytest.mark.parametrize("event", EVENTS)
 @pytest.mark.parametrize(
     ("reason", "objects"),

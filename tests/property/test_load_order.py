@@ -4,6 +4,7 @@ from dataclasses import dataclass, replace
 from fractions import Fraction
 
 import numpy as np
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
@@ -114,6 +115,7 @@ INEXACT = Case([{"mem": (3 * (2**59 + 1), 2**59 + 1)}, {"mem": (3 * (2**59 + 43)
 EVEN = Case([{"mem": (6, 2)}, {"mem": (3, 1)}, {"mem": (2**61 - 1, 0)}, {"mem": (9, 3)}], {})
 
 
+@pytest.mark.costly
 @settings(max_examples=250)
 @given(cases())
 @example(OVERTAKEN)
@@ -129,6 +131,7 @@ def test_ranks_are_those_of_rational_numbers(case: Case) -> None:
     assert ranks.tolist() == [distinct.index(load) for load in loads]
 
 
+@pytest.mark.costly
 @settings(max_examples=250)
 @given(cases())
 @example(OVERTAKEN)
@@ -150,6 +153,7 @@ def test_the_first_is_the_least_loaded_in_name_order(case: Case) -> None:
         assert list(by_row) == [whole[row] for whole in measures], "one row in plain numbers is not computed"
 
 
+@pytest.mark.costly
 @settings(max_examples=150)
 @given(cases())
 @example(OVERCOMMITTED)
@@ -165,6 +169,7 @@ def test_the_room_of_one_row_is_judged_as_that_of_all(case: Case) -> None:
     assert [code == 0 for code in codes] == [case.fits(row) for row in case.rows]
 
 
+@pytest.mark.costly
 @settings(max_examples=100)
 @given(cases())
 def test_what_people_are_shown_is_exact(case: Case) -> None:

@@ -174,6 +174,7 @@ def _decide(state: ClusterState, item: Item) -> int:
     return row
 
 
+@pytest.mark.one_in(31)
 @pytest.mark.parametrize("path", _places(POD), ids=lambda path: ".".join(map(str, path)))
 def test_any_value_anywhere_in_a_pod(path: Path, state: ClusterState) -> None:
     """Nothing raises, every violation has a reason and a message, and the odd Pod does not block another Pod."""

@@ -100,11 +100,13 @@ class Churn:
         self.state.take_events()
 
 
+@pytest.mark.costly
 def test_what_is_kept_of_a_class_is_what_a_new_look_gives() -> None:
     """Every decision has the same row and counts as without the cache, and the cache is not always empty."""
     assert check_cache(Random(base_seed()), PROFILE, STEPS)
 
 
+@pytest.mark.costly
 def test_the_cache_is_right_under_any_profile() -> None:
     rng = Random(base_seed())
     for _ in range(25):

@@ -83,6 +83,7 @@ def oracle_verdict(world: World, key: tuple[str, str]) -> Verdict:
     return judge(world.objects, world.as_of, key, reserved=world.reserved, unbound=world.unbound)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("chunk", sampled(range(CHUNKS)))
 def test_engine_agrees_with_the_oracle(chunk: int) -> None:
     """The engine and the oracle agree on every random world, whichever kind is listed first."""

@@ -145,7 +145,7 @@ class World:
         if self.kind == "Pod":
             raw = node_json(name, cpu=str(size), unschedulable=closed)
         else:
-            raw = builders.pod(name, capacity={"runs": size}, ready=str(not closed))
+            raw = builders.runtime_pod(name, capacity={"runs": size}, ready=str(not closed))
         for field, key in (("labels", "c"), ("annotations", "d")):
             kept = {} if old is None else {k: v for k, v in old["metadata"][field].items() if k == key}
             with_metadata(raw, **{field: kept if old and change != field else self.some(key)})
@@ -231,6 +231,7 @@ def worlds(test):
     return test
 
 
+@pytest.mark.costly
 @worlds
 def test_cached_answers_equal_direct_calls(kind, arrays, batch, monkeypatch):
     chosen = 0
@@ -256,6 +257,7 @@ def test_cached_answers_equal_direct_calls(kind, arrays, batch, monkeypatch):
     assert chosen > 40
 
 
+@pytest.mark.costly
 @worlds
 async def test_a_gang_is_placed_as_direct_calls_place_its_members(kind, arrays, batch):
     """The fast paths of groups treat members as identical only if the plugins do, and never assume monotonic use."""

@@ -23,6 +23,7 @@ IN_VOLUME_TABLES = {
 """The oracle's worlds have only healthy, bound claims. test_volumes.py and test_hints.py cover these reasons."""
 
 
+@pytest.mark.one_in(2)
 @pytest.mark.parametrize("chunk", sampled(range(CHUNKS), 2))
 async def test_the_service_agrees_with_the_oracle(chunk: int) -> None:
     """Pods are placed in sequence, some of the same class, and each goes to one of the oracle's best Nodes."""
@@ -46,6 +47,7 @@ async def test_the_service_agrees_with_the_oracle(chunk: int) -> None:
                 there.pods.append({**new, "spec": new["spec"] | {"nodeName": chosen}})
 
 
+@pytest.mark.costly
 def test_room_that_was_made_for_others_tells_in_the_worlds() -> None:
     """In some worlds a nomination makes a Node reject a low-priority Pod but accept a high-priority one."""
     told = 0
@@ -59,6 +61,7 @@ def test_room_that_was_made_for_others_tells_in_the_worlds() -> None:
     assert told >= 5
 
 
+@pytest.mark.costly
 def test_the_worlds_give_every_reason_and_let_every_score_tell_nodes_apart() -> None:
     """Uses fixed seeds, so the result is the same in every run."""
     seen: set[str] = set()

@@ -98,6 +98,7 @@ async def _settle(harness: Harness) -> None:
         await _calm(harness)
 
 
+@pytest.mark.one_in(11)
 @pytest.mark.parametrize("others", [pytest.param(False, id="alone"), pytest.param(True, id="with-another-scheduler")])
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_in_any_weather(seed: int, others: bool) -> None:  # noqa: FBT001

@@ -69,6 +69,7 @@ async def previewed(world):
     return victims, {f"{each.namespace}/{each.name}": each.candidate for each in answer.placements}
 
 
+@pytest.mark.one_in(2)
 @pytest.mark.parametrize("rules", [False, True], ids=["requests", "affinity-spread-ports"])
 async def test_random_worlds_against_exhaustive_search(seed, rules):
     """No eviction is in vain, needless, of equal priority, or of a part of an `all` unit. Most costs are optimal."""

@@ -1,7 +1,8 @@
-"""From a kubeconfig, `berth why pod/NAME` lists fewer resources, and answers as it would with the whole cluster."""
+"""From a kubeconfig, `berth why` lists only what it needs, and answers as it would with the whole cluster."""
 
 import asyncio
 import json
+import re
 from contextlib import nullcontext
 from email.utils import format_datetime
 from random import Random
@@ -12,7 +13,7 @@ from berth_server.app.embedded import kubernetes
 from berth_server.app.embedded.question import Question
 from berth_server.kube.client.exchange import Response
 from berth_server.objects.timestamps import instant
-from testkit.builders import NOW, pod
+from testkit.builders import NOW, runtime_pod
 from testkit.devices import device_claim, device_class, device_slice, uses
 from testkit.group_objects import member_pod, member_run, pod_group, stage
 from testkit.pods import class_json, node_json, pod_json
@@ -20,12 +21,14 @@ from testkit.property.verdict_worlds import random_world
 from testkit.sampling import sampled
 from testkit.volumes import mounts, waiting_claim
 from tests.unit.cli.asking import berth
+from tests.unit.cli.test_why_stuck import LOST, SET, daemon_set
+from tests.unit.cli.test_why_workloads import PODS
 
 OPTIONAL = {"Run", "Job", "PersistentVolume", "ResourceSlice"}
 
 
 class ApiServer:
-    """Stands in for a Connection. It serves the objects of a harness, and notes which kinds are listed."""
+    """Stands in for a Connection. It serves the objects of a harness, and notes which kinds are listed whole."""
 
     server, context = "https://cluster.invalid", "test"
 
@@ -34,10 +37,16 @@ class ApiServer:
         self._objects = harness.api._objects
         self._apis = {followed.api.path(): followed.api for followed in harness.kinds.followed.values()}
 
-    async def request(self, _method, path, **_):
-        if api := self._apis.get(path):
-            self.listed.add(api.name)
+    async def request(self, _method, path, params=None, **_):
+        root, is_local, plural = path.partition("/namespaces/ns")
+        if api := self._apis.get(root + plural):
             items = [json.loads(stored.json) for stored in self._objects.get(api.name, {}).values()]
+            items = [item for item in items if not is_local or item["metadata"]["namespace"] == "ns"]
+            if selector := params.get("fieldSelector"):
+                part, field, value = re.split("[.=]", selector, maxsplit=2)
+                items = [item for item in items if item[part].get(field, "") == value]
+            elif not is_local:
+                self.listed.add(api.name)
             body = {"metadata": {"resourceVersion": "1"}, "items": items}
         else:
             served = [{"name": api.plural} for api in self._apis.values() if api.root == path]
@@ -54,7 +63,7 @@ def without_versions(data):
 
 @pytest.fixture
 def ask(monkeypatch, tmp_path):
-    """Return a function that checks the answer about a Pod against the whole cluster's, and returns what it listed."""
+    """Return a function that checks the answer against the whole cluster's, and returns what it listed."""
     kubeconfig = tmp_path / "kubeconfig"
     clusters = [{"name": "test", "cluster": {"server": ApiServer.server}}]
     contexts = [{"name": "test", "context": {"cluster": "test"}}]
@@ -63,18 +72,18 @@ def ask(monkeypatch, tmp_path):
     def answer(harness, name):
         server = ApiServer(harness)
         monkeypatch.setattr(kubernetes, "RetryingConnection", lambda *_, **__: nullcontext(server))
-        result = berth("why", f"pod/{name}", "-n", "ns", "--kubeconfig", str(kubeconfig), "-o", "json")
+        result = berth("why", *name.split(), "-n", "ns", "--kubeconfig", str(kubeconfig), "-o", "json")
         return (result.exit_code, result.stderr, without_versions(json.loads(result.stdout or "{}"))), server.listed
 
-    def checked(harness, name):
+    def checked(harness, name, among=OPTIONAL):
         got, listed = answer(harness, name)
         with monkeypatch.context() as whole:
-            whole.setattr(Question, "deferred", lambda *_: [])
+            whole.setattr(Question, "of", lambda _, namespace: Question(["causes"], namespace, ()))
             want, everything = answer(harness, name)
         assert everything >= OPTIONAL, want
         assert got == want
-        assert got[0] == (name == "missing"), got
-        return listed & OPTIONAL
+        assert got[0] == ("missing" in name), got
+        return listed & among
 
     return checked
 
@@ -86,7 +95,7 @@ def owned(thing, kind):
 
 
 def others():
-    runtime = pod("runtime")
+    runtime = runtime_pod("runtime")
     user = {"on": "n", "volumes": mounts("data")}
     return {
         "nothing": ([], set()),
@@ -109,14 +118,31 @@ def cluster_with(*things):
     return asyncio.run(stage(node_json("n", cpu="2"), *related, *things))
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(("things", "want_listed"), others().values(), ids=others())
 def test_the_pods_that_an_answer_evaluates_decide_what_is_listed(ask, things, want_listed):
-    assert ask(cluster_with(pod_json("a", cpu="2", priority=10), *things), "a") == want_listed
+    assert ask(cluster_with(pod_json("a", cpu="2", priority=10), *things), "pod/a") == want_listed
 
 
-@pytest.mark.parametrize("name", ["member", "missing"])
-def test_a_member_and_an_unknown_name_get_the_whole_cluster(ask, name):
-    assert ask(cluster_with(pod_group(), member_pod("member")), name) == OPTIONAL
+@pytest.mark.parametrize("name", ["pod/member", "member", "g", ""])
+def test_a_waiting_group_gets_the_whole_cluster(ask, name):
+    assert ask(cluster_with(pod_group("g"), member_pod("member")), name) == OPTIONAL
+
+
+@pytest.mark.one_in(5)
+@pytest.mark.parametrize("name", ["pod/p", "p", "sts/web", "web", "", "pod/missing", "missing", "sts/missing"])
+@pytest.mark.parametrize("trouble", ["crash-loop", "lost-node"])
+def test_one_namespace_is_enough_unless_a_pod_in_question_has_no_node(ask, name, trouble):
+    cluster = cluster_with(
+        node_json(), LOST, SET, PODS[trouble][0], pod_json("waits", namespace="ns" if name else "far")
+    )
+    assert ask(cluster, name, among=set(cluster.kinds.followed)) == set()
+
+
+@pytest.mark.parametrize("name", ["pod/p", "ds/web"], ids=["node-gone", "daemon-set"])
+def test_some_answers_need_all_nodes_but_no_other_namespace(ask, name):
+    cluster = cluster_with(PODS["unknown-phase"][0], daemon_set(nodeSelector={"a": "b"}))
+    assert ask(cluster, name, among=set(cluster.kinds.followed)) == {"Node"}
 
 
 async def thinned(rng):
@@ -132,9 +158,10 @@ async def thinned(rng):
             kept.append(owned(thing, rng.choice(["StatefulSet"] * 4 + ["ReplicaSet", "DaemonSet"])))
         elif not is_pod or thing["metadata"]["name"] == asked["metadata"]["name"] or rng.random() < 0.2:
             kept.append(thing)
-    return await stage(*kept), asked["metadata"]["name"]
+    return await stage(*kept), f"pod/{asked['metadata']['name']}"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("batch", sampled(range(12)))
 def test_random_worlds(ask, seed, batch):
     listed = [ask(*asyncio.run(thinned(Random(f"{seed} {batch} {number}")))) for number in range(8)]

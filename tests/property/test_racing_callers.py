@@ -26,7 +26,7 @@ from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.item import Item
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import build_server
-from testkit.builders import pod, run
+from testkit.builders import run, runtime_pod
 from testkit.harness import Harness, new_metrics
 from testkit.invariants import Bounds, check_one, check_same, misses
 from testkit.oracle.worlds import random_world
@@ -135,7 +135,7 @@ async def a_world(seed: int) -> Harness:
     world = random_world(seed)
     now = micros(world.as_of)
     return await Harness(
-        *world.objects, *crowd(world.objects), standing_at=now, wall=now, engine=ENGINES[world.unbound], metrics=METRICS
+        *world.objects, *crowd(world.objects), frozen_at=now, wall=now, engine=ENGINES[world.unbound], metrics=METRICS
     ).start()
 
 
@@ -265,6 +265,7 @@ async def test_racing(seed: int, chunk: int) -> None:
     await check_races(seeds(seed, chunk))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("chunk", range(CHUNKS))
 async def test_same_placements_step_by_step(seed: int, chunk: int) -> None:
     """Without contention, Filter, Score, Reserve and Bind give the same placements as Plan."""
@@ -287,7 +288,7 @@ async def test_more_placements_step_by_step(seed: int, chunk: int) -> None:
 
 async def test_the_loser_hears_the_rejection() -> None:
     """The driver takes the last slot between Score and Reserve: ABORTED, with the plugin and the reason."""
-    harness = await Harness(run("a"), run("b"), pod("p1", capacity={"runs": 1}), metrics=METRICS).start()
+    harness = await Harness(run("a"), run("b"), runtime_pod("p1", capacity={"runs": 1}), metrics=METRICS).start()
     async with a_client() as client:
         client.switch.service = harness.service
         chosen = await client.choose(harness.item("b"))

@@ -73,6 +73,7 @@ def first_refusals(outcome):
     return replace(outcome, refused=refused, children=tuple(map(first_refusals, outcome.children)))
 
 
+@pytest.mark.costly
 @chunks
 async def test_counting_equals_one_by_one(chunk, monkeypatch):
     counted = 0
@@ -88,6 +89,7 @@ async def test_counting_equals_one_by_one(chunk, monkeypatch):
     assert counted >= WORLDS // 5
 
 
+@pytest.mark.costly
 @chunks
 def test_the_recheck_equals_one_by_one(chunk, monkeypatch):
     answers = set()

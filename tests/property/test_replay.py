@@ -37,7 +37,7 @@ Setting = tuple[Harness, Callable[[], Awaitable[object]]]
 async def _runs(rng: Random) -> Setting:
     world = random_world(rng.randrange(2**31))
     now = micros(world.as_of)
-    harness = await Harness(*world.objects, standing_at=now, wall=now, standing=rng.random() < 0.5).start()
+    harness = await Harness(*world.objects, frozen_at=now, wall=now, standing=rng.random() < 0.5).start()
     return harness, Weather(rng, harness).blow
 
 
@@ -68,6 +68,7 @@ async def _gangs(members: Any, rng: Random) -> Setting:
     return await weather.start(), weather.blow
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "start",
     sampled(

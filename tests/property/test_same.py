@@ -158,6 +158,7 @@ def live(cluster: ChangingCluster, steps: int, name: str) -> None:
             assert followed[part] == want, f"{name}, step {step}: {part}"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("world", sampled(range(WORLDS)))
 def test_following_events_is_the_same_as_starting_anew(world: int) -> None:
     """After every step, the state and its decisions equal those of a rebuild from the objects delivered so far."""
@@ -165,6 +166,7 @@ def test_following_events_is_the_same_as_starting_anew(world: int) -> None:
     live(ChangingCluster(Random(seed)), STEPS, f"world {seed}")
 
 
+@pytest.mark.costly
 def test_the_worlds_do_what_they_promise() -> None:
     """Every kind of change in MUST_HAPPEN occurs at least three times in one run's worlds."""
     done: Counter[str] = Counter()

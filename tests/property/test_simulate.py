@@ -13,7 +13,7 @@ from berth.v1.simulation_pb2 import ClusterChange
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
-from testkit.builders import Json, pod, run
+from testkit.builders import Json, run, runtime_pod
 from testkit.group_objects import FOLLOWED
 from testkit.harness import Harness, new_metrics
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING
@@ -22,7 +22,11 @@ from testkit.simulating import observable, placements, simulate
 
 KINDS = Kinds([run_kind(), pod_kind(SCHEDULING)], FOLLOWED)
 METRICS = new_metrics(KINDS, POD_PROFILE)
-BYSTANDERS = (pod(namespace="aside"), run("held", namespace="aside"), run("waits", namespace="aside", runtime="none"))
+BYSTANDERS = (
+    runtime_pod(namespace="aside"),
+    run("held", namespace="aside"),
+    run("waits", namespace="aside", runtime="none"),
+)
 """These provide a reservation and a queue entry that Simulate must not disturb."""
 
 
@@ -62,7 +66,7 @@ async def _started(scenario: Scenario) -> Harness:
         kinds=KINDS,
         engines=ENGINES,
         metrics=METRICS,
-        standing_at=scenario.now,
+        frozen_at=scenario.now,
         wall=scenario.now,
     ).start()
     await harness.plan("held", namespace="aside", owner="somebody")

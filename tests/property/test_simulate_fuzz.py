@@ -3,10 +3,12 @@
 from collections import Counter
 from typing import Any
 
+import pytest
+
 import berth
 from berth import whatif
 from berth_server.api.errors import PlacementError
-from testkit.builders import pod
+from testkit.builders import runtime_pod
 from testkit.group_objects import stage
 from testkit.simulating import observable, simulate
 from testkit.soaks.fuzz import Fuzzer
@@ -22,10 +24,11 @@ CANDIDATES = (whatif.node("n1"), whatif.runtime_pod("p1", namespace="ns"), whati
 QUANTITIES = ("0", "1", "3", "1n", "9Ei", "1e30", "x")
 
 
+@pytest.mark.costly
 async def test_every_request_gets_an_answer_or_a_refusal(seed: int) -> None:
     """Damaged manifests, extreme capacities, and changes that remove what other changes or the steps name."""
     fuzzer, seen = Fuzzer(seed), Counter[str]()
-    rng, harness = fuzzer.random, await stage(*CLUSTER, pod(namespace="default", capacity={"gpu": 2}))
+    rng, harness = fuzzer.random, await stage(*CLUSTER, runtime_pod(namespace="default", capacity={"gpu": 2}))
     await harness.advance(1)
     before = observable(harness)
     for _ in range(400):

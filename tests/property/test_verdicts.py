@@ -132,6 +132,7 @@ async def check_world(world):
     return [*codes, await check_gang(harness, members)]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("batch", sampled(range(8)))
 async def test_all_calls_and_the_cycle_agree(seed, batch):
     seen, with_standing = Counter(), 0
@@ -143,6 +144,7 @@ async def test_all_calls_and_the_cycle_agree(seed, batch):
     assert set(VerdictCode) - set(seen) == {VerdictCode.PLACED, VerdictCode.FAILED, VerdictCode.WITH_GROUP}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("batch", sampled(range(4)))
 async def test_a_trial_and_a_fork_free_the_same(seed, batch):
     """Previews remove a Pod from a trial, and simulations from a fork. Both free its attach slot and its device."""

@@ -13,7 +13,7 @@ from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.queue.key import KeyState
-from testkit.builders import ago, avoids, joins, pod, run, term, workspace
+from testkit.builders import ago, avoids, joins, run, runtime_pod, term, workspace
 from testkit.harness import Harness, activations, new_metrics
 from testkit.invariants import Bounds, check_one, check_same, misses
 from testkit.oracle.worlds import random_world
@@ -26,9 +26,9 @@ ENGINES = {
     unbound: Engine(build("default", [PluginConfig("WorkspacePlacement", arguments={"unbound": unbound})], PLUGINS))
     for unbound in ("ignore", "wait")
 }
-P1 = pod("p1", capacity={"runs": 1})
-P2 = pod("p2", capacity={"runs": 2})
-ELSEWHERE = pod("q1", runtime="js")
+P1 = runtime_pod("p1", capacity={"runs": 1})
+P2 = runtime_pod("p2", capacity={"runs": 2})
+ELSEWHERE = runtime_pod("q1", runtime="js")
 HOLDER = run("holder", on=P1)
 DB = {"role": "db"}
 
@@ -115,25 +115,25 @@ FAR_TARGET = run("holder", labels=DB, on=ELSEWHERE)
 REPELLER = run("holder", affinity=avoids(term(role="web")), on=P2)
 WEB = wants(labels={"role": "web"})
 BOUND = wants(workspace="w")
-STALE = pod("p1", stamp=ago(20))
-AHEAD = pod("p1", stamp=ago(-40))
+STALE = runtime_pod("p1", stamp=ago(20))
+AHEAD = runtime_pod("p1", stamp=ago(-40))
 
 HINTS: list[tuple[str, list[Json], dict[str, Event]]] = [
     ("NoRuntimePods", [wants()], {"a Pod comes": comes(P1)}),
     ("NoRuntimePods", [wants(), ELSEWHERE], {"a Pod is relabelled": label("Pod", "q1", runtime="py")}),
-    ("RuntimePodTerminating", [wants(), pod("p1", terminating=True)], {"another comes": comes(P2)}),
-    ("RuntimePodNotReady", [wants(), pod("p1", ready="False")], {"ready": ready(), "another": comes(P2)}),
+    ("RuntimePodTerminating", [wants(), runtime_pod("p1", terminating=True)], {"another comes": comes(P2)}),
+    ("RuntimePodNotReady", [wants(), runtime_pod("p1", ready="False")], {"ready": ready(), "another": comes(P2)}),
     ("StaleHeartbeat", [wants(), STALE], {"a heartbeat": ready(stamp=ago(0)), "another": comes(P2)}),
     ("SkewedClock", [wants(), AHEAD], {"clock mended": ready(stamp=ago(0)), "another": comes(P2)}),
     (
         "InvalidCapacity",
-        [wants(), pod("p1", capacity={"runs": "x"})],
+        [wants(), runtime_pod("p1", capacity={"runs": "x"})],
         {"mended": capacity(runs=1), "another": comes(P2)},
     ),
     (
         "ResourceNotAdvertised",
         [wants(requests={"gpu": 1}), P1],
-        {"advertised": capacity(gpu=1), "another": comes(pod("p2", capacity={"gpu": 1}))},
+        {"advertised": capacity(gpu=1), "another": comes(runtime_pod("p2", capacity={"gpu": 1}))},
     ),
     (
         "InsufficientCapacity",
@@ -153,7 +153,7 @@ HINTS: list[tuple[str, list[Json], dict[str, Event]]] = [
         "InsufficientCapacity",
         [
             wants(requests={"gpu": 2}),
-            pod("p1", capacity={"gpu": 2}),
+            runtime_pod("p1", capacity={"gpu": 2}),
             run("holder", requests={"gpu": 1}, on=P1),
         ],
         {"an active Run asks for less": spec("Run", "holder", resources={"requests": {"gpu": 0}})},
@@ -170,7 +170,7 @@ HINTS: list[tuple[str, list[Json], dict[str, Event]]] = [
         "WorkspaceLost",
         [BOUND, P1, workspace(bound="p9")],
         {
-            "its Pod comes": comes(pod("p9")),
+            "its Pod comes": comes(runtime_pod("p9")),
             "bound elsewhere": status("PersistentWorkspace", "w", boundPod="p1"),
             "unbound": status("PersistentWorkspace", "w", phase="Pending"),
         },
@@ -222,7 +222,7 @@ HINTS: list[tuple[str, list[Json], dict[str, Event]]] = [
             "the target ends": _run_ends,
             "the target is deleted": gone("Run", "holder"),
             "the target is none any more": label("Run", "holder", role="web"),
-            "another Pod comes": comes(pod("p3")),
+            "another Pod comes": comes(runtime_pod("p3")),
         },
     ),
     (
@@ -233,7 +233,7 @@ HINTS: list[tuple[str, list[Json], dict[str, Event]]] = [
             "the repeller is deleted": gone("Run", "holder"),
             "the repeller repels no more": spec("Run", "holder", affinity=None),
             "its own labels change": label("Run", "a", role="db"),
-            "another Pod comes": comes(pod("p3")),
+            "another Pod comes": comes(runtime_pod("p3")),
         },
     ),
     (
@@ -258,6 +258,7 @@ async def _two(harness: Harness, *events: Event) -> None:
         harness.pump()
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("reason", "objects", "event"),
     [
@@ -323,10 +324,11 @@ async def test_target_is_assumed() -> None:
 # --- events that requeue nothing -----------------------------------------------------------------------------------
 
 
+@pytest.mark.costly
 async def test_an_hour_in_which_nothing_changes() -> None:
     """While 100 Runs wait and Pods send heartbeats, no Run is requeued, planned or written after the first round."""
     runs = [run(f"w{number:03}", requests={"runs": 3}) for number in range(100)]
-    pods = [pod(f"p{number}") for number in range(3)]
+    pods = [runtime_pod(f"p{number}") for number in range(3)]
     harness = await Harness(*runs, *pods, standing=False).start()
     await harness.drive()
     await harness.advance(3.0)
@@ -346,7 +348,7 @@ async def test_an_hour_in_which_nothing_changes() -> None:
 
 async def test_own_message_wakes_nobody() -> None:
     """The watch event for a status message that Berth wrote requeues no Run, not even that one."""
-    harness = await Harness(run("a"), run("b"), pod("p1", capacity={"runs": 0})).start()
+    harness = await Harness(run("a"), run("b"), runtime_pod("p1", capacity={"runs": 0})).start()
     assert await harness.driver.step(wait=0) == 2
     await harness.driver.step(wait=0)
     await harness.service.drain()
@@ -372,7 +374,7 @@ async def one_world(seed: str) -> None:
     world = random_world(rng.randrange(2**31))
     harness = Harness(
         *world.objects,
-        standing_at=micros(world.as_of),
+        frozen_at=micros(world.as_of),
         wall=micros(world.as_of),
         standing=rng.random() < 0.7,
         engine=ENGINES[world.unbound],
@@ -399,13 +401,14 @@ async def one_world(seed: str) -> None:
         await harness.drive()
         bounds.check(harness)
         check_one(harness)
-        if harness.standing_at is not None:
+        if harness.frozen_at is not None:
             check_same(harness)
         assert misses(harness) == []
     except AssertionError as error:
         raise AssertionError(f"{error}\nworld {seed} after {path}") from error
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("chunk", range(CHUNKS))
 async def test_random_events(seed: int, chunk: int) -> None:
     """A brute-force search finds no Run that fits but was not requeued."""

@@ -42,6 +42,7 @@ def test_reading_what_was_written_gives_the_same(data: st.DataObject, version: s
     assert normalise(body, unknown="refuse") == obj
 
 
+@pytest.mark.costly
 @SEVERAL
 @given(obj=workloads() | pod_groups() | composite_pod_groups(), extra=st.dictionaries(st.just("newField"), any_json))
 def test_unknown_fields_survive_where_they_are_kept(obj: Any, extra: dict[str, Any]) -> None:
@@ -72,6 +73,7 @@ def test_valid_objects_are_accepted_and_stored_as_they_are(
     assert normalise(again.object) == stored
 
 
+@pytest.mark.costly
 @SEVERAL
 @given(data=st.data(), objects=st.sampled_from([workloads(), pod_groups(), composite_pod_groups()]))
 def test_damaged_objects_get_an_answer(data: st.DataObject, objects: Any) -> None:
@@ -91,6 +93,7 @@ def test_damaged_objects_get_an_answer(data: st.DataObject, objects: Any) -> Non
         _assert_answered(operation, new, version, old=old, old_gates=gates, old_kubernetes="1.37")
 
 
+@pytest.mark.costly
 @SEVERAL
 @given(kind=st.sampled_from(["Workload", "PodGroup", "CompositePodGroup", "PriorityClass", "Pod"]), body=any_json)
 def test_any_json_gets_an_answer(kind: str, body: Any) -> None:
@@ -110,6 +113,7 @@ SHAPES = [
 ]
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("shape", SHAPES)
 def test_work_grows_with_the_object(shape: Callable[[int], dict[str, Any]]) -> None:
     """An object four times as large takes at most about four times as many function calls."""

@@ -4,9 +4,12 @@ import ast
 from collections import defaultdict
 from pathlib import Path
 
+import pytest
+
 SERVER = Path(__file__).parents[2] / "server" / "berth_server"
 
 
+@pytest.mark.costly
 def test_no_two_modules_export_a_class_of_the_same_name():
     homes = defaultdict(list)
     for path in sorted(SERVER.rglob("*.py")):

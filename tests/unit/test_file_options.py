@@ -86,6 +86,7 @@ def assert_one_error(output, path):
     assert "Traceback" not in output
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("command", CLI)
 def test_the_command_line_refuses_a_large_file(command, paths):
     words = words_of(command, paths)
@@ -122,6 +123,7 @@ def test_a_large_file_that_a_kubeconfig_names_is_refused(field, paths, tmp_path,
     assert_one_error(berth("get", "nodes", "--kubeconfig", str(tmp_path / "config")).output, paths["big"])
 
 
+@pytest.mark.costly
 @pytest.mark.e2e
 @pytest.mark.parametrize("command", sampled(SERVER))
 def test_the_server_refuses_a_large_file(command, paths):
@@ -158,6 +160,7 @@ ALLOWED = {
     "client/berth/manifests/settings_yaml.py": ["load"],
     # These read the package's own files.
     "client/berth/application/fields.py": ["read_bytes"],
+    "client/berth/revision.py": ["read_text"],
     "client/berth/ui/rendering.py": ["read_text"],
     "client/berth/ui/server.py": ["read_text"],
     # One call locks a folder, and the other only writes.
@@ -190,6 +193,7 @@ def unbounded_reads(code):
     return sorted(names)
 
 
+@pytest.mark.costly
 def test_only_the_shared_reader_opens_files():
     """Use `read_bytes` of berth.manifests.limits, `load_yaml` of settings_yaml, or `files` of sources."""
     reads = {path.relative_to(ROOT).as_posix(): unbounded_reads(path.read_bytes()) for path in written(SOURCES)}

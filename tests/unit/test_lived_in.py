@@ -19,6 +19,7 @@ def test_the_seed_decides_everything() -> None:
     assert drawn(1) == drawn(1) != drawn(2)
 
 
+@pytest.mark.costly
 def test_it_is_large_and_varied() -> None:
     world = LivedIn(60, namespaces=300)
     sizes = [len(encode(pod)) for pod in world.of_kind("Pod")]
@@ -31,6 +32,7 @@ def test_it_is_large_and_varied() -> None:
     assert len({(node.cpu, node.memory) for node in world.nodes}) == 60
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("nodes", "pods_per_node"),
     [pytest.param(1, 20, id="one Node"), pytest.param(5, 0, id="empty"), pytest.param(9, 50, id="crowded")],
@@ -43,6 +45,7 @@ async def test_no_node_is_over_a_limit(nodes, pods_per_node) -> None:
     assert max(attached.values(), default=0) <= ATTACH_LIMIT
 
 
+@pytest.mark.costly
 async def test_new_workloads_are_bound() -> None:
     world = LivedIn(15)
     workloads = [world.workload(gpus=2, kind="Job"), *(world.workload() for _ in range(10))]

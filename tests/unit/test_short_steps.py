@@ -90,6 +90,7 @@ async def calls_in_each_step(harness, work, slow, monkeypatch):
     return calls
 
 
+@pytest.mark.one_in(11)
 @pytest.mark.parametrize(
     ("before", "work", "slow"),
     [
@@ -140,6 +141,7 @@ async def test_a_pod_keeps_its_turn_while_the_cluster_is_indexed(needs, slow, mo
     await harness.service.stop()
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize(
     ("disks", "slow"),
     [

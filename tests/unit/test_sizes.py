@@ -48,6 +48,7 @@ def test_files_are_short(paths: list[Path], most: int) -> None:
     assert too_long(paths, most) == {}
 
 
+@pytest.mark.costly
 def test_functions_are_short() -> None:
     """A longer function does more than one thing."""
     found: dict[str, int] = {}

@@ -49,6 +49,10 @@ class Checker:
         self.violations: list[tuple[int, str, str]] = []
         self.counts = Counter(dict.fromkeys(MILESTONES, 0))
         self.owed_events = preemption.OwedEvents()
+        self.forbidden: set[str] = set()
+        """The names of the objects of which the webhook has refused a write for good, other than one of the status."""
+        self.split_gangs: set[str] = set()
+        """The names of the callers' gangs between whose binds the leader was killed."""
         self._invariants = invariants()
 
     def check(self, revision: int, change: Change) -> None:
@@ -65,7 +69,7 @@ def _milestones(state: State, change: Change) -> Iterator[str]:
         yield from _milestones_of_bind(state, change.after)
     elif preemption.is_eviction(change):
         yield "victims evicted"
-    elif preemption.preemptor_uid(change):
+    elif preemption.preemptor_uid(state, change):
         yield "victims named by an Event"
     elif change.kind == "PodDisruptionBudget" and _is_spent(change.after) and not _is_spent(change.before):
         yield "budgets that allowed no disruption"

@@ -1,12 +1,13 @@
 """Follows each of Berth's preemptions to its end, and counts what was given twice beside another scheduler."""
 
 from collections import Counter, defaultdict
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from testkit.churn.checker import binds, claims
 from testkit.churn.checker.preemption import is_eviction, preemptor_uid
-from testkit.churn.checker.state import Change, State, node_name
+from testkit.churn.checker.state import Change, State, is_deleted, node_name, title, with_claim_names
+from testkit.oracle.pods.filters import rejections
 from testkit.oracle.pods.world import Json
 
 BOUND: Final = "bound"
@@ -25,6 +26,8 @@ class _Nomination:
     nodes: set[str]
     is_outranked: bool = False
     result: str = ""
+    intrusion: str = ""
+    """Describes the bind of an equal or lower priority, after which the preemptor no longer fitted."""
 
 
 class Outcomes:
@@ -46,7 +49,7 @@ class Outcomes:
         self.twice["devices"] += len(list(claims.device_given_once(state, change)))
         if change.kind == "Pod" and change.before:
             self._follow_pod(revision, state, change)
-        elif preemptor := preemptor_uid(change):
+        elif preemptor := preemptor_uid(state, change):
             # kube-scheduler's Events name no decision.
             decision = change.after["metadata"].get("annotations", {}).get(_DECISION)
             if decision:
@@ -65,6 +68,29 @@ class Outcomes:
             preemptions[result] += 1
             evictions[result] += len(self._victims[key])
         return preemptions, evictions
+
+    def displaced(self) -> list[str]:
+        """Return a sentence for each preemptor that lost its place to an equal or lower priority."""
+        nominations = (past for history in self._nominations.values() for past in history)
+        return [
+            past.intrusion for past in nominations if past.intrusion and past.result == LOST and not past.is_outranked
+        ]
+
+    def _follow_intrusion(self, state: State, bound: Json) -> None:
+        for pod in state.all("Pod"):
+            is_nominee = _nominated(pod) == node_name(bound) and pod["spec"]["schedulerName"] == "berth"
+            if not is_nominee or title(pod) == title(bound) or pod["spec"]["priority"] < bound["spec"]["priority"]:
+                continue
+            world = state.world()
+            staying = [other for other in world.pods if not is_deleted(other)]
+            after = replace(world, pods=[*staying, with_claim_names(bound)])
+            history = self._nominations[(state.group_of(pod) or pod)["metadata"]["uid"]]
+            if (
+                history
+                and self._has_victims(state, pod)
+                and any(rejections(after, with_claim_names(pod), state.node_of(bound)))
+            ):
+                history[-1].intrusion = f"{title(bound)} took the place of {title(pod)} on {node_name(bound)}"
 
     def _follow_pod(self, revision: int, state: State, change: Change) -> None:
         pod, before, after = change.before, _nominated(change.before), _nominated(change.after)
@@ -88,6 +114,7 @@ class Outcomes:
 
     def _follow_bind(self, state: State, change: Change, *, has_preempted: bool) -> None:
         node = node_name(change.after)
+        self._follow_intrusion(state, change.after)
         if any(binds.node_has_capacity(state, change)):
             self.twice["Nodes"] += 1
             self.twice["Nodes by a preemption"] += has_preempted or self._last_bind_preempted.get(node, False)

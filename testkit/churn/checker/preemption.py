@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from testkit.churn.checker.state import GANG_LABEL, Change, State, declared_by, is_deleted, title
+from testkit.churn.checker.state import GANG_LABEL, Change, State, declared_by, is_deleted, scheduling_reason, title
 from testkit.oracle.pods.world import Json, labels
 
 LEASE_NAME: Final = "berth"
@@ -24,7 +24,7 @@ class VictimHasLowerPriority:
             self._priorities[change.after["metadata"]["uid"]] = _priority(change.after)
             if GANG_LABEL in labels(change.after):
                 self._priorities[declared_by(change.after)["metadata"]["uid"]] = _priority(change.after)
-        preemptor = preemptor_uid(change)
+        preemptor = preemptor_uid(state, change)
         if preemptor:
             victim = change.after["involvedObject"]
             low, high = self._priorities[victim["uid"]], self._priorities[preemptor]
@@ -84,11 +84,16 @@ def _holder(lease: Json) -> str:
     return lease["spec"].get("holderIdentity", "") if is_berths else ""
 
 
-def preemptor_uid(change: Change) -> str:
+def preemptor_uid(state: State, change: Change) -> str:
     """Return the UID that a new Event `Preempted` names, or "". That of a unit's later eviction names none."""
     is_new_event = change.kind == "Event" and not change.before
     note = _NOTE.match(change.after.get("message", "")) if is_new_event else None
-    return note["uid"] if note else ""
+    if not note:
+        return ""
+    # Berth gives each run of a labelled gang a UID that no object has.
+    related = change.after.get("related", {})
+    declared = state.declared_gang(related.get("namespace", ""), related.get("name", "").partition("-run-")[0])
+    return declared["metadata"]["uid"] if declared else note["uid"]
 
 
 def is_victim(pod: Json) -> bool:
@@ -98,10 +103,8 @@ def is_victim(pod: Json) -> bool:
 
 
 def _is_nominated(pod: Json) -> bool:
-    """A caller's Pod never preempts."""
-    return bool(pod.get("status", {}).get("nominatedNodeName")) and "berth.dev/placed-by" not in pod["metadata"].get(
-        "labels", {}
-    )
+    """The record of a caller's reservation names its Node too, but is no reason to evict."""
+    return bool(pod.get("status", {}).get("nominatedNodeName")) and scheduling_reason(pod) != "Reserved"
 
 
 def _priority(thing: Json) -> int:

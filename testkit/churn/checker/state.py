@@ -1,6 +1,5 @@
 """The objects of a cluster at one revision, and a change to them."""
 
-import uuid
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -65,6 +64,10 @@ class State:
         """Return the last version of the Pod's PodGroup, or an empty object."""
         return self._groups.get(group_key(pod), {})
 
+    def declared_gang(self, namespace: str, gang: str) -> Json:
+        """Return the equivalent PodGroup of a gang that Pods have declared by a label, or an empty object."""
+        return self._declared.get((namespace, gang), {})
+
     def gangs(self) -> list[Json]:
         """Return the PodGroups, and an equivalent one for each gang that Pods have declared by a label."""
         return [*self.all("PodGroup"), *self._declared.values()]
@@ -128,6 +131,11 @@ def title(thing: Json) -> str:
     return "/".join(filter(None, key_of(thing)))
 
 
+def scheduling_reason(pod: Json) -> str:
+    conditions = pod.get("status", {}).get("conditions", ())
+    return next((shown.get("reason", "") for shown in conditions if shown["type"] == "PodScheduled"), "")
+
+
 def node_name(pod: Json) -> str:
     return pod.get("spec", {}).get("nodeName", "")
 
@@ -147,13 +155,13 @@ def group_key(pod: Json) -> Key:
 
 
 def declared_by(pod: Json) -> Json:
-    """Return the PodGroup that a Pod's label stands for, with the UID by which Berth's Events name it."""
+    """Return the PodGroup that a Pod's label stands for, with a UID that only the checker uses."""
     annotations, (namespace, gang) = pod["metadata"]["annotations"], group_key(pod)
     spec = {
         "schedulingPolicy": {"gang": {"minCount": int(annotations["berth.dev/min-count"])}},
         "schedulingConstraints": {"topology": [{"key": annotations["berth.dev/topology-key"]}]},
     }
-    uid = str(uuid.uuid5(uuid.NAMESPACE_URL, f"{GANG_LABEL}/{namespace}/{gang}"))
+    uid = f"{namespace}/{gang}"
     return {"kind": "PodGroup", "metadata": {"namespace": namespace, "name": gang, "uid": uid}, "spec": spec}
 
 

@@ -1,8 +1,9 @@
 """Prints how Berth's forecasts compare with the real outcomes.
 
-    python -m testkit.cluster.forecasts SEED CASES FOLDER
+    python -m testkit.cluster.forecasts SEED CASES FOLDER [helm]
 
-The real outcomes are kept in the folder, so a second run only asks Berth again.
+The real outcomes are kept in the folder, so a second run only asks Berth again. With `helm`, the real Helm upgrades
+generated charts. The gate needs the cluster, so its answers are kept too.
 """
 
 import asyncio
@@ -15,11 +16,14 @@ from typing import Final
 import msgspec
 
 from testkit.cluster.binaries import require
+from testkit.cluster.forecasts import helm
 from testkit.cluster.forecasts.answers import COMPLETES, DEPENDS, STUCK, ask, forecast_of
+from testkit.cluster.forecasts.charts import draw_chart
 from testkit.cluster.forecasts.judge import Case, judge
 from testkit.cluster.forecasts.worlds import draw
 
 _AT_ONCE: Final = 125
+_CHARTS_AT_ONCE: Final = 30
 
 
 def _recorded(seed: int, numbers: range, folder: Path) -> list[Case]:
@@ -44,5 +48,24 @@ def main(seed: int, count: int, folder: Path) -> None:
         print(f"really {real}:", ", ".join(f"{table[real, said]} {said}" for said in (COMPLETES, DEPENDS, STUCK)))
 
 
+def main_of_helm(seed: int, count: int, folder: Path) -> None:
+    folder.mkdir(parents=True, exist_ok=True)
+    table = {outcome: Counter[int]() for outcome in (helm.HARMLESS, helm.STUCK, helm.REFUSED)}
+    for first in range(0, count, _CHARTS_AT_ONCE):
+        charts = [draw_chart(seed, number) for number in range(first, min(first + _CHARTS_AT_ONCE, count))]
+        path = folder / f"helm-{seed}-{first}-{first + len(charts)}.json"
+        if not path.exists():
+            with TemporaryDirectory() as scratch:
+                path.write_bytes(msgspec.json.encode(asyncio.run(helm.judge_gate(require(), Path(scratch), charts))))
+        for case in msgspec.json.decode(path.read_bytes(), type=list[helm.GateCase]):
+            table[case.outcome][case.exit_code] += 1
+            if case.exit_code != (0 if case.outcome == helm.HARMLESS else 3):
+                name = f"{case.chart.world.name} {case.chart.traits}"
+                print(f"{name}: really {case.outcome}, but exit code {case.exit_code}\n{case.answer}", flush=True)
+    for outcome, codes in table.items():
+        print(f"really {outcome}:", ", ".join(f"{codes[code]} with exit code {code}" for code in sorted(codes)))
+
+
 if __name__ == "__main__":
-    main(int(sys.argv[1]), int(sys.argv[2]), Path(sys.argv[3]))
+    run = main_of_helm if sys.argv[4:] == ["helm"] else main
+    run(int(sys.argv[1]), int(sys.argv[2]), Path(sys.argv[3]))

@@ -3,6 +3,7 @@
 from typing import Final
 
 from berth import whatif
+from berth.application.values import put
 from berth.cli.verdicts import is_negative
 from berth.v1 import simulation_pb2 as pb
 from berth_server.rpc.codec.responses import encoded
@@ -20,7 +21,9 @@ async def ask(case: Case) -> pb.SimulateResponse:
     """Simulate the change on the objects as they were before it."""
     world, harness = case.world, await stage(*case.before)
     drains = [whatif.drain(whatif.node(name)) for name in world.drained]
-    request = pb.SimulateRequest(steps=map(whatif.step, world.release), changes=drains, update=not drains)
+    # The judge replaces each spec, so these are the stored objects. A UID says so.
+    release = [put(manifest, ("metadata", "uid"), "stored") for manifest in world.release]
+    request = pb.SimulateRequest(steps=map(whatif.step, release), changes=drains, update=not drains)
     answer = await harness.inspector.simulate(await simulate_question(request, no_pause(), deadline=None))
     await harness.service.stop()
     return encoded(pb.SimulateResponse, answer)

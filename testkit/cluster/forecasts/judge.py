@@ -6,8 +6,8 @@ release must roll out several times, through the same queues, while no Pod of an
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
@@ -22,8 +22,8 @@ from testkit.cluster.forecasts.worlds import BROKEN, JSON, SHARED, WORLD, ZONE, 
 from testkit.cluster.gates import admission_flags
 from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.kube_scheduler import scheduling
-from testkit.cluster.kubelet import Kubelet, fake_kubelet
-from testkit.cluster.processes import running
+from testkit.cluster.kubelet import Exit, Kubelet, fake_kubelet
+from testkit.cluster.processes import Cluster, running
 from testkit.cluster.realistic.objects import Objects, eventually
 
 _CONTROLLERS: Final = ("disruption", "resourcequota", "persistentvolume-binder", "persistentvolume-attach-detach")
@@ -52,37 +52,56 @@ class Case:
 
 async def judge(binaries: Binaries, folder: Path, worlds: Sequence[World]) -> list[Case]:
     """Play the worlds side by side on a new API server."""
-    flags = ("--resource-quota-sync-period=3s", "--pvclaimbinder-sync-period=3s", f"--flex-volume-plugin-dir={folder}")
+    async with court(binaries, folder) as opened:
+        return await opened.play(worlds)
+
+
+@asynccontextmanager
+async def court(binaries: Binaries, folder: Path) -> AsyncIterator["Court"]:
+    """Start an API server, the controllers, kube-scheduler and a fake kubelet."""
+    flags = (
+        "--resource-quota-sync-period=3s",
+        "--pvclaimbinder-sync-period=3s",
+        f"--flex-volume-plugin-dir={folder}/flex",
+    )
     with (
         running(binaries, folder, folder / "none", flags=admission_flags()) as cluster,
         controlling(cluster, *WORKLOADS, *_CONTROLLERS, flags=flags),
         scheduling(binaries.scheduler, cluster, folder, profiles=[], podMaxBackoffSeconds=1),
     ):
-        kubelets = fake_kubelet(cluster, stop_seconds=_stop_seconds, gets_ready=_gets_ready, attaches=True)
+        kubelets = fake_kubelet(
+            cluster, stop_seconds=_stop_seconds, exit_of=_exit_of, gets_ready=_gets_ready, attaches=True
+        )
         async with admin(cluster) as api, kubelets as kubelet:
-            return await _Court(api, kubelet).play(worlds)
+            yield Court(cluster, api, kubelet)
 
 
-class _Court:
-    def __init__(self, api: Api, kubelet: Kubelet) -> None:
+class Court:
+    """A cluster that many worlds share, and that knows when it has come to rest."""
+
+    def __init__(self, cluster: Cluster, api: Api, kubelet: Kubelet) -> None:
+        self.cluster = cluster
         self._api = api
         self._kubelet = kubelet
-        self._objects = Objects(api)
+        self.objects = Objects(api)
         self._rounds = count()
         self._uids: dict[tuple[str, str], set[str]] = {}
         self._to_evict: set[str] = set()
 
-    async def play(self, worlds: Sequence[World]) -> list[Case]:
-        await self._objects.discover()
+    async def set_up(self, worlds: Sequence[World]) -> None:
+        await self.objects.discover()
         for thing in SHARED:
-            await self._objects.create(thing)
+            await self.objects.create(thing)
         await in_parallel(map(self._install, [World(_CANARY, {_CANARY: 8}, []), *worlds]), at_once=4)
-        await self._rest(quiet_rounds=1)  # any state will do as a history
+
+    async def play(self, worlds: Sequence[World]) -> list[Case]:
+        await self.set_up(worlds)
+        await self.rest(quiet_rounds=1)  # any state will do as a history
         await in_parallel((self._apply(world.later) for world in worlds), at_once=4)
-        await self._rest(quiet_rounds=1)
+        await self.rest(quiet_rounds=1)
         for world, things in zip(worlds, await self._snapshots(worlds), strict=True):
             await self._trouble(world, _of_kind(things, "Pod"))
-        await self._rest()
+        await self.rest()
         before = await self._snapshots(worlds)
         for node in (node for world in worlds for node in world.drained):
             await self._cordon(node)
@@ -90,27 +109,27 @@ class _Court:
         for world, things in zip(worlds, before, strict=True):
             self._to_evict.update(pod["metadata"]["uid"] for pod in _on_drained(world, things))
             await self._apply(world.release)
-        await self._rest(quiet_rounds=2)
-        await self._expire(await self._objects.listed("Pod"))
-        await self._rest()
+        await self.rest(quiet_rounds=2)
+        await self._expire(await self.objects.listed("Pod"))
+        await self.rest()
         states = zip(worlds, before, await self._snapshots(worlds), strict=True)
         return [Case(*state, self._completes(*state)) for state in states]
 
     async def _install(self, world: World) -> None:
-        await self._objects.create(
+        await self.objects.create(
             {"kind": "Namespace", "metadata": {"name": world.name, "labels": {WORLD: world.name}}}
         )
         for index, (node, cpu) in enumerate(world.nodes.items()):
             await self._kubelet.add_node(node, {"cpu": str(cpu)}, labels={WORLD: world.name, ZONE: f"z{index % 2}"})
         for thing in world.installed:
-            await self._objects.create(thing)
+            await self.objects.create(thing)
 
     async def _apply(self, manifests: Iterable[JSON]) -> None:
         for manifest in manifests:
             try:
-                await self._objects.replace(manifest, "/spec", manifest["spec"])
+                await self.objects.replace(manifest, "/spec", manifest["spec"])
             except NotFoundError:
-                await self._objects.create(manifest)
+                await self.objects.create(manifest)
 
     async def _trouble(self, world: World, pods: list[JSON]) -> None:
         random, started = Random(str(world)), [pod for pod in pods if _is_ready(pod)]
@@ -118,29 +137,29 @@ class _Court:
             pod, node = random.choice(started), random.choice(list(world.nodes))
             with suppress(KubeError):  # the Pod has gone meanwhile, or a quota refuses the resize
                 if trouble == "unready":
-                    await self._objects.patch(pod, _UNREADY, "/status")
+                    await self.objects.patch(pod, _UNREADY, "/status")
                 elif trouble == "resized":
                     cpu = random.choice(("100m", "900m"))
-                    await self._objects.replace(pod, "/spec/containers/0/resources/requests/cpu", cpu, "/resize")
+                    await self.objects.replace(pod, "/spec/containers/0/resources/requests/cpu", cpu, "/resize")
                 elif trouble == "cordoned":
                     await self._cordon(node)
                 else:
                     await self._kill(world, node, expires=trouble == "long-dead")
 
     async def _cordon(self, name: str) -> None:
-        await self._objects.patch({"kind": "Node", "metadata": {"name": name}}, {"spec": {"unschedulable": True}})
+        await self.objects.patch({"kind": "Node", "metadata": {"name": name}}, {"spec": {"unschedulable": True}})
 
     async def _kill(self, world: World, name: str, *, expires: bool) -> None:
         """Do what the node lifecycle controller does once a kubelet is silent."""
         self._kubelet.dead.add(name)
         node = {"kind": "Node", "metadata": {"name": name}}
         taints = [{"key": "node.kubernetes.io/unreachable", "effect": effect} for effect in ("NoSchedule", "NoExecute")]
-        await self._objects.patch(node, {"spec": {"taints": taints}})
-        await self._objects.patch(node, {"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}, "/status")
+        await self.objects.patch(node, {"spec": {"taints": taints}})
+        await self.objects.patch(node, {"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}, "/status")
         found = await self._api.send("GET", f"/api/v1/namespaces/{world.name}/pods")
         pods = [pod | {"kind": "Pod"} for pod in found["items"] if _node(pod) == name]
         for pod in pods:
-            await self._objects.patch(pod, _UNREADY, "/status")
+            await self.objects.patch(pod, _UNREADY, "/status")
         await self._expire(pods if expires else [])
 
     async def _expire(self, pods: list[JSON]) -> None:
@@ -148,13 +167,13 @@ class _Court:
         for pod in pods:
             is_limited = any("tolerationSeconds" in toleration for toleration in pod["spec"]["tolerations"])
             if is_limited and _node(pod) in self._kubelet.dead:
-                await self._objects.delete(pod, {})
+                await self.objects.delete(pod, {})
 
-    async def _rest(self, quiet_rounds: int = _QUIET_ROUNDS) -> None:
+    async def rest(self, quiet_rounds: int = _QUIET_ROUNDS) -> None:
         last, quiet = None, 0
         while quiet < quiet_rounds:
             await asyncio.gather(self._roll_canary(), asyncio.sleep(_ROUND_SECONDS))
-            things = await self._objects.listed("Pod", "VolumeAttachment")
+            things = await self.objects.listed("Pod", "VolumeAttachment")
             restless = {_CANARY, *self._looping(_of_kind(things, "Pod"))}
             now = [_progress(thing) for thing in things if thing["metadata"].get("namespace") not in restless]
             last, quiet = now, quiet + 1 if now == last else 0
@@ -175,17 +194,17 @@ class _Court:
 
         async def is_done() -> bool:
             await asyncio.sleep(0.3)
-            return all([_is_rolled_out(await self._objects.get(manifest)) for manifest in release])
+            return all([is_rolled_out(await self.objects.get(manifest)) for manifest in release])
 
         await eventually("the canary's rollout", is_done)
 
     async def _end_backoffs(self) -> None:
         """A controller that a quota has refused waits longer each time, unless its object changes."""
-        limited = {quota["metadata"]["namespace"] for quota in await self._objects.listed("ResourceQuota")}
+        limited = {quota["metadata"]["namespace"] for quota in await self.objects.listed("ResourceQuota")}
         touch = {"metadata": {"annotations": {"round": str(next(self._rounds))}}}
-        for owner in await self._objects.listed("ReplicaSet", "StatefulSet", "DaemonSet"):
+        for owner in await self.objects.listed("ReplicaSet", "StatefulSet", "DaemonSet"):
             if owner["metadata"]["namespace"] in limited and owner["spec"].get("replicas") != 0:
-                await self._objects.patch(owner, touch)
+                await self.objects.patch(owner, touch)
 
     async def _evict(self, pod: JSON) -> None:
         name, namespace, uid = (pod["metadata"][key] for key in ("name", "namespace", "uid"))
@@ -196,10 +215,10 @@ class _Court:
 
     async def _snapshots(self, worlds: Sequence[World]) -> list[list[JSON]]:
         by_world: dict[str, list[JSON]] = {}
-        for thing in await self._objects.listed(*_RECORDED):
+        for thing in await self.objects.listed(*_RECORDED):
             metadata = thing["metadata"]
             metadata.pop("managedFields", None)
-            thing["apiVersion"] = self._objects.served[thing["kind"]][0].split("/", 2)[2]
+            thing["apiVersion"] = self.objects.served[thing["kind"]][0].split("/", 2)[2]
             by_world.setdefault(metadata.get("namespace") or metadata.get("labels", {}).get(WORLD, ""), []).append(
                 thing
             )
@@ -209,7 +228,7 @@ class _Court:
         """A drain must empty its Nodes, and leave each of their workloads with as many bound and ready Pods."""
         apps = {thing["metadata"]["name"]: thing for thing in after if thing["kind"] in _APPS}
         if not world.drained:
-            return all(_is_rolled_out(apps[manifest["metadata"]["name"]]) for manifest in world.release)
+            return all(is_rolled_out(apps[manifest["metadata"]["name"]]) for manifest in world.release)
         moved = set(map(_app_of, _on_drained(world, before)))
         for counts in (lambda pod: _node(pod) not in {"", *self._kubelet.dead}, _is_ready):
             had, has = (
@@ -221,7 +240,7 @@ class _Court:
         return moved.isdisjoint(map(_app_of, _on_drained(world, after)))
 
 
-def _is_rolled_out(app: JSON) -> bool:
+def is_rolled_out(app: JSON) -> bool:
     """Whether all wanted Pods are available, and updated as far as the strategy goes."""
     spec, status = app["spec"], Counter(app["status"])
     if status["observedGeneration"] != app["metadata"]["generation"]:
@@ -251,6 +270,10 @@ def _progress(thing: JSON) -> object:
 def _stop_seconds(pod: JSON) -> float:
     """In half of the worlds, a new Pod is scheduled while the old one still terminates."""
     return 0.8 if pod["metadata"]["namespace"][-1] in "13579" else 0
+
+
+def _exit_of(pod: JSON) -> Exit | None:
+    return Exit(0) if pod["spec"]["restartPolicy"] == "Never" else None
 
 
 def _gets_ready(pod: JSON) -> bool:

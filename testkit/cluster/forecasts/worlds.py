@@ -106,8 +106,8 @@ def draw(seed: int, number: int) -> World:
     """Return the same world for the same arguments."""
     random, name = Random(f"{seed}/{number}"), f"w{number}"
     nodes = {f"{name}-{index}": random.choice((2, 4, 4, 4, 6, 8)) for index in range(random.randint(2, 5))}
-    apps = [_app(random, name, app) for app in ("web", "db")[: random.choice((1, 1, 2))]]
-    volumes = [thing for app in apps for thing in _volumes(random, app)]
+    apps = [draw_app(random, name, app) for app in ("web", "db")[: random.choice((1, 1, 2))]]
+    volumes = [thing for app in apps for thing in volumes_of(random, app)]
     world = World(name, nodes, [*volumes, *(app.manifest() for app in apps)])
     world.troubles = [trouble for trouble, share in _TROUBLES.items() if random.random() < share]
     if random.random() < 0.4:
@@ -122,13 +122,13 @@ def draw(seed: int, number: int) -> World:
         world.drained = random.sample(list(nodes), 2 if len(nodes) > 3 and random.random() < 0.3 else 1)
         world.later += _budgets(random, apps)
     else:
-        world.release = [_upgraded(random, app).manifest() for app in apps]
+        world.release = [upgraded(random, app).manifest() for app in apps]
         if random.random() < 0.1:
-            world.release.append(replace(_app(random, name, "new"), disk="").manifest())
+            world.release.append(replace(draw_app(random, name, "new"), disk="").manifest())
     return world
 
 
-def _app(random: Random, world: str, name: str) -> App:
+def draw_app(random: Random, world: str, name: str) -> App:
     kind = random.choices(("Deployment", "StatefulSet", "DaemonSet"), (5, 3, 2))[0]
     rules = ("port", "tolerant", "one-zone") if kind == "DaemonSet" else _RULES
     has_disk = kind != "DaemonSet" and random.random() < 0.25
@@ -163,7 +163,7 @@ def _strategy(random: Random, kind: str) -> JSON:
     return random.choice([*plain, *({"type": "RollingUpdate", "rollingUpdate": given} for given in rolling)])
 
 
-def _upgraded(random: Random, app: App) -> App:
+def upgraded(random: Random, app: App) -> App:
     if random.random() < 0.7:
         app = replace(app, image="app:2", cpu=random.choice((app.cpu, random.choice(_CPUS))))
         if random.random() < 0.15:
@@ -173,7 +173,7 @@ def _upgraded(random: Random, app: App) -> App:
     return replace(app, strategy=_strategy(random, app.kind)) if random.random() < 0.15 else app
 
 
-def _volumes(random: Random, app: App) -> list[JSON]:
+def volumes_of(random: Random, app: App) -> list[JSON]:
     if not app.disk:
         return []
     of_ordinals = [f"data-{app.name}-{ordinal}" for ordinal in range(_MOST_REPLICAS)]

@@ -77,9 +77,9 @@ class ClaimsSafety:
             world.count("Pods bound after PreBind" if reservation.pre_bound else "Pods bound without PreBind")
             send(reservation, version)
 
-        def checked_commit(root: str, held_until: float) -> None:
+        def checked_commit(root: str, held_until: float) -> list[Reservation]:
             world.checked(lambda: self._check_gang(reservations.of_group(root)))
-            commit(root, held_until)
+            return commit(root, held_until)
 
         def counted_end(reservation: Reservation, end: End) -> None:
             world.count(f"{reservation.state.name} ended: {end.value}")

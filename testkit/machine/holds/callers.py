@@ -1,84 +1,177 @@
-"""The invariant RELY: a reservation that is renewed in time binds, or its caller is told a cause that has occurred."""
+"""The invariant RELY: a reservation that is renewed in time binds, or its caller gets the real cause of the loss."""
 
 import asyncio
 from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Final
 
-from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.errors import KEPT, PlacementError, Reason
 from berth_server.api.requests import (
     BindGroupRequest,
     BindRequest,
     ExistingItem,
     PlanRequest,
+    Renewal,
+    RenewBatchRequest,
     RenewRequest,
     ReserveGroupRequest,
+    TransferRequest,
+    WaitRequest,
 )
 from berth_server.api.results import Failure
+from berth_server.placement.service import PlacementService
+from testkit.builders import Json
 from testkit.machine.cluster import uid_of
 from testkit.machine.holds.world import HoldsWorld, Workload
 from testkit.machine.preemption.pods import name_of, node_of
 
+_OWNER: Final = "local"
 _HOLD: Final = 3
 _TRIES: Final = 4
 LONGEST_SECONDS: Final = 20
-"""After this long, every caller has given up or has called Bind."""
+"""After this long, every caller that does not wait in line has given up or has called Bind."""
+
+
+@dataclass(frozen=True)
+class Habits:
+    """A caller waits in line for up to `wait` seconds, and prepares for `seconds`. A late one does not renew."""
+
+    seconds: int
+    wait: int = 0
+    is_late: bool = False
+    has_stand_in: bool = False
 
 
 class Caller:
-    """Places the Pod or the gang of one workload, once. `failed` counts the writes that the history broke, by Pod."""
+    """Places the Pod or the gang of one workload, once. After a failover, `place` continues where it was."""
 
-    def __init__(self, world: HoldsWorld, workload: Workload, coverage: Counter[str], failed: Counter[str]) -> None:
-        self._world, self._workload, self._coverage, self._failed = world, workload, coverage, failed
-        self._service = world.replica.service
-        self._names = world.create_for_caller(workload)
-        self._first = ExistingItem("Pod", "ns", self._names[0], uid_of(world.cluster.now("Pod")["ns", self._names[0]]))
+    def __init__(self, world: HoldsWorld, workload: Workload, coverage: Counter[str], habits: Habits) -> None:
+        self._world, self._coverage, self._habits = world, coverage, habits
+        self.workload = workload
+        self.names = world.create_for_caller(workload)
+        self._heirs = world.create_for_caller(workload) if habits.has_stand_in else []
+        self._items = {name_of(pod): ExistingItem("Pod", "ns", name_of(pod), uid_of(pod)) for pod in world.pods()}
+        self.id = ""
+        self.places: dict[str, str] = {}
+        """The reserved Node of each Pod."""
+        self.occurred: set[str] = {"Expired"} if habits.is_late else set()
+        """The causes that the history has given for an end of its reservation."""
+        self.is_done = False
+        self._reserved_at = 0.0
 
-    async def place(self, seconds: int, *, is_late: bool) -> None:
-        """Prepare for `seconds`. What is not bound afterwards is deleted, because no driver would place it."""
-        for _ in range(_TRIES):
-            await asyncio.sleep(0.5)
-            if reservation_id := await self._reserve():
-                await self._rely_on(reservation_id, seconds, is_late=is_late)
-                break
+    @property
+    def is_waiting(self) -> bool:
+        return bool(self._habits.wait) and not self.id and not self.is_done
+
+    @property
+    def _service(self) -> PlacementService:
+        return self._world.replica.service
+
+    @property
+    def _first(self) -> ExistingItem:
+        return self._items[self.names[0]]
+
+    def unbound(self) -> list[Json]:
+        return [pod for pod in self._world.pods() if name_of(pod) in self.names and not node_of(pod)]
+
+    async def place(self) -> None:
+        """What is not bound afterwards is deleted, because no driver would place it."""
+        if self.id or await self._reserve():
+            renewing = self._world.loop.spawn(self._keep_renewing(), "renew")
+            self._check(await self._use())
+            renewing.cancel()
+        self.is_done = True
+        self._delete([*self.names, *self._heirs])
+
+    def _delete(self, names: Sequence[str]) -> None:
         for pod in self._world.pods():
-            if name_of(pod) in self._names and not node_of(pod):
+            if name_of(pod) in names and not node_of(pod):
                 self._world.cluster.remove(pod)
 
-    async def _reserve(self) -> str:
-        try:
-            if self._workload.gang:
-                return (
-                    await self._service.reserve_group(ReserveGroupRequest(self._first, "local", hold=_HOLD))
-                ).reservation_id
-            return (await self._service.plan(PlanRequest(self._first, "local", hold=_HOLD))).reservation_id
-        except PlacementError as error:
-            if error.reason is not Reason.UNKNOWN_ITEM:  # the watch lags
-                raise
-            return ""
+    async def _reserve(self) -> bool:
+        for _ in range(_TRIES):
+            await asyncio.sleep(0.5)
+            try:
+                self.id = await self._ask()
+            except PlacementError as error:
+                if error.reason is not Reason.UNKNOWN_ITEM:  # the watch lags
+                    raise
+                continue
+            if self.id or self._habits.wait:
+                break
+        self._reserved_at = self._world.loop.time()
+        held = (held for held in self._service.reservations if held.item.name in self.names)
+        self.places = {one.item.name: one.candidate.name for one in held}
+        return bool(self.id)
 
-    async def _rely_on(self, reservation_id: str, seconds: int, *, is_late: bool) -> None:
-        preemptions = self._world.safety.preemptions
-        earlier = len(preemptions)
+    async def _ask(self) -> str:
+        if self._habits.wait:
+            answer = await self._service.wait_for_reservation(
+                WaitRequest(self._first, _OWNER, self._habits.wait, _HOLD)
+            )
+            self._coverage["callers served in line" if answer.reservations else "callers that gave up"] += 1
+            return answer.reservations[0].id if answer.reservations else ""
+        if self.workload.gang:
+            return (
+                await self._service.reserve_group(ReserveGroupRequest(self._first, _OWNER, hold=_HOLD))
+            ).reservation_id
+        return (await self._service.plan(PlanRequest(self._first, _OWNER, hold=_HOLD))).reservation_id
+
+    async def _keep_renewing(self) -> None:
+        while not self._habits.is_late:
+            await self._service.renew_batch(RenewBatchRequest([Renewal([self.id], _OWNER, _HOLD)]))
+            await asyncio.sleep(1)
+
+    async def _use(self) -> str:
+        """Prepare and bind. Return the cause with which the reservation ends."""
+        seconds = _HOLD + 1 if self._habits.is_late else self._habits.seconds
+        await asyncio.sleep(self._reserved_at + seconds - self._world.loop.time())
+        while True:
+            try:
+                await self._transfer()
+                await self._bind()
+            except PlacementError as error:
+                if KEPT in error.metadata:
+                    self._coverage["binds repeated by callers"] += 1
+                elif cause := error.metadata.get("cause") or await self._cause():
+                    return cause
+            else:
+                return "Bound"
+            await asyncio.sleep(1)
+
+    async def _transfer(self) -> None:
+        if self._heirs:
+            moved = await self._service.transfer(TransferRequest(self.id, self._items[self._heirs[0]], _OWNER, _HOLD))
+            self._delete(self.names)
+            self.places = {moved.name: self.places[self.names[0]]}
+            self.id, self.names, self._heirs = moved.id, self._heirs, []
+            self._coverage["reservations passed on"] += 1
+
+    async def _bind(self) -> None:
+        if not self.workload.gang:
+            await self._service.bind(BindRequest(self.id, _OWNER))
+            return
+        for member in (await self._service.bind_group(BindGroupRequest(self._first, _OWNER))).members:
+            if isinstance(failure := member.result, Failure):
+                raise PlacementError(failure.reason, failure.message, metadata=failure.metadata)
+
+    async def _cause(self) -> str:
+        """Ask why the reservation has ended, as the SDK does. Return "" if it has not."""
         try:
-            for _ in range(seconds):
-                await asyncio.sleep(_HOLD + 1 if is_late else 1)
-                await self._service.renew(RenewRequest(reservation_id, "local", _HOLD))
-            told, said = await self._bind(reservation_id), ""
+            await self._service.renew(RenewRequest(self.id, _OWNER, _HOLD))
         except PlacementError as error:
-            is_unknown = error.reason is Reason.BIND_IN_PROGRESS
-            told, said = "BindFailed" if is_unknown else error.metadata.get("cause", ""), error.message
-        has_occurred = {
-            "Bound": not is_late,
-            "Expired": is_late,
-            "Revoked": any(priority > self._workload.priority for priority in preemptions[earlier:]),
-            "BindFailed": any(self._failed[name] for name in self._names),
-        }
-        assert has_occurred.get(told), f"RELY: {self._workload.name} is told {told or 'no cause'}: {said}"
+            return error.metadata.get("cause", f"no cause: {error.message}")
+        return ""
+
+    def _check(self, told: str) -> None:
+        world = self._world
+        if any(at >= self._reserved_at and priority > self.workload.priority for at, priority in world.preemptions):
+            self.occurred.add("Revoked")
+        if world.forbidden.intersection(self.names):
+            self.occurred.add("BindFailed")
+        has_term = not self._habits.is_late or world.replica_started_at >= self._reserved_at
+        if has_term and self.places.items() <= world.binds().items():
+            self.occurred.add("Bound")
+        assert told in self.occurred, f"RELY: {self.workload.name} got the cause {told}, after {sorted(self.occurred)}"
         self._coverage[f"callers told {told}"] += 1
-
-    async def _bind(self, reservation_id: str) -> str:
-        if not self._workload.gang:
-            await self._service.bind(BindRequest(reservation_id, "local"))
-            return "Bound"
-        bound = await self._service.bind_group(BindGroupRequest(self._first, "local"))
-        return "BindFailed" if any(isinstance(member.result, Failure) for member in bound.members) else "Bound"

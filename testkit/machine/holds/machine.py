@@ -12,11 +12,11 @@ from typing import Final
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 from hypothesis.strategies import booleans, integers, sampled_from
 
-from berth_server.api.ports import KubeError
+from berth_server.api.ports import KubeError, RefusedError
 from testkit.builders import Json
 from testkit.machine.cluster import uid_of
 from testkit.machine.cluster_rules import PICK, picked
-from testkit.machine.holds.callers import LONGEST_SECONDS, Caller
+from testkit.machine.holds.callers import LONGEST_SECONDS, Caller, Habits
 from testkit.machine.holds.needs import NEEDS, NODE_CPU, node_with_supplies
 from testkit.machine.holds.promises import STANDING
 from testkit.machine.holds.troubles import check_trouble
@@ -86,7 +86,8 @@ class HoldsMachine(RuleBasedStateMachine):
         """A controller reserves, prepares for some seconds and binds. With 0, it renews too late."""
         world, (small, large) = self.world, NEEDS[need or self._need]
         workload = Workload(world.new_name("called"), small, seconds % 2, priority, 2 if gang else 1, None, gang)
-        world.run(Caller(world, workload, self.coverage, self._failures).place(seconds or 1, is_late=not seconds))
+        habits = Habits(seconds, is_late=not seconds, has_stand_in=not gang and seconds % 3 == 1)
+        world.run(Caller(world, workload, self.coverage, habits).place())
         world.settle(1)
         is_first = not any(other.name.startswith("rival") for other in world.workloads)
         if seconds > 6 and is_first and world.replica.service.reservations.of_callers():
@@ -141,6 +142,8 @@ class HoldsMachine(RuleBasedStateMachine):
             return None
         reserved = (pod for pod in self.world.pods() if uid_of(pod) in self.world.replica.service.state.reserved)
         self.world.safety.make("a failed write", (pod for pod in reserved if name_of(pod) == name))
+        if isinstance(self._refusals[-1], RefusedError):
+            self.world.forbidden.add(name)
         return self._refusals.pop()
 
     def _may_fail(self, name: str) -> bool:

@@ -31,14 +31,13 @@ class Promise:
 class Promises:
     """Watches one replica. It takes the place of `Safety`."""
 
-    def __init__(self, replica: Replica, coverage: Counter[str]) -> None:
+    def __init__(self, replica: Replica, coverage: Counter[str], preemptions: list[tuple[float, int]]) -> None:
         self._replica = replica
         self._coverage = coverage
         self._open: list[Promise] = []
         self._planned: dict[str, Promise] = {}
         """By the UID of each victim. A preemption may be called off until it has evicted one."""
-        self.preemptions: list[int] = []
-        """The priority of each preemption so far."""
+        self._preemptions = preemptions
         self._record = replica.service.decisions.record
         replica.service.decisions.record = self._recorded
 
@@ -87,7 +86,7 @@ class Promises:
         if preemption is not None or result.placements:
             self.excuse(subject.priority)
         if preemption is not None:
-            self.preemptions.append(subject.priority)
+            self._preemptions.append((self._replica.loop.time(), subject.priority))
             members = {nomination.uid for nomination in preemption.nominations}
             for promise in self._open if preemption.victims else ():
                 if promise.pods & members and promise.cause != STANDING:

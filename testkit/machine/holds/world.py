@@ -17,7 +17,7 @@ from testkit.machine.claims.supply import Volumes
 from testkit.machine.cluster import uid_of
 from testkit.machine.holds.needs import CLASSES, Shape
 from testkit.machine.holds.promises import Promises
-from testkit.machine.preemption.pods import is_terminating, name_of
+from testkit.machine.preemption.pods import is_terminating, name_of, node_of
 from testkit.machine.preemption.world import PreemptingReplica, PreemptingWorld
 from testkit.pods import pod_json
 
@@ -44,8 +44,13 @@ class HoldsWorld(PreemptingWorld):
     """The controllers act after every step. The gate `controllers` stalls only those of claims."""
 
     safety: Promises
+    promises = Promises
 
     def __init__(self, coverage: Counter[str], *, latency: int) -> None:
+        self.preemptions: list[tuple[float, int]] = []
+        """The time and the priority of each so far."""
+        self.forbidden: set[str] = set()
+        """The Pods of which the history has refused a bind, or a write of a claim, for good."""
         super().__init__(coverage, PREEMPTION, latency=latency, ending="slow")
         self.workloads: list[Workload] = []
         for thing in CLASSES:
@@ -59,6 +64,10 @@ class HoldsWorld(PreemptingWorld):
         """Create Pods that the driver leaves alone and that nothing replaces, and return their names."""
         self._create_group(workload)
         return [self._create_pod(workload, labels={PLACED_BY: "machine"}) for _ in range(workload.size)]
+
+    def binds(self) -> dict[str, str]:
+        """Return the Node of each Pod that Berth has ever bound."""
+        return {name_of(pod): node_of(pod) for _, pod in self.network.changes.values() if node_of(pod)}
 
     def _create_group(self, workload: Workload) -> None:
         if workload.gang:
@@ -129,4 +138,5 @@ class HoldsWorld(PreemptingWorld):
         self.replica = PreemptingReplica(
             self.kind, self.network, self.gates, self.loop, self.clock, heartbeats=False, preemption=self.config
         )
-        self.safety = Promises(self.replica, self._coverage)
+        self.safety = self.promises(self.replica, self._coverage, self.preemptions)
+        self.replica_started_at = self.loop.time()

@@ -135,6 +135,7 @@ async def page(document: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
         yield opened
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("document", sampled([pytest.param(path, id=markdown.name_of(path)) for path in WITH_LINES]))
 async def test_every_line_works_as_printed(page: Page, document: Path) -> None:
     async with asyncio.timeout(LIMIT_SECONDS):

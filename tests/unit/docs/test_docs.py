@@ -26,7 +26,7 @@ from berth_server.inspection.explain.reason import FitReason
 from berth_server.kinds.run.messages import INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE, MESSAGES
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.faults import INVALID_AFFINITY, UNSUPPORTED_FIELD
-from berth_server.objects.reports import CORE_EVENTS, KUEUE_WORKLOADS
+from berth_server.objects.reports import CORE_EVENTS, CRON_JOBS, DEPLOYMENTS, KUEUE_WORKLOADS
 from berth_server.observability.metrics import WAIT_REASONS
 from berth_server.queue.wait import IMMEDIATE, WaitReason
 from berth_server.rpc.errors import TABLE
@@ -225,7 +225,7 @@ def test_the_role_for_why_lists_what_a_snapshot_reads() -> None:
     settings = Settings(cluster="-")
     config = Config(groups=GroupsConfig("v1beta1", "v1beta1"))
     followed = Kinds(kinds_of(settings, config), groups_of(settings, config)).followed.values()
-    apis = [*(kind.api for kind in followed), CORE_EVENTS, KUEUE_WORKLOADS]
+    apis = [*(kind.api for kind in followed), CORE_EVENTS, KUEUE_WORKLOADS, DEPLOYMENTS, CRON_JOBS]
     assert granted == {(api.group, api.plural, "list") for api in apis}
 
 

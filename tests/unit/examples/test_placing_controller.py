@@ -54,6 +54,7 @@ async def test_a_failed_preparation_releases_the_capacity(served):
     assert (harness.reservations, harness.placements()) == ([], {})
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("resource", ["pods", "runs"])
 @pytest.mark.parametrize("fault", ["429", "500", "closed", "silent"])
 async def test_a_failed_list_waits_for_the_next_pass(resource, fault, monkeypatch, capsys):

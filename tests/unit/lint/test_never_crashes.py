@@ -3,6 +3,7 @@
 import json
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -39,6 +40,7 @@ _objects = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.costly
 @given(bodies=st.lists(_objects | _values, max_size=4))
 def test_any_objects(bodies: list[Any]) -> None:
     """Error findings agree with the summary's counts."""
@@ -49,6 +51,7 @@ def test_any_objects(bodies: list[Any]) -> None:
     assert bool(errors) == bool(summary.refused or summary.unreadable or not summary.objects)
 
 
+@pytest.mark.costly
 @given(
     text=st.text(
         alphabet=st.sampled_from("ab:-{}[],'\"#&*!|>%@`?~<=. \n\t\r\ufeff\\\x00\x85\u2028\U0001f600"), max_size=60

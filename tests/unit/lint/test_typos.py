@@ -29,6 +29,7 @@ def typos(word: str) -> Iterator[str]:
     } - {word}
 
 
+@pytest.mark.one_in(5)
 @pytest.mark.parametrize("field", ["kind", "apiVersion"])
 @pytest.mark.parametrize("body", [WORKLOAD, POD_GROUP, POD], ids=["workload", "pod-group", "pod"])
 def test_no_typo_is_green(body: dict[str, Any], field: str) -> None:
@@ -39,6 +40,7 @@ def test_no_typo_is_green(body: dict[str, Any], field: str) -> None:
     assert (len(words) > 100, green) == (True, [])
 
 
+@pytest.mark.costly
 def test_typos_through_the_whole_run() -> None:
     """The summary counts every typo as refused."""
     bodies = [{**WORKLOAD, "kind": word} for word in typos("Workload")]

@@ -12,6 +12,7 @@ JUDGED = [case for case in cases() if case.data["id"] not in NOT_JUDGED]
 EXCLUDED = [case for case in cases() if case.data["id"] in NOT_JUDGED]
 
 
+@pytest.mark.one_in(13)
 @pytest.mark.parametrize("case", JUDGED, ids=lambda case: case.id)
 def test_same_answer_as_the_server(case: CorpusCase) -> None:
     """Verdict, code, reason, every cause's field and reason, and the stored values are the server's."""
@@ -21,6 +22,7 @@ def test_same_answer_as_the_server(case: CorpusCase) -> None:
     assert stored == case.want_stored
 
 
+@pytest.mark.costly
 def test_what_is_accepted_goes_through_both_versions_unchanged() -> None:
     """Every stored group of both corpora round-trips between v1beta1 and v1alpha3, in both directions."""
     kinds = Counter[str]()

@@ -11,6 +11,7 @@ from testkit.workload_corpus import NOT_JUDGED, cases, replay
 SWITCHES = [field.name for field in fields(Rules)]
 
 
+@pytest.mark.costly
 def test_the_list_of_differences_is_up_to_date() -> None:
     """After changing the rules, run `python -m testkit.generators.rule_sets` and review the diff."""
     assert FILE.read_text(encoding="utf-8") == generate()
@@ -21,6 +22,7 @@ def test_the_corpora_differ_where_the_list_says() -> None:
     assert len(list(moved())) > 30
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("switch", SWITCHES)
 def test_each_switch_does_something_and_is_explained(switch: str) -> None:
     """Every rule affects some case, and the `documented` rule set enables them all."""
@@ -30,6 +32,7 @@ def test_each_switch_does_something_and_is_explained(switch: str) -> None:
     assert not getattr(SERVER, switch)
 
 
+@pytest.mark.costly
 def test_documented_never_accepts_what_a_server_refuses() -> None:
     """The `documented` rule set only adds rules."""
     for case in cases():

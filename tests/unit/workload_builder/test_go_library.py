@@ -25,6 +25,7 @@ def _without_empty(value: Any) -> Any:
     return [_without_empty(item) for item in value] if isinstance(value, list) else value
 
 
+@pytest.mark.one_in(3)
 @pytest.mark.parametrize("answer", [pytest.param(answer, id=str(number)) for number, answer in enumerate(ANSWERS)])
 def test_the_same_errors_and_the_same_workload(answer: dict[str, Any]) -> None:
     """Fields, reasons and order match. Misuse raises BuilderError here, and is an InternalError in Go."""

@@ -1,0 +1,95 @@
+"""The churn test with the chart's routing policy, beside a stock kube-scheduler. Its only faults are failovers.
+
+No workload names a scheduler, so kube-scheduler gets every Pod that the policy misses. Exempt Pods have their own Node.
+"""
+
+import asyncio
+from collections import Counter
+from typing import Final
+
+import yaml
+
+from testkit.chart import binaries as chart_binaries
+from testkit.chart.rendering import Chart
+from testkit.churn import site, workloads
+from testkit.churn.checker.outcomes import BOUND, LOST
+from testkit.churn.checker.state import Change, title
+from testkit.churn.client import Client
+from testkit.churn.replicas import CONFIG
+from testkit.churn.run import LEAST_BOUND, Report, Run
+from testkit.cluster.api import JSON
+from testkit.cluster.binaries import find
+from testkit.cluster.gates import workload_flags
+from testkit.cluster.kube_scheduler import scheduling
+from testkit.cluster.kubelet import Kubelet
+from testkit.cluster.processes import Cluster
+from testkit.cluster.realistic.plan import manifest
+from testkit.cluster.routing import ALL_PODS, until_new_pods_get
+from testkit.oracle.pods.random_terms import ZONE
+
+_SYSTEM: Final = "example.com/system"
+_ROUTED: Final = "routed Pods bound by Berth"
+_EXEMPT: Final = "exempt Pods bound by kube-scheduler"
+
+
+class _UneditedClient(Client):
+    """Creates Pods and templates without a schedulerName."""
+
+    async def create(self, raw: JSON) -> None:
+        spec = raw.get("spec", {}).get("template", raw).get("spec", {})
+        if "nodeName" not in spec:
+            spec.pop("schedulerName", None)
+        await super().create(raw)
+
+
+class RoutedRun(Run):
+    """Also fails if a Pod goes to the wrong scheduler, or if an equal or lower priority displaces a preemptor."""
+
+    client_class = _UneditedClient
+
+    def __init__(self, cluster: Cluster, seed: int, *, has_faults: bool) -> None:
+        tools = chart_binaries.find()
+        assert tools, chart_binaries.MISSING
+        self._rendered = Chart(tools.helm).render(ALL_PODS, "berth")
+        config = CONFIG | {"kinds": yaml.safe_load(self._rendered.config)["kinds"]}
+        super().__init__(cluster, seed, has_faults=has_faults, config=config)
+        self.faults.keep_only_failovers()
+        self._binds = Counter({_ROUTED: 0, _EXEMPT: 0})
+
+    async def build(self, client: Client, kubelet: Kubelet) -> None:
+        await super().build(client, kubelet)
+        await kubelet.add_node("system", {"cpu": "4"}, labels={_SYSTEM: "", site.RACK: "system", ZONE: "system"})
+        await client.patch(manifest("Node", "system"), {"spec": {"taints": [{"key": _SYSTEM, "effect": "NoSchedule"}]}})
+        await client.create(manifest("Namespace", "berth"))
+        await client.create(self._rendered["MutatingAdmissionPolicy"])
+        await client.create(self._rendered["MutatingAdmissionPolicyBinding"])
+        await asyncio.to_thread(until_new_pods_get, self._cluster, "berth")
+        for namespace, priority in (("kube-system", "low"), ("berth", "low"), ("red", "system-cluster-critical")):
+            spec = {"nodeSelector": {_SYSTEM: ""}, "tolerations": [{"key": _SYSTEM}], "priorityClassName": priority}
+            await client.create(workloads.endless_job("system", namespace, spec))
+
+    async def play(self, seconds: float) -> None:
+        cluster = self._cluster
+        with scheduling(find().scheduler, cluster, cluster.folder, flags=workload_flags()[1:], profiles=[]):
+            await super().play(seconds)
+
+    def follow(self, revision: int, change: Change) -> None:
+        self.outcomes.follow(revision, self.checker.state, change)
+        if change.is_bind:
+            spec = change.after["spec"]
+            is_exempt = _SYSTEM in spec.get("nodeSelector", ())
+            want = "default-scheduler" if is_exempt else "berth"
+            assert spec["schedulerName"] == want, f"{title(change.after)} did not go to {want}"
+            self._binds[_EXEMPT if is_exempt else _ROUTED] += 1
+
+    def evaluate(self, report: Report) -> None:
+        """A Node over capacity, or a reservation that ends as Taken, has ended the run already."""
+        preemptions, _ = self.outcomes.results()
+        displaced = self.outcomes.displaced()
+        report.counts |= {**self.faults.counts, **self._binds}
+        report.counts |= {f"preemptors {result}": number for result, number in sorted(preemptions.items())}
+        report.counts["preemptors displaced by an equal or lower priority"] = len(displaced)
+        report.problems += displaced
+        report.problems += [f"there are no {what}" for what, number in self._binds.items() if not number]
+        if preemptions[BOUND] < max(1, LEAST_BOUND * (preemptions[BOUND] + preemptions[LOST])):
+            report.problems.append(f"fewer than {LEAST_BOUND:.0%} of the preemptors were bound")

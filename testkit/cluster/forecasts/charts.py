@@ -1,0 +1,179 @@
+"""Draws two versions of a Helm chart, and what somebody does by hand in between. It imports nothing from Berth."""
+
+import json
+from collections.abc import Callable
+from copy import deepcopy
+from dataclasses import dataclass, field, replace
+from random import Random
+from typing import Final
+
+from testkit.cluster.forecasts.worlds import JSON, ZONE, App, World, draw_app, upgraded, volumes_of
+
+WIDGET: Final = {"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "widget"}, "spec": {"size": 1}}
+_LOOKUP: Final = "{{ dig `data` `password` (randAlpha 9 | b64enc) (lookup `v1` `Secret` .Release.Namespace `login`) }}"
+_CLAIM: Final = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+
+
+@dataclass
+class Chart:
+    """The first object of each version is the workload that the traits change."""
+
+    world: World
+    old: list[JSON]
+    new: list[JSON]
+    is_client_side: bool = False
+    """Whether it is installed as Helm 3 does."""
+    edits: list[JSON] = field(default_factory=list)
+    """Strategic merge patches of that workload."""
+    traits: list[str] = field(default_factory=list)
+
+    def add(self, thing: JSON) -> None:
+        self.old.append(thing)
+        self.new.append(deepcopy(thing))
+
+
+def template_of(objects: list[JSON]) -> str:
+    return "".join(f"---\n# {thing['kind']}\n{json.dumps(thing, indent=1)}\n" for thing in objects)
+
+
+def definition_of(kind: str) -> JSON:
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    names = {"kind": kind, "plural": f"{kind.lower()}s"}
+    version = {"name": "v1", "served": True, "storage": True, "schema": schema}
+    spec = {"group": "example.com", "scope": "Namespaced", "names": names, "versions": [version]}
+    return _object("apiextensions.k8s.io/v1", "CustomResourceDefinition", f"{names['plural']}.example.com", spec=spec)
+
+
+def draw_chart(seed: int, number: int) -> Chart:
+    """Return the same chart for the same arguments."""
+    random, name = Random(f"chart/{seed}/{number}"), f"w{number}"
+    nodes = {f"{name}-{index}": random.choice((4, 4, 6, 8)) for index in range(random.randint(2, 4))}
+    apps = [draw_app(random, name, app) for app in ("web", "db")[: random.choice((1, 1, 2))]]
+    world = World(name, nodes, [thing for app in apps for thing in volumes_of(random, app)])
+    chart = Chart(world, [app.manifest() for app in apps], [upgraded(random, app).manifest() for app in apps])
+    chart = replace(chart, old=deepcopy(chart.old), is_client_side=random.random() < 0.4)
+    for trait, share in _TRAITS.items():
+        if random.random() < share:
+            chart.traits.append(trait.__name__.strip("_"))
+            trait(random, chart)
+    return chart
+
+
+def hook_of(world: str, events: str, *, cpu: int = 100, image: str = "app:1") -> JSON:
+    template = App(world, "hook", "Job", cpu=cpu, image=image).manifest()["spec"]["template"]
+    template["spec"]["restartPolicy"] = "Never"
+    job = _object("batch/v1", "Job", "hook", spec={"template": template})
+    job["metadata"]["annotations"] = {"helm.sh/hook": events}
+    return job
+
+
+def _hook(random: Random, chart: Chart) -> None:
+    """The Job of the install stays, and that of the upgrade may need something that the release brings."""
+    name, events = chart.world.name, random.choice(("pre-upgrade", "pre-upgrade", "post-upgrade", "test"))
+    hook = hook_of(name, events, cpu=random.choice((100, 100, 1000, 5000)), image="app:2")
+    chart.old.append(hook_of(name, "pre-install"))
+    chart.new.append(hook)
+    match random.choice(("", "", "", "", "kept", "class", "quota", "claim")):
+        case "kept":
+            hook["metadata"]["annotations"]["helm.sh/hook-delete-policy"] = "hook-succeeded"
+        case "class":
+            _pod(hook)["priorityClassName"] = name
+            chart.new.append(_object("scheduling.k8s.io/v1", "PriorityClass", name, value=0))
+        case "quota":
+            chart.old.append(_object("v1", "ResourceQuota", "quota", spec={"hard": {"pods": "1"}}))
+            chart.new.append(_object("v1", "ResourceQuota", "quota", spec={"hard": {"pods": "30"}}))
+        case "claim":
+            volume, claim = volumes_of(random, App(name, "backup", "Job", disk="ReadWriteOnce"))
+            _pod(hook)["volumes"] = [{"name": "backup", "persistentVolumeClaim": {"claimName": "backup"}}]
+            chart.world.installed.append(volume)
+            chart.new.append(claim | {"apiVersion": "v1"})
+
+
+def _lookup(_: Random, chart: Chart) -> None:
+    """Without the cluster, the password would change, which the API server refuses."""
+    chart.add(_object("v1", "Secret", "login", immutable=True, data={"password": _LOOKUP}))
+
+
+def _revision(_: Random, chart: Chart) -> None:
+    for workload in (chart.old[0], chart.new[0]):
+        workload["spec"]["template"]["metadata"]["annotations"] = {"revision": "{{ .Release.Revision }}"}
+
+
+def _hand_edit(random: Random, chart: Chart) -> None:
+    templates = [
+        {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": "2026-01-01T00:00:00Z"}}},
+        {"spec": {"containers": [{"name": "main", "resources": {"requests": {"memory": "20Gi"}}}]}},
+        {"spec": {"containers": [{"name": "main", "image": "hotfix:1"}]}},
+        {"spec": {"containers": [{"name": "main", "env": [{"name": "DEBUG", "value": "1"}]}]}},
+        {"spec": {"containers": [_sidecar()]}},
+        {"spec": {"nodeSelector": {"kubernetes.io/hostname": f"{chart.world.name}-0"}}},
+    ]
+    specs = [{"template": template} for template in templates]
+    if chart.old[0]["kind"] != "DaemonSet":
+        specs.append({"replicas": random.choice((0, 3))})
+    chart.edits.append({"spec": random.choice(specs)})
+
+
+def _removed_field(random: Random, chart: Chart) -> None:
+    pod = _pod(chart.old[0])
+    match random.choice(("container", "memory", "zone", "replicas", "strategy")):
+        case "container":
+            pod["containers"].append(_sidecar())
+        case "memory":
+            pod["containers"][0]["resources"]["requests"]["memory"] = "20Gi"
+        case "zone":
+            pod["nodeSelector"][ZONE] = "z1"
+        case name:
+            chart.new[0]["spec"].pop(name, None)
+
+
+def _immutable_field(random: Random, chart: Chart) -> None:
+    spec = random.choice((chart.old, chart.new))[0]["spec"]
+    claims = [{"metadata": {"name": "logs"}, "spec": _CLAIM}]
+    if chart.old[0]["kind"] == "StatefulSet":
+        spec |= random.choice(({"serviceName": "web"}, {"volumeClaimTemplates": claims, "replicas": 0}))
+    elif random.random() < 0.5:
+        spec["selector"]["matchExpressions"] = [{"key": "app", "operator": "Exists"}]
+    else:
+        chart.add(_object("v1", "Service", "headless", spec={"ports": [{"port": 80}]}))
+        chart.new[-1]["spec"]["clusterIP"] = "None"
+
+
+def _bystanders(_: Random, chart: Chart) -> None:
+    """Objects that the upgrade does not change."""
+    ports = [{"name": protocol.lower(), "port": 53, "protocol": protocol} for protocol in ("TCP", "UDP")]
+    job = {"spec": hook_of(chart.world.name, "", cpu=3000)["spec"]}
+    chart.add(_object("v1", "Service", "dns", spec={"ports": ports}))
+    chart.add(_object("batch/v1", "CronJob", "report", spec={"schedule": "@yearly", "jobTemplate": job}))
+    chart.add(WIDGET)
+
+
+def _new_scopes(_: Random, chart: Chart) -> None:
+    name = chart.world.name
+    settings = _object("v1", "ConfigMap", "settings")
+    settings["metadata"]["namespace"] = f"{name}-new"
+    chart.new += [_object("v1", "Namespace", f"{name}-new"), settings, definition_of(name.capitalize())]
+
+
+_TRAITS: Final[dict[Callable[[Random, Chart], None], float]] = {
+    _hook: 0.4,
+    _lookup: 0.4,
+    _revision: 0.1,
+    _hand_edit: 0.35,
+    _removed_field: 0.3,
+    _immutable_field: 0.1,
+    _bystanders: 0.4,
+    _new_scopes: 0.15,
+}
+
+
+def _sidecar() -> JSON:
+    return {"name": "proxy", "image": "proxy:1", "resources": {"requests": {"cpu": "1"}}}
+
+
+def _pod(workload: JSON) -> JSON:
+    return workload["spec"]["template"]["spec"]
+
+
+def _object(api_version: str, kind: str, name: str, **rest: object) -> JSON:
+    return {"apiVersion": api_version, "kind": kind, "metadata": {"name": name}, **rest}

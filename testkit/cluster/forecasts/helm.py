@@ -1,0 +1,118 @@
+"""Lets the real Helm install and upgrade charts, and runs the manual's gate before each upgrade.
+
+An upgrade is harmless if Helm succeeds and all its workloads roll out. It is stuck if Helm still waits for a hook when
+the cluster has come to rest.
+"""
+
+import asyncio
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from testkit import markdown
+from testkit.cluster.binaries import Binaries
+from testkit.cluster.forecasts.charts import Chart, definition_of, template_of
+from testkit.cluster.forecasts.judge import Court, court, is_rolled_out
+from testkit.cluster.kruntimes import in_parallel
+from testkit.cluster.processes import install_crd
+from testkit.cluster.realistic.objects import eventually
+from testkit.cluster.terminal import Terminal
+
+HARMLESS, REFUSED, STUCK = "harmless", "refused", "stuck"
+_ARGUMENTS: Final = '"$RELEASE" "$CHART" --namespace "$NAMESPACE" --values values.yaml'
+
+
+@dataclass
+class GateCase:
+    """A chart, the answer of the gate, and the real outcome."""
+
+    chart: Chart
+    exit_code: int
+    answer: str
+    outcome: str
+    helm_said: str
+
+
+async def judge_gate(binaries: Binaries, folder: Path, charts: Sequence[Chart]) -> list[GateCase]:
+    """Play the charts side by side on a new API server."""
+    gate, _ = markdown.blocks((markdown.ROOT / "docs/tasks/forecast.md").read_text(), "bash")
+    async with court(binaries, folder) as opened:
+        install_crd(opened.cluster, definition_of("Widget"))
+        await opened.set_up([chart.world for chart in charts])
+        releases = [_Release(opened, chart, folder / chart.world.name) for chart in charts]
+        await in_parallel((release.install() for release in releases), at_once=3)
+        await opened.rest(quiet_rounds=1)
+        await in_parallel((release.edit() for release in releases), at_once=3)
+        await opened.rest()
+        answers = await in_parallel((release.terminal.run(gate) for release in releases), at_once=3)
+        try:
+            await in_parallel((release.start_upgrade() for release in releases), at_once=3)
+            await opened.rest()
+            # On a busy machine, the cluster can rest while Helm is between two steps.
+            while any([await release.is_busy() for release in releases]):
+                await opened.rest()
+            await opened.rest(quiet_rounds=2)
+            return [
+                GateCase(release.chart, answer.returncode, answer.stdout + answer.stderr, *await release.outcome())
+                for release, answer in zip(releases, answers, strict=True)
+            ]
+        finally:
+            for release in releases:
+                await release.stop()
+
+
+class _Release:
+    def __init__(self, opened: Court, chart: Chart, folder: Path) -> None:
+        (folder / "chart/templates").mkdir(parents=True)
+        (folder / "chart/Chart.yaml").write_text("{apiVersion: v2, name: shop, version: 1.0.0}")
+        (folder / "values.yaml").write_text("{}")
+        self.chart = chart
+        self.terminal = Terminal(opened.cluster, folder)
+        self.terminal.environment |= {"RELEASE": "shop", "CHART": "./chart", "NAMESPACE": chart.world.name}
+        self._objects = opened.objects
+        self._folder = folder
+        self._helm: asyncio.subprocess.Process | None = None
+
+    async def install(self) -> None:
+        template = self._folder / "chart/templates/all.yaml"
+        template.write_text(template_of(self.chart.old))
+        await self.terminal.output(f"helm install {_ARGUMENTS} --server-side={not self.chart.is_client_side}")
+        template.write_text(template_of(self.chart.new))
+
+    async def edit(self) -> None:
+        kind = self.chart.old[0]["kind"]
+        for patch in self.chart.edits:
+            await self.terminal.output(f"kubectl -n $NAMESPACE patch {kind}/web -p '{json.dumps(patch)}'")
+
+    async def start_upgrade(self) -> None:
+        command = f"exec helm upgrade {_ARGUMENTS} --timeout 1h > helm.log 2>&1"
+        self._helm = await asyncio.create_subprocess_shell(command, cwd=self._folder, env=self.terminal.environment)
+
+        async def has_got_far() -> bool:
+            await asyncio.sleep(0.3)
+            return not await self.is_busy()
+
+        await eventually("Helm's writes", has_got_far)
+
+    async def is_busy(self) -> bool:
+        """Whether Helm runs, and does not wait for a Job."""
+        if self._helm.returncode is not None:
+            return False
+        jobs = [
+            job for job in await self._objects.listed("Job") if job["metadata"]["namespace"] == self.chart.world.name
+        ]
+        return all(job["status"].get("succeeded") for job in jobs)
+
+    async def outcome(self) -> tuple[str, str]:
+        said = (self._folder / "helm.log").read_text()
+        if self._helm.returncode != 0:
+            return STUCK if self._helm.returncode is None else REFUSED, said
+        workloads = [await self._objects.get(thing) for thing in self.chart.new if thing["apiVersion"] == "apps/v1"]
+        return HARMLESS if all(map(is_rolled_out, workloads)) else STUCK, said
+
+    async def stop(self) -> None:
+        if self._helm is not None and self._helm.returncode is None:
+            self._helm.kill()
+            await self._helm.wait()

@@ -1,0 +1,25 @@
+"""Asks a real API server which scheduler its admission gives a new Pod."""
+
+import time
+from typing import Final
+
+import yaml
+
+from testkit.cluster.processes import Cluster
+from testkit.markdown import ROOT
+
+ALL_PODS: Final = yaml.safe_load((ROOT / "examples/helm/all-pods.yaml").read_text())
+_PATIENCE: Final = 120
+
+
+def new_pods_get(cluster: Cluster, namespace: str = "default", **spec: object) -> str:
+    pod = {"metadata": {"name": "probe"}, "spec": {"containers": [{"name": "main", "image": "main"}], **spec}}
+    return cluster.call("POST", f"/api/v1/namespaces/{namespace}/pods?dryRun=All", pod)["spec"]["schedulerName"]
+
+
+def until_new_pods_get(cluster: Cluster, scheduler: str, namespace: str = "default") -> None:
+    """Wait for the API server, which loads policies in the background."""
+    deadline = time.monotonic() + _PATIENCE
+    while new_pods_get(cluster, namespace) != scheduler:
+        assert time.monotonic() < deadline, f"new Pods of {namespace} do not go to {scheduler}"
+        time.sleep(0.2)

@@ -1,0 +1,32 @@
+"""`make test-release`: builds a release and the one before it, and runs `tests/node/released.py` on their files."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import yaml
+
+from testkit.image import building
+from testkit.markdown import ROOT
+from testkit.node.launch import REPOSITORY, main
+from tools.compat import RELEASES
+
+
+def export(folder: Path) -> None:
+    """Leave the release's files in `folder`, its wheel installed in `venv`, and the earlier release in `previous`."""
+    building.make("release", f"DIST={folder}")
+    script = f"""
+        sha256sum --check SHA256SUMS
+        '{sys.executable}' -m venv venv
+        venv/bin/pip install --quiet "$(ls ./*.whl)[all]"
+        mkdir previous
+        git -C '{ROOT}' archive {RELEASES[-1]} | tar -x -C previous
+    """
+    subprocess.run(["sh", "-ec", script], cwd=folder, check=True)
+    image = building.build_on_top(folder / "previous", "localhost/berth-server:previous")
+    chart = yaml.safe_load((folder / "previous/charts/berth/Chart.yaml").read_text())
+    building.export(image.name, folder / "previous.tar", f"{REPOSITORY}:{chart['appVersion']}")
+
+
+if __name__ == "__main__":
+    sys.exit(main(["-m", "pytest", "-xvs", "--no-header", "tests/node/released.py"], export))

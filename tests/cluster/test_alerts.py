@@ -1,0 +1,87 @@
+"""Each critical alert fires on the scrapes of a real server that has its fault, and an outage is logged once."""
+
+import json
+from contextlib import contextmanager
+
+import pytest
+import yaml
+
+from testkit.chart.alerts import continued, judged, scrape
+from testkit.chart.rendering import CHART
+from testkit.cluster.berth import until
+from testkit.cluster.processes import free_port
+from testkit.e2e.process import ANY_PORT, process
+from tests.chart.conftest import chart, tools
+from tests.cluster.test_chart import NAMESPACE, PODS, add_pod, server_kubeconfig
+from tests.cluster.test_setups import PATIENT, add_node
+
+__all__ = ["chart", "tools"]  # fixtures
+pytestmark = pytest.mark.cluster
+VALUES = {"kinds": {"pod": {"mode": "schedule"}}}
+RBAC = "/apis/rbac.authorization.k8s.io/v1"
+FAULTS = {
+    "BerthHasNoLeader": ((f"{RBAC}/namespaces/{NAMESPACE}/roles/berth-lease", "leases"), (), "berth_build_info"),
+    "BerthStandsStill": (None, ("--driver", "off"), 'berth_pending{queue="active"}'),
+    "BerthBindsNothing": ((f"{RBAC}/clusterroles/berth", "pods/binding"), (), 'berth_waiting{reason="B'),
+}
+"""For each alert: the role and the resource of a lost right, the server's flags, and a series that shows the fault."""
+
+
+@pytest.fixture
+def cluster(chart, bare_cluster):
+    chart.install(bare_cluster.kubeconfig(), NAMESPACE, VALUES)
+    add_node(bare_cluster, "node", "64")
+    return bare_cluster
+
+
+@contextmanager
+def serving(cluster, folder, *flags):
+    (folder / "berth.json").write_text(json.dumps(VALUES | {"leaseNamespace": NAMESPACE, "logFormat": "json"}))
+    files = ("--config", str(folder / "berth.json"), "--kubeconfig", server_kubeconfig(cluster, folder))
+    with process(*files, *PATIENT, "--listen", ANY_PORT, *flags) as server:
+        server.until("serving")
+        yield server
+
+
+def test_every_critical_alert_has_a_fault():
+    (group,) = yaml.safe_load((CHART / "files" / "alerts.yaml").read_text())["groups"]
+    assert [rule["alert"] for rule in group["rules"] if rule["labels"]["severity"] == "critical"] == list(FAULTS)
+
+
+@pytest.mark.parametrize("alert", FAULTS)
+async def test_a_fault_fires_its_alert(chart, cluster, alert, tmp_path):
+    lost_right, flags, sign = FAULTS[alert]
+    if lost_right:
+        path, resource = lost_right
+        role = cluster.call("GET", path)
+        cluster.call(
+            "PUT", path, role | {"rules": [rule for rule in role["rules"] if resource not in rule["resources"]]}
+        )
+    address, scrapes = f"127.0.0.1:{free_port()}", []
+
+    def shows_the_fault():
+        scrapes.append(scrape(address))
+        return any(name.startswith(sign) and value for name, value in scrapes[-1].items())
+
+    with serving(cluster, tmp_path, "--metrics-listen", address, *flags) as server:
+        server.until("cannot read or write the lease" if alert == "BerthHasNoLeader" else "leading")
+        first = scrape(address)
+        add_pod(cluster, "web", "berth", "1")
+        await until(shows_the_fault, "the metrics show the fault")
+    judged(chart, tmp_path, continued(first, scrapes[-1]), {alert}, among='severity="critical"')
+
+
+async def test_an_outage_is_one_warning_and_one_recovery(cluster, tmp_path):
+    with serving(cluster, tmp_path, "--metrics-listen", "off") as server:
+        server.until("leading")
+        cluster.apiserver.kill()
+        server.until("the API server is unavailable")
+        cluster.apiserver.start()
+        cluster.wait_ready()
+        server.until("the API server answers again")
+        add_pod(cluster, "web", "berth", "1")
+        await until(lambda: "nodeName" in cluster.call("GET", f"{PODS}/web")["spec"], "the Pod is bound")
+        warnings = [line["msg"] for line in server.warnings()]
+    print(*server.said, sep="\n")
+    assert warnings == ["the API server is unavailable"]
+    assert sum(" again" in json.loads(line)["msg"] for line in server.said) == 1

@@ -1,0 +1,70 @@
+"""The dry runs of `simulate --helm` agree with what the real Helm then does."""
+
+from copy import deepcopy
+
+import msgspec
+import pytest
+
+from berth.application.helm import HelmRelease
+from berth.application.values import put
+from berth.embedded import try_release
+from testkit.cluster.forecasts.charts import WIDGET, definition_of, draw_chart, hook_of, template_of
+from testkit.cluster.forecasts.helm import HARMLESS, judge_gate
+from testkit.cluster.forecasts.worlds import App
+from testkit.cluster.processes import install_crd
+from testkit.cluster.terminal import Terminal
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(900)]
+
+
+async def test_generated_charts(binaries, tmp_path):
+    """These charts have hooks and hand edits, and no tie decides their end."""
+    cases = await judge_gate(binaries, tmp_path, [draw_chart(1, number) for number in (1, 4, 7)])
+    assert [(case.outcome, case.exit_code) for case in cases] == [("refused", 3), (HARMLESS, 0), ("stuck", 3)], cases
+
+
+def versions():
+    """Return two versions of a chart. The second one removes, reorders and replaces fields."""
+    web = App("default", "web", "Deployment").manifest()
+    web["spec"]["template"]["spec"]["containers"][0]["env"] = [{"name": name, "value": "1"} for name in "ABC"]
+    ports = [{"name": protocol.lower(), "port": 53, "protocol": protocol} for protocol in ("TCP", "UDP")]
+    dns = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "dns"}, "spec": {"ports": ports}}
+    new, other = deepcopy(web), App("default", "other", "Deployment").manifest()
+    pod = new["spec"]["template"]["spec"]
+    pod["containers"][0] |= {"env": [{"name": name, "value": "2"} for name in "DCA"], "resources": {}}
+    pod["volumes"] = [{"name": "tmp", "configMap": {"name": "settings"}}]
+    del pod["nodeSelector"]
+    recreating = put(other, ("spec", "strategy"), {"type": "Recreate"})
+    return [web, dns, other, WIDGET], [new, dns, recreating, WIDGET | {"spec": {"colour": "red"}}]
+
+
+@pytest.mark.parametrize(("server_side", "want_refused"), [("true", ["other"]), ("false", [])])
+async def test_the_objects_are_those_that_helm_stores(bare_cluster, tmp_path, server_side, want_refused):
+    terminal, (old, new) = Terminal(bare_cluster, tmp_path), versions()
+    install_crd(bare_cluster, definition_of("Widget"))
+    (tmp_path / "chart/templates").mkdir(parents=True)
+    (tmp_path / "chart/Chart.yaml").write_text("{apiVersion: v2, name: shop, version: 1.0.0}")
+
+    async def tried(objects, flags=""):
+        (tmp_path / "chart/templates/all.yaml").write_text(template_of(objects))
+        printed = await terminal.output(f"helm upgrade shop chart --dry-run=server -o json {flags}")
+        release, kubeconfig = msgspec.json.decode(printed, type=HelmRelease), terminal.environment["KUBECONFIG"]
+        results = await try_release(release, kubeconfig, "", as_user="", as_groups=(), force=False)
+        return {one.body["metadata"]["name"]: one for one in results}
+
+    async def specs():
+        listed = await terminal.output("kubectl get deploy/web deploy/other service/dns widget/widget -o json")
+        return {thing["metadata"]["name"]: thing["spec"] for thing in msgspec.json.decode(listed)["items"]}
+
+    invalid = put(hook_of("w", "pre-install"), ("spec", "parallelism"), -1)
+    first = await tried([*old, invalid], f"--install --create-namespace -n new --server-side={server_side}")
+    assert [name for name, one in first.items() if one.refusal] == ["hook"]
+
+    await terminal.output(f"helm install shop chart --no-hooks --server-side={server_side}")
+    await terminal.output("kubectl set env deploy/web BY_HAND=1")
+    before, results = await specs(), await tried(new)
+    assert await specs() == before
+    assert [name for name, one in results.items() if one.refusal] == want_refused
+    assert [name for name, one in results.items() if one.is_unchanged] == ["dns"]
+    assert (await terminal.run("helm upgrade shop chart")).returncode == len(want_refused)
+    assert await specs() == before | {name: one.body["spec"] for name, one in results.items() if not one.refusal}

@@ -1,0 +1,65 @@
+"""The chart's routing policy on a real API server: Berth predicts it, the command line finds it, and it ends."""
+
+import json
+from itertools import product
+
+import pytest
+
+from berth_server.app.wiring import router_of
+from berth_server.config.file import parse_config
+from testkit.cluster.routing import ALL_PODS, new_pods_get, until_new_pods_get
+from tests.chart.conftest import chart, tools
+from tests.cluster.test_chart import PODS
+from tests.cluster.test_cli import kubeconfig_of
+from tests.cluster.test_setups import add_node
+from tests.unit.cli.asking import berth
+from tests.unit.cli.test_routing import GANG, KUBE
+
+__all__ = ["chart", "tools"]  # fixtures
+pytestmark = pytest.mark.cluster
+
+NAMED = (KUBE, "gke.io/optimize-utilization-scheduler", "berth", "third")
+PRIORITIES = {"": 0, "highest": 10**9, "system-cluster-critical": 2 * 10**9}
+
+
+def test_the_life_of_the_policy(chart, bare_cluster, tmp_path):
+    cluster = bare_cluster
+    for namespace in ("hooks", "later", "shop"):
+        cluster.call("POST", "/api/v1/namespaces", {"metadata": {"name": namespace}})
+    highest = {"metadata": {"name": "highest"}, "value": PRIORITIES["highest"]}
+    cluster.call("POST", "/apis/scheduling.k8s.io/v1/priorityclasses", highest)
+
+    for chosen in (["default", "hooks", "berth"], []):
+        routing = {"enabled": True, "namespaces": chosen, "exemptNamespaces": ["hooks"]}
+        rendered = chart.install(cluster.kubeconfig(), "berth", ALL_PODS | {"routing": routing, "extraObjects": []})
+        until_new_pods_get(cluster, "berth")
+        check_prediction(cluster, router_of(parse_config(rendered.config)))
+        if chosen:
+            chart.run(["uninstall", "berth", "--namespace", "berth", "--kubeconfig", str(cluster.kubeconfig())])
+            until_new_pods_get(cluster, KUBE)
+    check_command_line(cluster, tmp_path)
+
+    ending = cluster.call("DELETE", "/api/v1/namespaces/berth")
+    cluster.call("PUT", "/api/v1/namespaces/berth/finalize", ending | {"spec": {}})  # as its controller would
+    until_new_pods_get(cluster, KUBE)
+
+
+def check_prediction(cluster, router):
+    for named, namespace, priority in product(NAMED, ("default", "hooks", "later", "berth", "kube-system"), PRIORITIES):
+        got = new_pods_get(cluster, namespace, schedulerName=named, priorityClassName=priority)
+        assert got == router.scheduler_of(named, namespace, PRIORITIES[priority]), (named, namespace, priority)
+    assert new_pods_get(cluster, nodeName="n") == new_pods_get(cluster, "berth") == KUBE
+
+
+def check_command_line(cluster, folder):
+    """A user who may not read the policy gets a warning."""
+    add_node(cluster, "n", "8")
+    owner = {"apiVersion": "batch/v1", "kind": "Job", "name": "j", "uid": "j", "controller": True}
+    spec = {"containers": [{"name": "main", "image": "main"}]}
+    cluster.call("POST", PODS, {"metadata": {"name": "routed", "ownerReferences": [owner]}, "spec": spec})
+    (folder / "gang.json").write_text(json.dumps(GANG))
+    for kubeconfig, is_blind in ((cluster.kubeconfig(), False), (kubeconfig_of(cluster, ["pods", "nodes"]), True)):
+        result = berth("simulate", "-f", str(folder / "gang.json"), "-n", "default", "--kubeconfig", str(kubeconfig))
+        assert "Job default/train" in result.stdout, result.output
+        assert ("only Berth reads" in result.output) == is_blind
+        assert ("cannot list mutatingadmissionpolicies" in result.output) == is_blind
