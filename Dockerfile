@@ -13,17 +13,20 @@ RUN python3 -m venv /build \
 COPY pyproject.toml README.md LICENSE ./
 COPY client client
 COPY server server
-RUN /build/bin/python -m hatchling build -t wheel -d /dist \
+COPY tools/stamp_revision.py tools/
+ARG REVISION=
+RUN if [ -n "$REVISION" ]; then echo "$REVISION" > client/berth/REVISION; fi \
+ && /build/bin/python -m hatchling build -t wheel -d /dist \
  && /build/bin/python -m pip --python /opt/berth/bin/python install --quiet --no-compile --no-deps --no-index /dist/*.whl \
  && /build/bin/cyclonedx-py environment --output-format JSON --output-file /opt/berth/sbom.cdx.json /opt/berth/bin/python \
  # Berth uses the extensions that are built into the CEL library. Their separate copies take 48 MB.
- && rm -r /opt/berth/lib/python3*/site-packages/cel_expr_python/ext \
+ && rm -rf /opt/berth/lib/python3*/site-packages/cel_expr_python/ext \
  # Read-only where it runs: bytecode is made here, and trusted without a look at the sources.
  && find /opt/berth -name __pycache__ -type d -prune -exec rm -rf {} + \
  && /opt/berth/bin/python -m compileall -q --invalidation-mode unchecked-hash /opt/berth/lib
 
 FROM ${BASE}
-ARG VERSION=0.1.0
+ARG VERSION=0.2.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="berth" \
       org.opencontainers.image.description="A gRPC placement service for Kubernetes" \

@@ -30,7 +30,7 @@ GRPCURL_VERSION := v1.9.3
 help: ## List the targets
 	@printf '%s\n' "start here" \
 	  "  make run            Serve the example cluster until Ctrl-C, and suggest what to ask" \
-	  "  make test           Run the tests that need nothing but Python" \
+	  "  make test           Run the quick tests, which need nothing but Python" \
 	  "  make lint           Check format, types, layers, generated code and compatibility" \
 	  "  make format         Format the code" \
 	  "  make test-all       Also run the tests that need Kubernetes" \
@@ -123,6 +123,8 @@ proto-check: .venv-proto/.installed .venv-proto/.go-plugins ## Fail when the gen
 
 BASE ?= docker.io/library/python:3.13-slim-bookworm
 IMAGE ?= localhost/berth-server:dev
+VERSION = $(shell sed -n 's/^version = "\([^"]*\)".*/\1/p' pyproject.toml)
+REVISION = $(shell cat client/berth/REVISION 2> /dev/null || git describe --always --dirty --abbrev=40 --exclude='*')
 
 .PHONY: packages
 packages: ## Install the Debian packages for the image, the test node and the browser tests; needs root
@@ -132,8 +134,31 @@ packages: ## Install the Debian packages for the image, the test node and the br
 
 .PHONY: image
 image: ## Build IMAGE on BASE with buildah; BUILD_FLAGS go to it
-	@buildah bud --quiet --build-arg BASE=$(BASE) --build-arg REVISION=$$(git rev-parse HEAD) $(BUILD_FLAGS) --tag $(IMAGE) . > /dev/null
+	@buildah bud --quiet --build-arg BASE=$(BASE) --build-arg REVISION=$(REVISION) $(BUILD_FLAGS) --tag $(IMAGE) . > /dev/null
 	@echo "built $(IMAGE)"
+
+# --- release -----------------------------------------------------------------------------------------------------
+
+DIST = dist/$(VERSION)
+
+.PHONY: release
+release: IMAGE = localhost/berth-server:$(VERSION)
+release: venv ## Build the files of a release in dist/VERSION, from a clean tree; publishes nothing (see RELEASING.md)
+	@changes=$$(git status --short); test -z "$$changes" \
+	  || { printf 'a release needs a clean tree: commit or remove these changes\n%s\n' "$$changes" >&2; exit 1; }
+	@$(BIN)/pytest -q -n 0 tests/unit/docs/test_version.py
+	@$(MAKE) --no-print-directory image IMAGE=$(IMAGE)
+	@rm -f $(DIST)/berth[-_]* $(DIST)/SHA256SUMS
+	@$(BIN)/python -m hatchling build --directory $(DIST) > /dev/null
+	@helm=$$($(BIN)/python -m testkit.chart.binaries | grep '/helm$$'); "$$helm" package charts/berth --destination $(DIST) > /dev/null
+	@buildah push --quiet $(IMAGE) docker-archive:$(DIST)/berth-server-$(VERSION).tar:berth-server:$(VERSION)
+	@container=$$(buildah from $(IMAGE)); trap 'buildah rm $$container > /dev/null' EXIT; \
+	  buildah run --isolation chroot $$container cat /opt/berth/sbom.cdx.json > $(DIST)/berth-server-$(VERSION).cdx.json
+	@cd $(DIST) && sha256sum berth[-_]* | tee SHA256SUMS
+
+.PHONY: test-release
+test-release: node-tools ## Use only the files of make release: install the wheel, and install and upgrade on the test node
+	@$(BIN)/python -m testkit.node.released
 
 # --- in a cluster ------------------------------------------------------------------------------------------------
 
@@ -147,7 +172,7 @@ node-tools: apiserver helm grpcurl ## Build kubelet and kube-proxy for the test 
 
 .PHONY: node
 node: node-tools ## Install, break, upgrade and remove the chart on a real one-node cluster; needs root and make packages
-	@$(BIN)/python -m testkit.node.launch -m pytest -xvs --no-header tests/node/scenario.py
+	@$(BIN)/python -m testkit.node.launch -m pytest -xvs --no-header tests/node/$(or $(SCENARIO),scenario).py
 
 .PHONY: node-shell
 node-shell: node-tools ## Open a shell on that cluster, with the image imported; leaving it removes the cluster
@@ -177,7 +202,7 @@ docs: venv ## Build the manual as a site in build/site; fails on a broken link
 	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict 2>&1 | { grep -v '^INFO' || true; }
 
 .PHONY: docs-update
-docs-update: venv ## Rewrite the manual's copies of examples, and the outputs of its berth commands
+docs-update: venv ## Rewrite the manual's copies of examples and of the version, and the outputs of its berth commands
 	@GOLDEN=update $(BIN)/pytest -q -n 0 tests/unit/docs
 
 .PHONY: diagrams
@@ -198,22 +223,26 @@ format: venv ## Format the code
 	@$(BIN)/ruff format --quiet .
 
 # The tests that make test leaves out.
-HEAVY := (slow or cluster or programs)
+HEAVY := (slow or costly or cluster or programs)
 # The tests that only a target of their own runs.
 APART := (kubernetes_1_37 or long_wait or mpi_operator or neighbours)
 
 .PHONY: test
-test: venv ## The tests that need nothing but Python
+test: venv ## The quick tests, which need nothing but Python
 	@$(BIN)/pytest -q -n auto -m "not $(HEAVY)"
 
 .PHONY: test-all
 test-all: test-programs test test-heavy ## Also the long random runs and the cluster, chart, image and node tests; prints first what it will build
 
-# The heavy tests in these folders run on the real clock and often wait, so there are more workers than cores. The
-# others only compute, and use the time that is left. A file stays on one worker, which sets up its fixtures once.
+# The heavy tests in these folders run on the real clock and often wait, so there are more workers than cores. A file
+# stays on one worker, which sets up its fixtures once.
 WAITING := tests/chart tests/cluster tests/e2e tests/endurance tests/image tests/node
-# This one times a failover. Beside the other clusters, it would measure how long its processes wait for a core.
-ALONE := tests/cluster/test_leadership.py::test_leaders_fail
+# These only compute, in the time that is left. Their low priority would starve a test that waits for a process.
+COMPUTING := tests/machine tests/mutants tests/oracle tests/property
+# These time a failover, or keep an API server busy while heartbeats must get through. Beside the other clusters, they
+# would measure how long their processes wait for a core.
+ALONE := tests/cluster/test_leadership.py::test_leaders_fail tests/cluster/test_gangs.py::test_a_gang_of_a_thousand \
+  tests/cluster/test_placement.py::test_two_thousand_runs
 HEAVY_TESTS := $(BIN)/pytest -q -m "$(HEAVY) and not $(APART)"
 
 .PHONY: test-heavy test-waiting test-computing
@@ -223,11 +252,13 @@ test-heavy: test-programs ## Only the tests that test-all adds to test
 # The Go programs trade memory for CPU time.
 test-waiting: export GOGC := 400
 test-waiting: venv
-	@$(HEAVY_TESTS) -n $(WORKERS) --dist loadfile --no-loadscope-reorder --deselect $(ALONE) $(WAITING)
+	@$(HEAVY_TESTS) -n $(WORKERS) --dist loadfile --no-loadscope-reorder $(ALONE:%=--deselect=%) $(WAITING)
 	@$(HEAVY_TESTS) -n 0 $(ALONE)
+	@$(HEAVY_TESTS) -n auto --dist worksteal --timeout 1800 $(addprefix --ignore=,$(WAITING) $(COMPUTING))
 
+# One of these can get almost no CPU time until the tests of test-waiting end, so its timeout must outlast them.
 test-computing: venv
-	@said=$$(nice -n 10 $(HEAVY_TESTS) -n auto --dist worksteal --timeout 1800 $(WAITING:%=--ignore=%) 2>&1) && code=0 || code=$$?; echo "$$said"; exit $$code
+	@said=$$(nice -n 10 $(HEAVY_TESTS) -n auto --dist worksteal --timeout 3600 $(COMPUTING) 2>&1) && code=0 || code=$$?; echo "$$said"; exit $$code
 
 .PHONY: test-1.37
 test-1.37: apiserver apiserver-1.37 ## The tests that need Kubernetes 1.37: its recorded verdicts, and upgrades to 1.38
@@ -240,9 +271,9 @@ test-mpi-operator: apiserver apiserver-1.34 ## Build Kubeflow's MPI operator wit
 
 # Karpenter listens on all addresses, so the tests get a network namespace that has only loopback.
 .PHONY: test-neighbours
-test-neighbours: apiserver ## Build Kueue and Karpenter with Go, and run gangs beside them, or only the tests that match ONLY
+test-neighbours: apiserver ## Build Kueue, Karpenter, JobSet and LeaderWorkerSet, and run gangs with them, or only the tests that match ONLY
 	@$(BIN)/python -m testkit.neighbours.binaries
-	@unshare --map-root-user --net sh -ec 'ip link set lo up; $(BIN)/pytest -q -n 2 -k "$(ONLY)" tests/cluster/test_kueue_and_karpenter.py'
+	@unshare --map-root-user --net sh -ec 'ip link set lo up; $(BIN)/pytest -q -n 2 -k "$(ONLY)" tests/cluster/test_kueue_and_karpenter.py tests/cluster/test_operators.py'
 
 # The batches mostly wait, so each gets a worker, however many cores there are.
 .PHONY: test-upstream
@@ -296,7 +327,7 @@ soak-random: venv ## The unit and property tests at full size, with a new seed
 	@$(NEW_SEED) $(BIN)/pytest -q -n auto -m "not (cluster or programs)" tests/unit tests/property
 
 .PHONY: mutants
-mutants: venv ## Run the state machine against every defect in testkit/mutants, or those in ONLY; it must find each
+mutants: venv ## Plant every defect in testkit/mutants, or those in ONLY; a state machine or a test must find each
 	@$(BIN)/python -m testkit.mutants $(ONLY)
 
 .PHONY: soak-leader
@@ -347,6 +378,10 @@ test-newest: venv ## The first case of each unit test on the newest of them
 .PHONY: bench
 bench: venv ## Measure, and print the table with goals
 	@$(BIN)/python -m benchmarks
+
+.PHONY: bench-headline
+bench-headline: apiserver ## Time the RPCs, and race kube-scheduler three times, on a lived-in cluster of 1,000 Nodes
+	@$(BIN)/python -m benchmarks.lived_in.headline
 
 .PHONY: bench-lived-in
 bench-lived-in: apiserver ## Compare Berth with kube-scheduler on lived-in clusters, and look for cliffs

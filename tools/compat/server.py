@@ -36,8 +36,8 @@ def surface() -> Surface:
 
 def _metrics(text: str) -> Iterator[tuple[str, str]]:
     for family in text_string_to_metric_families(text):
-        if family.name.endswith("_created"):
-            continue  # prometheus_client adds these
+        if family.name.endswith("_created") or family.name.startswith("process_"):
+            continue  # prometheus_client adds these, the latter only on Linux
         path = f"metric {family.name}{'_total' if family.type == 'counter' else ''}"
         yield path, family.type
         for sample in family.samples:

@@ -1,0 +1,30 @@
+# This workflow passes actionlint, but has not run yet. All steps of CI are in .ci/run.
+name: ci
+on:
+  push:
+    branches: [main]
+  pull_request:
+permissions:
+  contents: read
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    # The test node needs root on Debian, namespaces and cgroups. buildah cannot keep its layers on an overlay.
+    container:
+      image: golang:1.27-bookworm
+      options: --privileged --init --volume /var/lib/containers
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0  # the tests of compatibility read the released commits
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Install Python 3.11 and a newer one
+        run: |
+          apt-get update -qq
+          apt-get install -y -qq python3.11-venv
+          micromamba create -qy --prefix /opt/python --override-channels --channel conda-forge python=3.13
+          ln -s /opt/python/bin/python3.13 /usr/local/bin
+      - run: git config --global --add safe.directory "$PWD"
+      - run: .ci/run
