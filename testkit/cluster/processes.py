@@ -53,13 +53,13 @@ class Process:
 
     def __init__(self, command: list[str], log: Path) -> None:
         self._command = command
-        self._log = log
+        self.log = log
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
         """Start the process without waiting. Call on the main thread: it dies with the thread that started it."""
         assert self._process is None
-        with self._log.open("ab") as output:
+        with self.log.open("ab") as output:
             self._process = subprocess.Popen(
                 [sys.executable, "-Sc", _LAUNCHER, *self._command], stdout=output, stderr=output
             )
@@ -82,7 +82,7 @@ class Process:
         while not ready():
             ended = self._process is None or self._process.poll() is not None
             if ended or time.monotonic() > deadline:
-                tail = self._log.read_text(errors="replace")[-2000:]
+                tail = self.log.read_text(errors="replace")[-2000:]
                 raise RuntimeError(f"{Path(self._command[0]).name} {'ended' if ended else 'is not ready'}: {tail}")
             time.sleep(0.05)
 

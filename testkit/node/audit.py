@@ -4,6 +4,7 @@ This evidence does not depend on Berth's own logs or metrics.
 """
 
 import json
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
@@ -12,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 _WRITTEN: Final = frozenset({HTTPStatus.OK, HTTPStatus.CREATED})
+_AUTHENTICATION_ERROR: Final = re.compile(r'"Unable to authenticate the request" err="(.*)"')
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,11 +28,6 @@ class Request:
     at: float
     body: dict[str, Any]
     is_dry_run: bool = False
-
-    @property
-    def refused(self) -> bool:
-        """Whether it failed authentication or authorization."""
-        return self.code in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}
 
     @property
     def tries_to_bind(self) -> bool:
@@ -60,8 +57,9 @@ class Handover:
 class AuditLog:
     """The audit log of a running API server. It omits the administrator's requests."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, server_log: Path) -> None:
         self._path = path
+        self._server_log = server_log
         self._offset = 0
         self._requests: list[Request] = []
 
@@ -74,6 +72,22 @@ class AuditLog:
         self._offset += sum(len(line) + 1 for line in lines)
         self._requests += (_request(event) for event in map(json.loads, lines) if "objectRef" in event)
         return sorted(self._requests, key=lambda each: each.at)
+
+    def refusals(self) -> list[str]:
+        """Describe each request that failed authentication or authorization.
+
+        The API server also records a 401 if the client hangs up while its token is checked, as a replica does at a
+        deadline or at its exit. The audit events are the same, and only the server's own log has the cause.
+        """
+        requests = self.requests()
+        forbidden = [each for each in requests if each.code == HTTPStatus.FORBIDDEN]
+        unauthorized = [each for each in requests if each.code == HTTPStatus.UNAUTHORIZED]
+        # The server logs the cause before it writes the event, so this order of reading misses none.
+        causes = _AUTHENTICATION_ERROR.findall(self._server_log.read_text(errors="replace"))
+        rejections = [cause for cause in causes if "context canceled" not in cause]
+        if not rejections and len(unauthorized) <= len(causes):
+            unauthorized = []
+        return [f"{each.code} for {each.right} by {each.user or rejections}" for each in forbidden + unauthorized]
 
 
 def is_one_bind(codes: Sequence[int]) -> bool:

@@ -139,7 +139,7 @@ async def prepared(cluster: Cluster) -> AsyncIterator[Release]:
         observer.knows(*pods)
         await sh(f"kubectl wait --for=condition=Ready pods --all --all-namespaces --timeout={PATIENCE}s")
         async with beating(api, pods, _heartbeat):
-            yield Release(cluster, api, observer, AuditLog(cluster.folder / AUDIT_LOG))
+            yield Release(cluster, api, observer, AuditLog(cluster.folder / AUDIT_LOG, cluster.apiserver.log))
 
 
 def _runtime_pod(namespace: str, name: str, runs: int) -> JSON:

@@ -370,8 +370,8 @@ async def test_nothing_was_bound_twice(release: Release) -> None:
 
 async def test_the_roles_are_exactly_what_was_used(release: Release) -> None:
     """Nothing was refused, and the verbs in the audit log equal the rendered rules, for scheduler and reader."""
+    assert not (refusals := release.audit.refusals()), "\n".join(refusals)
     requests = release.audit.requests()
-    assert [each for each in requests if each.refused] == []
     # Doctor sends this review, which every user is allowed to do.
     own_rights = ("authorization.k8s.io", "selfsubjectaccessreviews", "create")
     for namespace, name, account in (("berth", "berth", "berth"), ("default", "planner", "planner-berth")):
