@@ -1,4 +1,7 @@
-"""Installs pinned packages of conda-forge into the cache, with micromamba."""
+"""Installs pinned packages of conda-forge into the cache, with micromamba.
+
+`python -m testkit.conda PACKAGE...` prints the folder of their programs. It runs without the virtual environment.
+"""
 
 import shutil
 import subprocess
@@ -36,3 +39,11 @@ def install(packages: Sequence[str], alternative: str) -> None:
 
 def _prefix(packages: Sequence[str]) -> Path:
     return folder_for("conda", " ".join(packages).encode())
+
+
+if __name__ == "__main__":
+    try:
+        install(sys.argv[1:], "use programs of your own")
+    except UnavailableError as error:
+        sys.exit(str(error))
+    print(find(sys.argv[1:]))
