@@ -30,7 +30,7 @@ _GLOBAL: Final = (
     "--as-group",
 )
 PLUGIN: Final = "kubectl berth"
-_YOUNG: Final = 100_000
+_YOUNG: Final = 200_000
 """The allocation threshold of the garbage collector. It is high enough that imports trigger no collection."""
 
 
