@@ -20,10 +20,10 @@ jobs:
           fetch-depth: 0  # the tests of compatibility read the released commits
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
-      - name: Install Python 3.11 and a newer one
+      - name: Install a Python that starts CI, and one newer than 3.11
         run: |
           apt-get update -qq
-          apt-get install -y -qq python3.11-venv
+          apt-get install -y -qq python3
           micromamba create -qy --prefix /opt/python --override-channels --channel conda-forge python=3.13
           ln -s /opt/python/bin/python3.13 /usr/local/bin
       - run: git config --global --add safe.directory "$PWD"
