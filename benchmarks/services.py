@@ -15,7 +15,7 @@ from berth_server.kube.writer import StatusWriter
 from berth_server.objects.clock import SystemClock
 from berth_server.objects.timestamps import micros
 from berth_server.placement.context.parts import Dependencies
-from berth_server.placement.context.reader import Replica
+from berth_server.placement.context.replica import Replica
 from berth_server.placement.service import PlacementService
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)

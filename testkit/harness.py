@@ -36,7 +36,7 @@ from berth_server.objects.timestamps import instant
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import NoTracer, Tracer
 from berth_server.placement.context.parts import Dependencies
-from berth_server.placement.context.reader import Replica
+from berth_server.placement.context.replica import Replica
 from berth_server.placement.service import PlacementService
 from berth_server.state.reservations import Reservation
 from testkit.builders import KINDS, NOW

@@ -20,6 +20,7 @@ _FAILED_ASSERTION: Final = re.compile(
 )
 _PYTEST: Final = ("pytest", "-x", "-vv", "--tb=no", "-p", "no:cacheprovider", "-m", "not slow")
 _TESTS: Final = {
+    "deposed": "tests/unit/app/test_deposed_leader.py",
     "forecasts": "tests/unit/inspection/simulate/test_forecasts.py",
     "forwarding": "tests/unit/rpc/test_forwarding.py",
     "reports": "tests/unit/inspection/reports",

@@ -11,7 +11,8 @@ from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.placement.context.ingest import Ingest
-from berth_server.placement.context.reader import Reader, Replica
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.replica import Replica
 from berth_server.state.cluster import ClusterState
 from testkit.builders import KINDS
 from testkit.fakes.clock import FakeClock

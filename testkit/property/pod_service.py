@@ -15,7 +15,8 @@ from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.messages import PHRASES
 from berth_server.placement.context.ingest import Ingest
-from berth_server.placement.context.reader import Reader, Replica
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.replica import Replica
 from berth_server.placement.cycle.reads import filter_candidates, score_candidates
 from berth_server.state.cluster import ClusterState
 from testkit.fakes.clock import FakeClock

@@ -16,7 +16,7 @@ from berth_server.kube.election.elector import Elector
 from berth_server.objects.clock import Clock
 from berth_server.objects.followed import Role
 from berth_server.observability.logging import Log
-from berth_server.placement.context.reader import Replica
+from berth_server.placement.context.replica import Replica
 from berth_server.placement.service import PlacementService
 from berth_server.state.reservations import State
 
@@ -58,6 +58,11 @@ class Candidacy:
         self._log = log
         self._leads = asyncio.Event()
 
+    @property
+    def is_deposed(self) -> bool:
+        """Whether this replica has held the Lease and lost it."""
+        return self._elector.election.state is LeaderState.LOST
+
     def publish_extender(self, url: str) -> None:
         """Set the URL to which the other replicas redirect the extender's calls while this one leads."""
         self._elector.extender = url
@@ -77,6 +82,7 @@ class Candidacy:
         `address` is where clients reach this replica, or empty if they cannot.
         """
         self._elector.address = address
+        self._replica.has_lease = self._elector.leads
         promoting = asyncio.create_task(self._promote(service, lead), name="promotion")
         electing = asyncio.create_task(self._elector.run(self._changed), name="elector")
         try:

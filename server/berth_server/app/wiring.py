@@ -55,7 +55,7 @@ from berth_server.observability.metrics import Metrics
 from berth_server.observability.outage_log import OutageLog
 from berth_server.observability.tracing import NoTracer, OtelTracer, Tracer, TracingError, otlp_tracer
 from berth_server.placement.context.parts import Dependencies
-from berth_server.placement.context.reader import Replica
+from berth_server.placement.context.replica import Replica
 from berth_server.placement.service import PlacementService
 
 if TYPE_CHECKING:

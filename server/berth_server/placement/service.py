@@ -1,11 +1,12 @@
 """Joins the packages of the scheduler, and implements `ports.Service` with them."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 
 from typing_extensions import override
 
 from berth_server.api import results
-from berth_server.api.errors import PlacementError
+from berth_server.api.errors import KEPT, PlacementError
 from berth_server.api.group_results import BindGroupResult, PlanGroupResult, ReserveGroupResult
 from berth_server.api.ports import LEASE_SECONDS, Service
 from berth_server.api.requests import (
@@ -140,21 +141,21 @@ class PlacementService(Service):
 
     @override
     async def plan(self, request: PlanRequest) -> results.PlanResult:
-        self._begin(writes=not request.dry_run)
-        plan = await self._planner.plan(request)
-        self.callers.answers.planned(request, plan)
-        return plan
+        with self._as_leader(writes=not request.dry_run):
+            plan = await self._planner.plan(request)
+            self.callers.answers.planned(request, plan)
+            return plan
 
     @override
     async def plan_batch(
         self, batch: Sequence[PlanRequest | results.Failure], *, independent: bool = False
     ) -> Sequence[results.PlanResult | results.Failure]:
-        self._begin(writes=any(isinstance(request, PlanRequest) and not request.dry_run for request in batch))
-        plans = await self._planner.plan_batch(batch, independent=independent)
-        for request, plan in zip(batch, plans, strict=True):
-            if isinstance(request, PlanRequest) and not isinstance(plan, results.Failure):
-                self.callers.answers.planned(request, plan)
-        return plans
+        with self._as_leader(writes=any(isinstance(request, PlanRequest) and not request.dry_run for request in batch)):
+            plans = await self._planner.plan_batch(batch, independent=independent)
+            for request, plan in zip(batch, plans, strict=True):
+                if isinstance(request, PlanRequest) and not isinstance(plan, results.Failure):
+                    self.callers.answers.planned(request, plan)
+            return plans
 
     @override
     async def plan_group(self, request: PlanGroupRequest) -> PlanGroupResult:
@@ -163,53 +164,57 @@ class PlacementService(Service):
     @override
     async def reserve_group(self, request: ReserveGroupRequest) -> ReserveGroupResult:
         await self.groups.placer.wait_for_members(request)
-        self._begin()
-        result = await self.groups.placer.reserve(request)
-        self.callers.answers.planned_group(request, result.plan)
-        return result
+        with self._as_leader():
+            result = await self.groups.placer.reserve(request)
+            self.callers.answers.planned_group(request, result.plan)
+            return result
 
     @override
     async def bind_group(self, request: BindGroupRequest) -> BindGroupResult:
         self._begin()
         try:
-            return self.callers.answers.unless_lost(request, await self.binding.group_binder.bind(request))
+            result = self.callers.answers.unless_lost(request, await self.binding.group_binder.bind(request))
         except PlacementError as error:
+            self.reader.require_leader()
             raise self.callers.answers.explained(error, request) from None
+        if any(_is_lost(member.result) for member in result.members):
+            self.reader.require_leader()
+        return result
 
     @override
     async def release_group(self, request: ReleaseGroupRequest) -> int:
-        self._begin()
-        return await self.groups.holds.release(request)
+        with self._as_leader():
+            return await self.groups.holds.release(request)
 
     @override
     async def reserve(self, request: ReserveRequest) -> results.ReserveResult:
-        self._begin()
-        return await self.cycle.reserver.reserve(request)
+        with self._as_leader():
+            return await self.cycle.reserver.reserve(request)
 
     @override
     async def renew(self, request: RenewRequest) -> results.ReservationInfo:
-        self._begin()
-        return await self.callers.renewer.renew(request)
+        with self._as_leader():
+            return await self.callers.renewer.renew(request)
 
     @override
     async def renew_batch(self, request: RenewBatchRequest) -> Mapping[str, results.Failure]:
-        self._begin()
-        return await self.callers.renewer.renew_batch(request)
+        with self._as_leader():
+            return await self.callers.renewer.renew_batch(request)
 
     @override
     async def wait_for_reservation(self, request: WaitRequest) -> results.WaitResult:
-        self._begin()
-        return await self.callers.line.wait(request)
+        with self._as_leader():
+            return await self.callers.line.wait(request)
 
     @override
     async def transfer(self, request: TransferRequest) -> results.ReservationInfo:
-        self._begin()
-        return await self.callers.transfers.transfer(request)
+        with self._as_leader():
+            return await self.callers.transfers.transfer(request)
 
     @override
     async def release(self, request: ReleaseRequest) -> bool:
-        self._begin()
-        return await self.cycle.reserver.release(request)
+        with self._as_leader():
+            return await self.cycle.reserver.release(request)
 
     @override
     async def bind(self, request: BindRequest) -> results.BindResult:
@@ -217,6 +222,7 @@ class PlacementService(Service):
         try:
             return await self.binding.binder.bind(request)
         except PlacementError as error:
+            self.reader.require_leader()
             reservation_id = request.what if isinstance(request.what, str) else ""
             raise self.callers.losses.explained(error, reservation_id, request.owner) from None
 
@@ -227,8 +233,8 @@ class PlacementService(Service):
 
     @override
     async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
-        self._begin()
-        return await self.queueing.work.pop(max_items=max_items, wait=wait, lease=lease)
+        with self._as_leader():
+            return await self.queueing.work.pop(max_items=max_items, wait=wait, lease=lease)
 
     @override
     async def done(self, attempt_id: str) -> None:
@@ -239,8 +245,26 @@ class PlacementService(Service):
     def abandon(self, attempt_ids: Sequence[str]) -> None:
         self.queueing.work.abandon(attempt_ids)
 
+    @contextmanager
+    def _as_leader(self, *, writes: bool = True) -> Iterator[None]:
+        """Require leadership at both ends of a call. After a freeze, only the successor can grant or end a hold.
+
+        Binds check only before they report a failure, because what was written is true whoever leads.
+        """
+        self._begin(writes=writes)
+        try:
+            yield
+        except PlacementError:
+            self.reader.require_leader()
+            raise
+        self.reader.require_leader()
+
     def _begin(self, *, writes: bool = True) -> None:
         """Require leadership. If the call may write, run due timers first, so that it relies on nothing expired."""
         self.reader.require_leader()
         if writes:
             self.run_due_timers()
+
+
+def _is_lost(member: results.BindResult | results.Failure) -> bool:
+    return isinstance(member, results.Failure) and KEPT not in member.metadata

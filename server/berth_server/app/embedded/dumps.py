@@ -37,7 +37,7 @@ from berth_server.objects.timestamps import instant
 from berth_server.observability.host_log import StdlibLog
 from berth_server.observability.logging import Log
 from berth_server.placement.context.parts import Dependencies
-from berth_server.placement.context.reader import Replica
+from berth_server.placement.context.replica import Replica
 from berth_server.placement.service import PlacementService
 
 _REDACTED: Final = "Redaction (the dump hides labels, templates, quotas, LimitRanges, PriorityClasses, RuntimeClasses)"

@@ -96,8 +96,15 @@ class Elector:
             finally:
                 self._pause.cancel()
 
+    def leads(self) -> bool:
+        """Whether this replica holds the Lease at this moment. If it has missed its renew deadline, `run` returns."""
+        self.election.passes(self._clock.monotonic())
+        if self.election.state is LeaderState.LOST:
+            self.renew_now()
+        return self.election.state is LeaderState.LEADING
+
     def renew_now(self) -> None:
-        """End the pause before the next renewal, because writes want more time."""
+        """End the pause before the next step, such as when writes want more time."""
         if self._pause is not None:
             self._pause.cancel()
 

@@ -18,7 +18,8 @@ from berth_server.placement.context.attempts import Attempt, Attempts
 from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.notifier import Notifier
-from berth_server.placement.context.reader import Reader, Replica
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.replica import Replica
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
 from berth_server.queue.backoff import Jitter

@@ -6,7 +6,7 @@ against its pool. The driver and all other callers start cycles with `Reader.new
 
 from collections.abc import Callable, Hashable, Mapping
 from copy import copy
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 from berth_server.api import results
@@ -37,30 +37,13 @@ from berth_server.objects.resources import Resource
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.ingest import CONFIRM_SECONDS, Ingest
+from berth_server.placement.context.replica import Replica
 from berth_server.placement.context.waiters import Waiters
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 
 DEFAULT_WAIT_SECONDS: Final = 30.0
 ANSWER_SECONDS: Final = 0.1
-
-
-@dataclass(slots=True)
-class Replica:
-    """This process and its role. Only leader election changes it."""
-
-    instance: str
-    leader: bool = True
-    elects: bool = False
-    """Whether this replica takes part in leader election or observes it."""
-    other: bool = False
-    """Whether another replica is known to be the leader."""
-    address: str = ""
-    """The address of that leader, if it advertises one."""
-    extender: str = ""
-    """The URL of that leader's HTTP extender, if it has one."""
-    tls_name: str = ""
-    """A name in that leader's certificate, if it has one."""
 
 
 class Reader:
@@ -216,7 +199,7 @@ class Reader:
     def require_leader(self) -> None:
         """Unless this replica is the leader, raise PlacementError NOT_LEADER, or NO_LEADER if none is known."""
         if not self.replica.leader:
-            raise _not_leader(self.replica)
+            raise self.replica.not_leader()
 
     def engine(self, profile: str, kind: str) -> Engine:
         """Return a profile's engine for one kind of item. With an empty name, each item gets its own profile.
@@ -351,18 +334,3 @@ class Reader:
                 f"the view is {age:.1f} s old and read.max_view_age is {read.max_view_age:.1f} s: try again later.",
                 metadata={"age_seconds": f"{age:.3f}"},
             )
-
-
-def _not_leader(replica: Replica) -> PlacementError:
-    if replica.elects and not replica.other:
-        return PlacementError(
-            Reason.NO_LEADER, "there is no leader at the moment: try again shortly. Filter and Score still work."
-        )
-    leader = f"the leader at {replica.address}" if replica.address else "the leader"
-    known = {"leader_address": replica.address, "leader_tls_name": replica.tls_name}
-    return PlacementError(
-        Reason.NOT_LEADER,
-        f"this replica is not the leader: call {leader}, or call Filter or Score with"
-        " read.consistency CONSISTENCY_ANY.",
-        metadata={key: value for key, value in known.items() if value},
-    )

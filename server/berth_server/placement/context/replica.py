@@ -1,0 +1,51 @@
+"""The role of this process, and what it knows of the leader."""
+
+from collections.abc import Callable
+
+from berth_server.api.errors import PlacementError, Reason
+
+
+class Replica:
+    """This process and its role. Only leader election changes it."""
+
+    has_lease: Callable[[], bool]
+    """Asks the election. Once it says no to a leader, it never says yes again."""
+
+    def __init__(self, instance: str, *, leader: bool = True, elects: bool = False) -> None:
+        self.instance = instance
+        self._is_promoted = leader
+        self.has_lease = lambda: True
+        self.elects = elects
+        """Whether this replica takes part in leader election or observes it."""
+        self.other = False
+        """Whether another replica is known to be the leader."""
+        self.address = ""
+        """The address of that leader, if it advertises one."""
+        self.extender = ""
+        """The URL of that leader's HTTP extender, if it has one."""
+        self.tls_name = ""
+        """A name in that leader's certificate, if it has one."""
+
+    @property
+    def leader(self) -> bool:
+        """Whether this replica leads now. A process that was frozen can get calls before its election runs again."""
+        return self._is_promoted and self.has_lease()
+
+    @leader.setter
+    def leader(self, is_promoted: bool) -> None:
+        self._is_promoted = is_promoted
+
+    def not_leader(self) -> PlacementError:
+        """Return the error for a call that needs the leader: NOT_LEADER, or NO_LEADER if none is known."""
+        if self.elects and not self.other:
+            return PlacementError(
+                Reason.NO_LEADER, "there is no leader at the moment: try again shortly. Filter and Score still work."
+            )
+        leader = f"the leader at {self.address}" if self.address else "the leader"
+        known = {"leader_address": self.address, "leader_tls_name": self.tls_name}
+        return PlacementError(
+            Reason.NOT_LEADER,
+            f"this replica is not the leader: call {leader}, or call Filter or Score with"
+            " read.consistency CONSISTENCY_ANY.",
+            metadata={key: value for key, value in known.items() if value},
+        )
