@@ -7,10 +7,14 @@ from pathlib import Path
 
 import pytest
 
+import berth
+from berth.errors import UnavailableError
+from berth_server.app.serve import GRACE_SECONDS
 from berth_server.config.file import Config
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
 from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.objects.item import PLACED_BY
 from berth_server.placement.binding import pre_bind
 from testkit.cluster.api import admin
 from testkit.cluster.berth import serving
@@ -19,6 +23,7 @@ from testkit.cluster.gangs import create_group
 from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.processes import running
 from testkit.cluster.realistic.objects import Objects, eventually
+from testkit.cluster.replicas import start
 from testkit.group_objects import member_pod
 from testkit.pods import OURS, class_json, node_json, pod_json
 from testkit.volumes import CLAIM, SELECTED_NODE, VOLUME, mounts, provisioned, waiting_claim
@@ -194,3 +199,35 @@ async def test_a_gang_with_a_volume_that_never_comes_has_no_member_bound(cluster
             await eventually("the time-out of the gang", timed_out)
             stuck.clear()
             await eventually("the whole gang", lambda: bound(objects, 3))
+
+
+async def test_a_bind_that_waits_for_a_volume_ends_when_its_leader_is_deposed(cluster, objects, tmp_path):
+    """Its caller must reach the successor within its term, and so cannot wait for the grace of a shutdown."""
+    pod = pod_json("mine", labels={PLACED_BY: "me"}, volumes=mounts("data"))
+    for each in (node_json(), class_json("dynamic"), waiting_claim("data", storage_class="dynamic"), pod):
+        await objects.create(new(each))
+    uid = (await objects.listed("Pod"))[0]["metadata"]["uid"]
+    config = tmp_path / "berth.json"
+    kinds = {"run": {"mode": "off"}, "pod": {"mode": "schedule", "schedulerNames": [OURS]}}
+    config.write_text(json.dumps({"kinds": kinds}))
+    lease = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"namespace": "default", "name": "l"}}
+
+    async def is_provisioning():
+        return essence((await objects.listed(CLAIM))[0])[0].get(SELECTED_NODE)
+
+    leader = await start(cluster, "--config", str(config), "--lease-namespace", "default", "--lease-name", "l")
+    try:
+        await leader.until_serving()
+        await leader.until("leading")
+        async with berth.Client(leader.process.listen[0], deadline=GRACE_SECONDS - 1) as client:
+            client.waits_for_leader = False
+            plan = await client.plan(berth.pod("mine", namespace="default", uid=uid))
+            binding = asyncio.create_task(client.bind(plan.reserved))
+            await eventually("the claim's Node", is_provisioning)
+            await objects.discover(lease["apiVersion"])
+            await objects.patch(lease, {"spec": {"holderIdentity": "successor"}})
+            with pytest.raises(UnavailableError):
+                await binding
+        assert await leader.exit_code() == 1
+    finally:
+        await leader.close()

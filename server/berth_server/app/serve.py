@@ -45,7 +45,8 @@ from berth_server.rpc.tls import Certificates, ListenerTlsError
 
 GRACE_SECONDS: Final = 25.0
 """How long shutdown waits for gRPC calls. It is shorter than a Pod's default termination grace period of 30 s."""
-EXTENDER_GRACE_SECONDS: Final = 3.0
+SHORT_GRACE_SECONDS: Final = 3.0
+"""For the extender's calls, and for those of a deposed leader, whose callers must reach its successor in time."""
 OPEN_FILES: Final = 65_536
 
 
@@ -185,7 +186,8 @@ async def _run_until(
     await stopping.wait()
     log.info("stopping")
     await _cancel(ended_first)
-    closing = asyncio.create_task(_close(server))
+    is_deposed = candidacy is not None and candidacy.is_deposed
+    closing = asyncio.create_task(_close(server, SHORT_GRACE_SECONDS if is_deposed else GRACE_SECONDS))
     if driver is not None:
         await driver.settle()
     service.writes.reconciler.stop()
@@ -194,7 +196,7 @@ async def _run_until(
     await closing
     await service.callers.records.hand_over()
     if extension is not None:
-        await extension.server.stop(EXTENDER_GRACE_SECONDS)
+        await extension.server.stop(SHORT_GRACE_SECONDS)
     await _cancel(background)
     await service.stop()
     if candidacy is not None:
@@ -219,9 +221,9 @@ def _address(settings: Settings, server: RpcServer) -> str:
     return str(next(reachable, ""))
 
 
-async def _close(server: RpcServer) -> None:
+async def _close(server: RpcServer, grace: float) -> None:
     await server.drain()
-    await server.stop(GRACE_SECONDS)
+    await server.stop(grace)
 
 
 async def _done_before(stopping: asyncio.Event, work: Coroutine[Any, Any, None]) -> bool:
