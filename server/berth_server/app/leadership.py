@@ -61,7 +61,7 @@ class Candidacy:
     @property
     def is_deposed(self) -> bool:
         """Whether this replica has held the Lease and lost it."""
-        return self._elector.election.state is LeaderState.LOST
+        return not self._elector.leads() and self._elector.election.state is LeaderState.LOST
 
     def publish_extender(self, url: str) -> None:
         """Set the URL to which the other replicas redirect the extender's calls while this one leads."""
@@ -126,6 +126,8 @@ class Candidacy:
                     # The previous leader may also have written claims, if it could list them.
                     optional[kind] = asyncio.create_task(self._catch_up(service, kind), name=f"catch up {kind}")
             await asyncio.gather(*required, service.ingest.wait_for_optional(optional))
+        if not self._replica.has_lease():
+            return  # it lapsed while the watches caught up
         self._replica.leader = True
         service.callers.take_over()
         self._log.info("leading", after_seconds=round(self._clock.monotonic() - began, 3))

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing_extensions import override
 
 from berth_server.api import results
-from berth_server.api.errors import KEPT, PlacementError
+from berth_server.api.errors import PlacementError
 from berth_server.api.group_results import BindGroupResult, PlanGroupResult, ReserveGroupResult
 from berth_server.api.ports import LEASE_SECONDS, Service
 from berth_server.api.requests import (
@@ -177,9 +177,7 @@ class PlacementService(Service):
         except PlacementError as error:
             self.reader.require_leader()
             raise self.callers.answers.explained(error, request) from None
-        if any(_is_lost(member.result) for member in result.members):
-            self.reader.require_leader()
-        return result
+        return result if self.reader.replica.leader else self.callers.answers.only_written(result)
 
     @override
     async def release_group(self, request: ReleaseGroupRequest) -> int:
@@ -264,7 +262,3 @@ class PlacementService(Service):
         self.reader.require_leader()
         if writes:
             self.run_due_timers()
-
-
-def _is_lost(member: results.BindResult | results.Failure) -> bool:
-    return isinstance(member, results.Failure) and KEPT not in member.metadata

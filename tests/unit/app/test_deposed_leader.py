@@ -8,7 +8,9 @@ import pytest
 
 from berth_server.api.errors import Reason
 from berth_server.api.paging import ListQuery
+from berth_server.api.ports import FencedError
 from berth_server.api.requests import (
+    BindGroupRequest,
     Consistency,
     PlanRequest,
     ReadOptions,
@@ -73,10 +75,19 @@ async def elected(caller):
     await rest()
     assert replica.leader
     try:
-        yield h, SimpleNamespace(freeze=since_boot.advance, election=election)
+        yield h, SimpleNamespace(freeze=since_boot.advance, election=election, candidacy=candidacy)
     finally:
         election.cancel()
         await asyncio.gather(election, return_exceptions=True)
+
+
+async def under_way(h, call):
+    """Start a call, and return its task once it waits. Its writes wait for `answer_writes`."""
+    h.store.held = True
+    task = asyncio.create_task(call)
+    await h.rest()
+    assert not task.done()
+    return task
 
 
 async def answer_writes(h):
@@ -96,6 +107,7 @@ async def test_a_short_freeze_changes_no_answer(name):
     async with elected(caller := kind()) as (h, process):
         process.freeze(DEADLINE - 0.1)
         await call(h, caller)
+        await rest()
         assert not process.election.done()
 
 
@@ -131,28 +143,75 @@ async def test_only_the_leader_says_that_a_hold_is_lost(name, seconds, want):
         assert error.metadata.get("cause", error.reason) == want
 
 
-async def test_only_the_leader_says_that_a_member_has_failed():
+async def test_a_gang_that_is_bound_in_part_is_left_to_the_successor():
     async with elected(caller := Gang()) as (h, process):
-        h.store.held = True
-        binding = asyncio.create_task(caller.bind(h))
-        await h.rest()
+        binding = await under_way(h, h.service.bind_group(BindGroupRequest(caller.group, ME)))
         process.freeze(DEADLINE)
         await h.delete("Pod", "peer")
         await answer_writes(h)
-        assert (await error_of(binding)).reason is Reason.NO_LEADER
+        mine, peer = (member.result for member in (await binding).members)
+        assert (mine.candidate.name, peer.reason, peer.metadata) == ("n1", Reason.NO_LEADER, {"kept": "true"})
+
+
+@pytest.mark.parametrize("name", BINDS)
+async def test_a_bind_that_wrote_nothing_promises_no_reservation(name):
+    kind, call = CALLS[name]
+    async with elected(caller := kind()) as (h, process):
+        binding = await under_way(h, call(h, caller))
+        process.freeze(DEADLINE)
+        h.store.admit = lambda *_: FencedError("nothing was written")
+        for write in [write for write in h.store.writes if write.target]:
+            h.store.refuse(write, FencedError("nothing was written"))
+        await answer_writes(h)
+        error = await error_of(binding)
+        assert (error.reason, error.metadata, node_of(h, "mine")) == (Reason.NO_LEADER, {}, "")
+
+
+async def test_a_hold_that_ends_while_its_gang_is_stored_has_no_cause():
+    async with elected(caller := Gang()) as (h, process):
+        binding = await under_way(h, caller.bind(h))
+        process.freeze(DEADLINE)
+        h.put(pod_json("theirs", cpu="4", on="n1"))
+        h.pump()
+        await answer_writes(h)
+        error = await error_of(binding)
+        assert (error.reason, error.metadata) == (Reason.NO_LEADER, {})
+
+
+async def test_a_caller_in_line_is_sent_to_the_successor():
+    async with elected(OnePod()) as (h, process):
+        waiting = await under_way(h, h.service.wait_for_reservation(WaitRequest(named("next"), OTHER, 1)))
+        process.freeze(DEADLINE)
+        await h.advance(1)
+        assert (await error_of(waiting)).reason is Reason.NO_LEADER
 
 
 @pytest.mark.parametrize("name", BINDS)
 async def test_a_bind_that_was_written_is_still_reported(name):
     kind, call = CALLS[name]
     async with elected(caller := kind()) as (h, process):
-        h.store.held = True
-        binding = asyncio.create_task(call(h, caller))
-        await h.rest()
+        binding = await under_way(h, call(h, caller))
         process.freeze(DEADLINE)
         await answer_writes(h)
         await binding
         assert node_of(h, "mine") == "n1"
+
+
+async def test_a_lease_that_lapses_during_the_promotion_leads_nowhere():
+    h, lease, timers, since_boot = await holding(OnePod()), FakeLease(), FakeClock(), FakeClock()
+    h.service.reader.replica.leader, led = False, []
+
+    async def newest(_kind):
+        since_boot.advance(DEADLINE)
+        return 0
+
+    async def lead():
+        led.append(True)
+
+    elector = Elector(lease.way(timers.sleep), Election("me"), since_boot, NullLog(), sleep=timers.sleep)
+    async with asyncio.timeout(30):
+        await Candidacy(elector, h.service.reader.replica, newest, since_boot, NullLog()).run(h.service, "me:1", lead)
+    assert (lease.record.holder, led) == ("me", [])
 
 
 async def test_a_read_from_any_replica_says_that_it_is_not_the_leaders():
@@ -160,3 +219,10 @@ async def test_a_read_from_any_replica_says_that_it_is_not_the_leaders():
         process.freeze(DEADLINE)
         answer = await h.service.score(ScoreRequest(named("next"), ReadOptions(consistency=Consistency.ANY)))
         assert (answer.snapshot.leader, answer.snapshot.reservations_included) == (False, False)
+
+
+@pytest.mark.parametrize(("seconds", "want"), [(0, False), (DEADLINE, True)], ids=["leads", "deposed"])
+async def test_a_shutdown_knows_of_the_freeze(seconds, want):
+    async with elected(OnePod()) as (_, process):
+        process.freeze(seconds)
+        assert process.candidacy.is_deposed is want

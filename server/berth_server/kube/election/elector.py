@@ -141,6 +141,8 @@ class Elector:
     async def _step(self) -> float:
         """Read or write the Lease as needed, and return the seconds until the next step."""
         election = self.election
+        if election.state is LeaderState.LOST:
+            return 0.0
         try:
             if election.state is LeaderState.WAITING or not self._looked:
                 election.sees(await self._in_time(self._lease.read), self._clock.monotonic())

@@ -1,8 +1,8 @@
 """Completes the calls that callers share with the driver: adds the causes of losses, and writes their items' status."""
 
 from berth_server.api import results
-from berth_server.api.errors import PlacementError
-from berth_server.api.group_results import BindGroupResult, GroupOutcome, PlanGroupResult
+from berth_server.api.errors import KEPT, PlacementError
+from berth_server.api.group_results import BindGroupResult, GroupOutcome, MemberBound, PlanGroupResult
 from berth_server.api.requests import (
     BindGroupRequest,
     ExistingItem,
@@ -41,6 +41,19 @@ class CallerAnswers:
             ):
                 raise nothing_held(request)
         return result
+
+    def only_written(self, result: BindGroupResult) -> BindGroupResult:
+        """Return what a deposed leader may say: which members are bound. For the others, the caller must ask again."""
+        refusal = self._reader.replica.not_leader()
+        if all(isinstance(member.result, results.Failure) for member in result.members):
+            raise refusal
+        again = results.Failure(refusal.reason, refusal.message, {KEPT: "true"})
+        return BindGroupResult(
+            [
+                MemberBound(member.item, again) if isinstance(member.result, results.Failure) else member
+                for member in result.members
+            ]
+        )
 
     def explained(self, error: PlacementError, request: BindGroupRequest) -> PlacementError:
         """Return the error of a BindGroup, with the cause if the hold has ended."""

@@ -134,6 +134,22 @@ async def test_lost_answers_are_no_lost_leadership() -> None:
     await first.kill()
 
 
+async def test_a_suspended_leader_gives_up_without_another_request():
+    timers, since_boot = FakeClock(), FakeClock()
+    way = FakeLease().way(timers.sleep)
+    elector = Elector(way, Election("a"), since_boot, NullLog(), sleep=timers.sleep)
+    running = asyncio.create_task(elector.run())
+    await rest()
+    way.refusing = True
+    await timers.run_for(3)  # after a failure, the next step would read the Lease
+    way.refusing, way.there = False, 3600.0
+    assert elector.leads()
+    since_boot.advance(60)
+    assert not elector.leads()
+    await rest()
+    assert running.done()
+
+
 async def test_refusals_pass() -> None:
     """A 7 s API server outage does not end leadership, and is logged once."""
     lease, clock = FakeLease(), FakeClock()
