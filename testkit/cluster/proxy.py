@@ -82,7 +82,9 @@ class Exchange:
     async def send(self, *, withheld: int = 0) -> None:
         """Send the request to the server, except for the last `withheld` bytes of its body."""
         url = urlsplit(self.cluster.url)
-        self._reader, self._writer = await asyncio.open_connection(url.hostname, url.port, ssl=unverified())
+        self._reader, self._writer = await asyncio.open_connection(url.hostname, url.port)
+        # A step of its own, so that `close` has the connection if the handshake is cancelled.
+        await self._writer.start_tls(unverified())
         body = self.request.body
         self._writer.write(self.request.head + (body[:-withheld] if withheld else body))
         await self._writer.drain()
