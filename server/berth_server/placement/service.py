@@ -247,7 +247,7 @@ class PlacementService(Service):
     def _as_leader(self, *, writes: bool = True) -> Iterator[None]:
         """Require leadership at both ends of a call. After a freeze, only the successor can grant or end a hold.
 
-        Binds check only before they report a failure, because what was written is true whoever leads.
+        Bind and BindGroup do not use this: they report a successful write even after leadership is lost.
         """
         self._begin(writes=writes)
         try:
