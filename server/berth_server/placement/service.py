@@ -163,7 +163,8 @@ class PlacementService(Service):
 
     @override
     async def reserve_group(self, request: ReserveGroupRequest) -> ReserveGroupResult:
-        await self.groups.placer.wait_for_members(request)
+        with self._as_leader(writes=False):
+            await self.groups.placer.wait_for_members(request)
         with self._as_leader():
             result = await self.groups.placer.reserve(request)
             self.callers.answers.planned_group(request, result.plan)

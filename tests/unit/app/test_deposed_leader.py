@@ -8,7 +8,7 @@ import pytest
 
 from berth_server.api.errors import Reason
 from berth_server.api.paging import ListQuery
-from berth_server.api.ports import FencedError
+from berth_server.api.ports import ConflictError, FencedError
 from berth_server.api.requests import (
     BindGroupRequest,
     Consistency,
@@ -102,7 +102,7 @@ def freeze_in_the_next_call(h, process, seconds=DEADLINE):
 
 
 @pytest.mark.parametrize("name", CALLS)
-async def test_a_short_freeze_changes_no_answer(name):
+async def test_no_call_is_refused_after_a_short_freeze(name):
     kind, call = CALLS[name]
     async with elected(caller := kind()) as (h, process):
         process.freeze(DEADLINE - 0.1)
@@ -143,11 +143,31 @@ async def test_only_the_leader_says_that_a_hold_is_lost(name, seconds, want):
         assert error.metadata.get("cause", error.reason) == want
 
 
-async def test_a_gang_that_is_bound_in_part_is_left_to_the_successor():
+@pytest.mark.parametrize(("seconds", "want"), [(0, "VIEW_BEHIND"), (DEADLINE, "NO_LEADER")], ids=["leads", "deposed"])
+async def test_a_freeze_is_not_blamed_on_the_view(seconds, want):
+    """Clients go to the successor after NO_LEADER, but not after VIEW_BEHIND."""
+
+    async def time_out(*_):
+        process.freeze(seconds)
+        return False
+
+    async with elected(caller := Gang()) as (h, process):
+        await caller.release(h)
+        h.service.ingest.shows_namespace = time_out
+        assert (await error_of(caller.reserve(h))).reason is Reason[want]
+
+
+@pytest.mark.parametrize(
+    "error", [FencedError("not written"), ConflictError("changed"), None], ids=["fenced", "a conflict", "deleted"]
+)
+async def test_a_gang_that_is_bound_in_part_is_left_to_the_successor(error):
     async with elected(caller := Gang()) as (h, process):
         binding = await under_way(h, h.service.bind_group(BindGroupRequest(caller.group, ME)))
         process.freeze(DEADLINE)
-        await h.delete("Pod", "peer")
+        if error:
+            h.store.admit = lambda name, _: error if name == "peer" else None
+        else:
+            await h.delete("Pod", "peer")
         await answer_writes(h)
         mine, peer = (member.result for member in (await binding).members)
         assert (mine.candidate.name, peer.reason, peer.metadata) == ("n1", Reason.NO_LEADER, {"kept": "true"})

@@ -110,7 +110,6 @@ class GroupPlacer:
         """Wait until the view has the group and the members that a caller may have created a moment ago."""
         if request.attempt_id:
             return  # the queue hands out a tree again when a member arrives
-        self._reader.require_leader()
         try:
             root = self._trees.root(await self._trees.find(request.what, request.read))
         except PlacementError as error:
