@@ -8,6 +8,8 @@ from collections.abc import Iterable
 from itertools import count
 from typing import Any, Final
 
+import grpc
+
 from berth.client.transport import KEPT, Transport, pause_before_retry, read_options, set_duration
 from berth.durations import DurationLike
 from berth.errors import AbortedError, BerthError, NotFoundError
@@ -16,6 +18,11 @@ from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import placement_service_pb2 as placement_pb
 
 NEW_LEADER: Final = "NewLeader"
+_NOT_RESERVED: Final = placement_pb.Failure(
+    code=grpc.StatusCode.NOT_FOUND.value[0],
+    reason="UNKNOWN_RESERVATION",
+    message="it is not bound, and its reservation has ended: if it still exists, reserve the group again.",
+)
 
 
 class GroupCalls(Transport):
@@ -77,11 +84,13 @@ class GroupCalls(Transport):
             try:
                 answer = await self._call_until(lambda to: to.groups.BindGroup, request, until)
             except BerthError as error:
-                _fail_kept(members.values(), error)  # the caller must still learn which members are bound
-                break
+                if isinstance(error, AbortedError | NotFoundError):  # the hold has ended
+                    _fail_kept(members.values(), _failure_of(error))
+                break  # the caller must still learn which members are bound
             members |= {member.item.uid: member for member in answer.members}
             if all(member.bound.outcome == placement_pb.BIND_OUTCOME_ALREADY_BOUND for member in answer.members):
-                break  # nothing is reserved any more
+                _fail_kept(members.values(), _NOT_RESERVED)  # the answer omits them, so their hold has ended
+                break
         return latest_of(members.values())
 
     async def release_group(self, group: GroupLike, *, owner_token: str = "") -> int:
@@ -101,19 +110,16 @@ def latest_of(members: Iterable[group_pb.MemberBinding]) -> group_pb.BindGroupRe
     return group_pb.BindGroupResponse(members=latest, failed=sum(member.HasField("failure") for member in latest))
 
 
-def _fail_kept(members: Iterable[group_pb.MemberBinding], error: BerthError) -> None:
-    """If the error says that the hold has ended, make it the failure of the members that were still reserved."""
-    if not isinstance(error, AbortedError | NotFoundError):
-        return
+def _fail_kept(members: Iterable[group_pb.MemberBinding], failure: placement_pb.Failure) -> None:
+    for member in filter(is_kept, members):
+        member.failure.CopyFrom(failure)
+
+
+def _failure_of(error: BerthError) -> placement_pb.Failure:
     metadata = dict(error.metadata)
     if error.reason == "UNKNOWN_RESERVATION":
         metadata.setdefault("cause", NEW_LEADER)  # the leader that had the hold would know how it ended
-    for member in filter(is_kept, members):
-        member.failure.CopyFrom(
-            placement_pb.Failure(
-                code=error.code.value[0], reason=error.reason, message=error.message, metadata=metadata
-            )
-        )
+    return placement_pb.Failure(code=error.code.value[0], reason=error.reason, message=error.message, metadata=metadata)
 
 
 def named_group(group: GroupLike) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""The leader changes between two tries of BindGroup, and the new one has not inherited the hold."""
+"""A hold ends between two tries of BindGroup, such as when a new leader has not inherited it."""
 
 import pytest
 
@@ -12,6 +12,19 @@ from testkit.group_objects import member_pod, pod_group
 from testkit.pods import pod_json
 
 
+def fence(monkeypatch, names):
+    """Refuse the binds of these Pods. Return the function that would write them."""
+    bind = EmbeddedStore.bind
+
+    async def fenced_bind(store, ref, *args, **kwargs):
+        if ref.name in names:
+            raise FencedError("the Lease is about to expire")
+        await bind(store, ref, *args, **kwargs)
+
+    monkeypatch.setattr(EmbeddedStore, "bind", fenced_bind)
+    return bind
+
+
 @pytest.mark.parametrize(
     ("fenced", "is_free", "want"),
     [
@@ -22,12 +35,7 @@ from testkit.pods import pod_json
     ],
 )
 async def test_the_holder_gets_the_same_places_or_the_cause(fenced, is_free, want, monkeypatch):
-    bind = EmbeddedStore.bind
-
-    async def fenced_bind(store, ref, *args, **kwargs):
-        if ref.name in fenced:
-            raise FencedError("the Lease is about to expire")
-        await bind(store, ref, *args, **kwargs)
+    bind = fence(monkeypatch, fenced)
 
     async def change_the_leader(*_):
         monkeypatch.setattr(EmbeddedStore, "bind", bind)
@@ -37,7 +45,6 @@ async def test_the_holder_gets_the_same_places_or_the_cause(fenced, is_free, wan
             cluster.create(pod_json("other", cpu="4", on="n1"))
         return True
 
-    monkeypatch.setattr(EmbeddedStore, "bind", fenced_bind)
     monkeypatch.setattr(groups, "pause_before_retry", change_the_leader)
     with Cluster() as cluster:
         cluster.add_node("n1")
@@ -46,3 +53,28 @@ async def test_the_holder_gets_the_same_places_or_the_cause(fenced, is_free, wan
             answer = await held.bind()
     got = {one.item.name: one.bound.candidate.name or one.failure.metadata.get("cause") for one in answer.members}
     assert (got, answer.failed) == (want, list(want.values()).count("NewLeader"))
+
+
+@pytest.mark.parametrize("fenced", "ab", ids=["the first member", "the last member"])
+@pytest.mark.parametrize("is_deleted", [False, True], ids=["a new leader", "deleted"])
+async def test_a_member_beyond_the_minimum_is_not_called_kept_after_its_loss(fenced, is_deleted, monkeypatch):
+    fence(monkeypatch, fenced)
+
+    async def lose_the_member(*_):
+        if is_deleted:
+            cluster.delete(member_pod(fenced))
+        else:
+            monkeypatch.setattr(Losses, "was_lost", lambda *_: False)
+            cluster.client.release_group(bound)
+        return True
+
+    monkeypatch.setattr(groups, "pause_before_retry", lose_the_member)
+    with Cluster() as cluster:
+        cluster.add_node("n1")
+        cluster.create(pod_group("g", 1))
+        members = [cluster.create(member_pod(name)) for name in "ab"]
+        bound = next(berth.ref(member) for member in members if member["metadata"]["name"] != fenced)
+        async with berth.Client(cluster.target) as client, client.hold_group(bound) as held:
+            answer = await held.bind()
+    failures = {one.item.name: (one.failure.reason, groups.is_kept(one)) for one in answer.members if one.failure.code}
+    assert (failures, answer.failed) == ({fenced: ("UNKNOWN_RESERVATION", False)}, 1)
