@@ -47,7 +47,7 @@ class Callers:
     async def run(self, client: Client) -> None:
         """Place one workload after another, until `is_over`. None is left behind. One SDK client renews for all."""
         self._checker.counts.update({_IN_TURN: 0, _PASSED_ON: 0})
-        async with berth.Client(self._replicas.service, deadline=30) as sdk:
+        async with berth.Client(f"127.0.0.1:{self._replicas.service.port}", deadline=30) as sdk:
             await asyncio.gather(self._contests(client, sdk), *(self._one_by_one(client, sdk) for _ in range(_AT_ONCE)))
 
     def _leader(self) -> list[str]:

@@ -10,10 +10,10 @@ import queue
 import signal
 from contextlib import suppress
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Final
 
 from testkit.cluster.processes import Cluster
+from testkit.cluster.tcp_proxy import TcpProxy
 from testkit.e2e.process import ANY_PORT, Process
 
 USER: Final = "reader"
@@ -30,9 +30,9 @@ CONFIG: Final = {
 class Replica:
     """One life of a replica. `messages` are those that it has logged so far."""
 
-    def __init__(self, flags: tuple[str, ...], log: Path, socket: Path) -> None:
-        self.process = Process(*flags, "--listen", f"unix://{socket}")
-        self.socket = socket
+    def __init__(self, flags: tuple[str, ...], log: Path) -> None:
+        self.process = Process(*flags)
+        self.port = 0
         self.log = log
         self.messages: set[str] = set()
         self.has_ended = False
@@ -45,7 +45,12 @@ class Replica:
                 line = self.process.line(deadline=0)
                 self.has_ended = line is None
                 if line and line.startswith("{") and line.endswith("\n"):
-                    self.messages.add(json.loads(line)["msg"])
+                    self._note(json.loads(line))
+
+    def _note(self, entry: dict) -> None:
+        self.messages.add(entry["msg"])
+        if entry["msg"] == "serving":
+            self.port = int(entry["listen"][0].rpartition(":")[2])
 
     def kill(self) -> None:
         self.was_killed = True
@@ -75,10 +80,8 @@ class Replicas:
             *("--cluster", "kubernetes", "--kubeconfig", str(cluster.kubeconfig(USER)), "--config", str(config)),
             *("--listen", ANY_PORT, "--metrics-listen", "off", "--log-format", "json"),
         )
-        self._sockets = TemporaryDirectory()  # the path of a socket must be short
-        self._link = Path(self._sockets.name) / "service"
-        self.service = f"unix://{self._link}"
-        """Leads to some replica that serves, as a Service does."""
+        self.service = TcpProxy(self._serving_port)
+        """Stands in for a Service. With unix sockets, a caller's identity would depend on which replica leads."""
         self.started = 0
         self.running: list[Replica] = []
         self.problems: list[str] = []
@@ -91,8 +94,7 @@ class Replicas:
     @property
     def are_ready(self) -> bool:
         """Whether one replica leads, and the other could take over."""
-        serving = [replica for replica in self.running if "serving" in replica.messages and not replica.has_ended]
-        return len(serving) == 2 and len(self.leaders) == 1
+        return len(self._serving()) == 2 and len(self.leaders) == 1
 
     async def supervise(self) -> None:
         """Replace each replica that ends, until cancelled."""
@@ -103,21 +105,22 @@ class Replicas:
                     self._remove(replica)
             while len(self.running) < 2:
                 self.started += 1
-                name = f"berth-{self.started}"
-                self.running.append(Replica(self._flags, self._folder / f"{name}.log", self._link.with_name(name)))
-            self._route()
+                self.running.append(Replica(self._flags, self._folder / f"berth-{self.started}.log"))
             await asyncio.sleep(0.1)
 
-    def _route(self) -> None:
-        serving = [replica.socket for replica in self.running if "serving" in replica.messages]
-        if serving and self._link.resolve() not in serving:
-            self._link.unlink(missing_ok=True)
-            self._link.symlink_to(serving[0])
+    def _serving(self) -> list[Replica]:
+        return [replica for replica in self.running if replica.port and not replica.has_ended]
+
+    def _serving_port(self) -> int:
+        """Prefer the standby, so that each run has calls that are forwarded, and later answered by the same replica."""
+        serving = self._serving()
+        if not serving:
+            raise ConnectionRefusedError
+        return min(serving, key=lambda replica: replica in self.leaders).port
 
     def close(self) -> None:
         for replica in list(self.running):
             self._remove(replica)
-        self._sockets.cleanup()
 
     def _remove(self, replica: Replica) -> None:
         self.running.remove(replica)

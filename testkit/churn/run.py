@@ -31,6 +31,7 @@ from testkit.cluster.observer import JSON_STORAGE
 from testkit.cluster.processes import Cluster, running
 from testkit.cluster.realistic.objects import Objects
 from testkit.cluster.realistic.worlds import WORKLOAD
+from testkit.cluster.tcp_proxy import running_proxy
 from testkit.oracle.pods.world import labels
 
 CONTROLLERS: Final = ("deployment", "replicaset", "statefulset", "job", "disruption", "garbage-collector")
@@ -127,6 +128,7 @@ class Run:
             api = await enter(admin(cluster))
             kubelet = await enter(fake_kubelet(cluster, stop_seconds=workloads.stop_seconds, exit_of=workloads.exit_of))
             webhook = await enter(reviewing(cluster, self.faults.review))
+            await enter(running_proxy(self.replicas.service))
             tasks = await enter(asyncio.TaskGroup())
 
             def start(work: Coroutine[None, None, None]) -> asyncio.Task[None]:

@@ -10,10 +10,11 @@ import pytest
 from berth_server.api.ports import RefusedError
 from berth_server.kube.client.connection import JSON_TYPE, Connection
 from berth_server.kube.client.credentials import Source
-from testkit.cluster.connect_proxy import ConnectProxy, running_proxy
+from testkit.cluster.connect_proxy import ConnectProxy
 from testkit.cluster.kubeconfigs import kubeconfig, whoami
 from testkit.cluster.proxy import passing, proxying
 from testkit.cluster.secured import NAME, Secured
+from testkit.cluster.tcp_proxy import running_proxy
 
 pytestmark = pytest.mark.cluster
 
