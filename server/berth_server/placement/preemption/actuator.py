@@ -388,8 +388,10 @@ class Actuator:
         """End each preemption whose members will not fit where they are nominated, so that they plan again."""
         clock = self._reader.clock
         began, pause = clock.monotonic(), ShortSteps(clock)
-        # The lowest priority goes first: if two no longer fit together, its end makes the other fit again.
-        for ongoing in sorted(self.ongoing.values(), key=lambda ongoing: ongoing.plan.priority):
+        # If two no longer fit together, the end of the first makes the other fit again. So start with the lowest
+        # priority, and among equals with one that has evicted nobody, and then with the newest.
+        newest_first = reversed(self.ongoing.values())
+        for ongoing in sorted(newest_first, key=lambda ongoing: (ongoing.plan.priority, ongoing.has_victims)):
             if ongoing.is_writing:
                 continue  # it checks its own plan, and asks for a review when it has written
             why = await self._validator.lost_place(ongoing.preemptor, ongoing.plan, ongoing.profile, pause)

@@ -1,7 +1,8 @@
-"""Two preemptors that want the same victims do not call each other off for ever."""
+"""Which of two preemptors gives way, if they want the same victims or the same place."""
 
 import pytest
 
+from berth_server.objects.writes import DeleteObject
 from testkit.group_objects import member_pod, pod_group
 from testkit.pods import node_json, node_of, pod_json
 from testkit.preempting import Preempting
@@ -25,3 +26,30 @@ async def test_a_partly_bound_gang_lets_a_higher_priority_plan_first(is_gang):
     await h.terminate("victim")
     await h.run_for(3)
     assert node_of(h, "urgent") == "n1"
+
+
+@pytest.mark.parametrize("is_gang", [False, True], ids=["Pods", "gangs"])
+@pytest.mark.parametrize(
+    ("leaves_anyway", "want"),
+    [
+        pytest.param("", "first", id="both have evicted"),
+        pytest.param("second", "first", id="the first has evicted"),
+        pytest.param("first", "second", id="the second has evicted"),
+        pytest.param("first second", "first", id="neither has evicted"),
+    ],
+)
+async def test_of_two_equals_the_one_that_evicted_keeps_its_place_or_else_the_earlier(leaves_anyway, want, is_gang):
+    names = ("first", "second")
+    h = await Preempting(node_json(cpu="2"), *(pod_json(f"before-{name}", on="n1") for name in names)).start()
+    for name in names:
+        if name in leaves_anyway:
+            staying = next(pod for pod in ("before-first", "before-second") if pod not in h.evicted)
+            await h.api.apply(DeleteObject("Pod", "ns", staying, h.get(staying)["metadata"]["uid"], version=0))
+        gang = [pod_group(name, 1, priority=10), member_pod(name, name, priority=10)]
+        for thing in gang if is_gang else [pod_json(name, priority=10)]:
+            h.put(thing)
+        await h.run_for(2)
+    assert [h.nominated(name) for name in names] == ["n1", "n1"]
+    h.put(pod_json("top", on="n1", priority=100))
+    await h.run_for(3)
+    assert [name for name in names if h.nominated(name)] == [want]
