@@ -91,7 +91,9 @@ class BerthError(Exception):
         return failure
 
     def _read(self, packed: Any) -> None:
-        info, request, retry = details_pb.ErrorInfo(), details_pb.BadRequest(), details_pb.RetryInfo()
+        info = details_pb.ErrorInfo()
+        request = details_pb.BadRequest()
+        retry = details_pb.RetryInfo()
         if packed.Unpack(info):
             self.reason = info.reason
             self.metadata = dict(info.metadata)

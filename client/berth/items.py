@@ -38,7 +38,8 @@ def ref(stored: Mapping[str, Any] | Model) -> pb.Item:
     """
     if not isinstance(stored, Mapping) or is_snake_case(stored):
         stored = as_json(stored)
-    kind, metadata = stored.get("kind"), stored.get("metadata") or {}
+    kind = stored.get("kind")
+    metadata = stored.get("metadata") or {}
     if kind not in ("Run", "Pod") or not all(metadata.get(key) for key in ("name", "uid", "resourceVersion")):
         raise ValueError("berth.ref needs a stored Run or Pod: kind, metadata.name, .uid and .resourceVersion")
     key = _key(metadata["name"], metadata.get("namespace") or "", metadata["uid"], metadata["resourceVersion"])

@@ -80,7 +80,8 @@ class OfflineClient(Client):
     async def __aenter__(self) -> Self:
         opened = running(*self._sources, driver=False, progress=self._progress, note=self._note, **self._files)
         served = await self._server.enter_async_context(opened)
-        self.target, self._lacking = served.target, served.lacking
+        self.target = served.target
+        self._lacking = served.lacking
         return await super().__aenter__()
 
     async def close(self) -> None:

@@ -118,7 +118,8 @@ def batch_results(batch: placement_pb.PlanBatchResponse) -> list[placement_pb.Pl
 
 def _error(failure: placement_pb.Failure) -> BerthError:
     error = BerthError.from_status(failure.code, failure.message, b"")
-    error.reason, error.metadata = failure.reason, dict(failure.metadata)
+    error.reason = failure.reason
+    error.metadata = dict(failure.metadata)
     return error
 
 

@@ -58,7 +58,8 @@ class _Stream:
     async def ask(self, verb: str, request: Any, seconds: float) -> Any:
         """Send one call and wait for its answer. If the caller is cancelled or times out, a late answer is dropped."""
         self._number += 1
-        number, call = self._number, pb.DriveCall(id=self._number)
+        number = self._number
+        call = pb.DriveCall(id=self._number)
         getattr(call, verb).CopyFrom(request)
         call.timeout.FromNanoseconds(round(seconds * _NANO))
         answer = self._waiting[number] = asyncio.get_running_loop().create_future()
@@ -79,7 +80,8 @@ class _Stream:
                 await self._asked.wait()
                 self._asked.clear()
                 while self._outgoing:
-                    calls, self._outgoing = self._outgoing[:MAX_CALLS], self._outgoing[MAX_CALLS:]
+                    calls = self._outgoing[:MAX_CALLS]
+                    self._outgoing = self._outgoing[MAX_CALLS:]
                     await self._call.write(pb.DriveRequest(calls=calls))
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
             pass  # the stream has ended; _read reports the reason

@@ -64,7 +64,8 @@ class SyncClient:
         self._pid = os.getpid()
 
     def __enter__(self) -> Self:
-        self._loop, self._pid = LoopThread("berth client"), os.getpid()
+        self._loop = LoopThread("berth client")
+        self._pid = os.getpid()
         try:
             self.ask(type(self._client).__aenter__)
         except BaseException:
@@ -79,7 +80,8 @@ class SyncClient:
 
     def close(self) -> None:
         """Close the connection; calls in progress in other threads end with BerthError. Closing twice does nothing."""
-        loop, self._loop = self._loop, None
+        loop = self._loop
+        self._loop = None
         if loop is None or self._pid != os.getpid():
             return
         loop.run(self._client.close())

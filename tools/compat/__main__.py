@@ -48,7 +48,8 @@ def main(names: tuple[str, ...], *, update: bool) -> None:
 def _compare(name: str) -> Comparison:
     if name == "proto":
         return Comparison(proto.breaking_changes(), proto.is_recorded(), proto.save)
-    old, new = snapshot.load(name), import_module(f"tools.compat.{name}").surface()
+    old = snapshot.load(name)
+    new = import_module(f"tools.compat.{name}").surface()
     return Comparison(list(snapshot.breaking_changes(old, new)), old == new, lambda: snapshot.save(name, new))
 
 

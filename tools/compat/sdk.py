@@ -42,7 +42,8 @@ def surface() -> Surface:
     loader.load("berth")
     found: dict[str, str] = {}
     for path in PUBLIC_MODULES:
-        module, members = import_module(path), loader.modules_collection[path].members
+        module = import_module(path)
+        members = loader.modules_collection[path].members
         defined = [name for name, each in members.items() if not (each.is_alias or name.startswith("_"))]
         for name in getattr(module, "__all__", defined):
             found.update(_export(f"{path}.{name}", members[name], getattr(module, name)))

@@ -60,7 +60,8 @@ def _rows(schema: Any, path: str, key_of: Callable[[str], str] = camel_case) -> 
     elif isinstance(schema, type) and is_dataclass(schema):
         types = get_type_hints(schema, include_extras=True)
         for field in fields(schema):
-            key, value = f"{path}.{key_of(field.name)}", without_none(types[field.name])
+            key = f"{path}.{key_of(field.name)}"
+            value = without_none(types[field.name])
             if below := list(_rows(value, key)):
                 yield from below
                 continue

@@ -15,7 +15,10 @@ from tools.reference.markdown import code, table
 
 ROOT: Final = Path(__file__).parents[2]
 _PACKAGE: Final = "berth.v1"
-_MESSAGE, _ENUM, _SERVICE, _MEMBER = 4, 5, 6, 2
+_MESSAGE = 4
+_ENUM = 5
+_SERVICE = 6
+_MEMBER = 2
 """Field numbers of descriptor.proto, which make up the path of a comment."""
 
 
@@ -61,7 +64,8 @@ class Schema:
 
     def reference(self, rpc: Rpc) -> Iterator[str]:
         """Yield the generated part of an RPC's page."""
-        method, path = rpc.method, f"{_PACKAGE}.{rpc.service}/{rpc.method.name}"
+        method = rpc.method
+        path = f"{_PACKAGE}.{rpc.service}/{rpc.method.name}"
         rights = code(*(f"{each.verb} {each.resource}" for each in RIGHTS.get(f"/{path}", ())))
         yield table(
             ["method", "[rights](../reference/security.md#rights) that it may need"], [[code(path), rights or "none"]]

@@ -36,7 +36,8 @@ def inert_fields() -> set[str]:
 
 def type_of(manifest: Any) -> str:
     """Return the type of a built-in object, or "" if its kind or version is not known."""
-    version, kind = text(manifest, "apiVersion"), text(manifest, "kind")
+    version = text(manifest, "apiVersion")
+    kind = text(manifest, "kind")
     names = [f"{version}/{kind}"] if version else [f"{group}v1/{kind}" for group in ("", "apps/", "batch/")]
     return next(filter(_types().__contains__, names), "")
 

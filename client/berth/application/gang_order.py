@@ -34,7 +34,8 @@ def gang_caveats(workload: JSON, sets: Sequence[PodSet], copies: int, operator_m
         yield f"{MIN_COUNT}: all makes each Job a gang of its own, and works only for Jobs; all are placed as one gang"
     problems: list[str] = []
     for members in gangs.values():
-        minimums, total = set(map(_min_count, members)), copies * _count(members)
+        minimums = set(map(_min_count, members))
+        total = copies * _count(members)
         needed = max(int(minimum[:9]) if minimum.isdecimal() else total for minimum in minimums)
         problems += (problem for at_first, problem in _orders(workload, members) if copies * at_first < needed)
     if not gangs and text(workload, "kind") == "LeaderWorkerSet":
@@ -47,7 +48,8 @@ def gang_caveats(workload: JSON, sets: Sequence[PodSet], copies: int, operator_m
 
 def _orders(workload: JSON, members: Sequence[PodSet]) -> Iterator[tuple[int, str]]:
     """For each setting that holds back members until others run, yield how many exist at first, and the problem."""
-    spec, annotations = mapping(workload, "spec"), mapping(workload, "metadata", "annotations")
+    spec = mapping(workload, "spec")
+    annotations = mapping(workload, "metadata", "annotations")
     if text(workload, "kind") == "LeaderWorkerSet":
         has_leader = any(pods.name == "leader" for pods in members)
         if has_leader and binds_leader_first(annotations):

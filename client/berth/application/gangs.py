@@ -89,7 +89,8 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, ex
     loose: list[Entry] = []
     labeller = Labeller(whole, kind, sets, name, copies)
     for number, pod_set in enumerate(sets):
-        own, template = f"{name}-{pod_set.name}-{number}", pod_set.template
+        own = f"{name}-{pod_set.name}-{number}"
+        template = pod_set.template
         where = Scope(template, pod_set.path, whole.origin)
         annotations = mapping(template, "metadata", "annotations")
         key = ("metadata", "annotations", kind.exclusive.annotation if kind.exclusive else "")
@@ -145,7 +146,8 @@ def linked(entries: Sequence[Entry], foreign: Sequence[Entry], names: Names) -> 
     result: list[Entry] = []
     made: set[tuple[str, str]] = set()
     for entry in entries:
-        origin, link = entry.origin, gang_of(entry.manifest)
+        origin = entry.origin
+        link = gang_of(entry.manifest)
         _note_kueue(origin, mapping(template_of(entry.manifest), "metadata"))
         if link is None:
             *heads, member = _kueue_gang(entry, names)
@@ -184,16 +186,21 @@ def _declared_gang(entry: Entry, link: GangLink, group: Entry | None) -> tuple[l
 
 def _kueue_gang(entry: Entry, names: Names) -> list[Entry]:
     """Return the entry, preceded by a PodGroup if Kueue must place its Pods in one topology domain."""
-    manifest, origin, template = entry.manifest, entry.origin, template_of(entry.manifest)
+    manifest = entry.manifest
+    origin = entry.origin
+    template = template_of(entry.manifest)
     metadata = mapping(template, "metadata")
-    topology, name, minimum = text(metadata, "annotations", _REQUIRED), "", 0
+    topology = text(metadata, "annotations", _REQUIRED)
+    name = ""
+    minimum = 0
     if not topology or get(template, "spec", "schedulingGroup") or get(manifest, "spec", "scheduling"):
         return [entry]
     if manifest["kind"] in ("Job", "CronJob", "StatefulSet"):
         name = names.unique(origin.namespace, text(manifest, "metadata", "name") or "hypothetical")
         manifest, minimum = put(manifest, ("metadata", "name"), name), pod_count(manifest)
     elif (total := text(metadata, "annotations", f"{_KUEUE}pod-group-total-count")).isdecimal():
-        name, minimum = text(metadata, "labels", f"{_KUEUE}pod-group-name"), int(total[:9])
+        name = text(metadata, "labels", f"{_KUEUE}pod-group-name")
+        minimum = int(total[:9])
     if not name or minimum < 1:
         return [entry]
     return list(_grouped(name, minimum, topology, [replace(entry, manifest=manifest)], origin))
@@ -240,7 +247,9 @@ def _jobs(origin: Origin, name: str, source: PodSet, parts: Iterable[JSON]) -> I
 
 def _apart(job: JSON, rule: Exclusive, value: str, topology: str) -> JSON:
     """Keep the Pods of a Job's spec out of every domain that has a Pod with another value of the rule's label."""
-    template, label, value = job["template"], rule.label, value[-63:].lstrip("-.")
+    template = job["template"]
+    label = rule.label
+    value = value[-63:].lstrip("-.")
     others = [{"key": label, "operator": "Exists"}, {"key": label, "operator": "NotIn", "values": [value]}]
     term: JSON = {"labelSelector": {"matchExpressions": others}, "topologyKey": topology}
     if rule.all_namespaces:

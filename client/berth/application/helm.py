@@ -169,7 +169,8 @@ def _unmet_needs(tried: Sequence[TriedObject], namespace: str) -> Iterator[str]:
     titles = [hook.title for hook in first_hooks]
     for needed in tried:
         if needed.is_dropped:
-            users, problem = lasting, "which the upgrade deletes; keep it in the chart"
+            users = lasting
+            problem = "which the upgrade deletes; keep it in the chart"
         elif needed.is_new and needed.body["kind"] in ("ServiceAccount", *_CONFIGURATION):
             users = first_hooks[: titles.index(needed.title)] if needed.title in titles else first_hooks
             problem = "which Helm creates after this hook; make it a hook too, with a lower weight"
@@ -185,7 +186,9 @@ def _needs(workload: JSON, other: JSON, default_namespace: str) -> bool:
     namespace = text(workload, "metadata", "namespace") or default_namespace
     if text(other, "metadata", "namespace") not in ("", namespace):
         return False
-    spec, kind, name = mapping(template_of(workload), "spec"), other["kind"], text(other, "metadata", "name")
+    spec = mapping(template_of(workload), "spec")
+    kind = other["kind"]
+    name = text(other, "metadata", "name")
     if kind == "PersistentVolumeClaim":
         return any(text(volume, "persistentVolumeClaim", "claimName") == name for volume in sequence(spec, "volumes"))
     if kind in _CONFIGURATION and not api_group(other):

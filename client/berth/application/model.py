@@ -204,7 +204,8 @@ class Application:
 
     def invalid_fields(self, verdicts: Sequence[Verdict]) -> list[str]:
         """Return the file, line and problem of each field that the verdict on a step calls invalid."""
-        parts, lines = [part for workload in self.workloads for part in workload.parts], []
+        parts = [part for workload in self.workloads for part in workload.parts]
+        lines = []
         for part, verdict in zip(parts, verdicts, strict=False):
             for invalid in verdict.invalid_fields:
                 entry = _creator_of(invalid.item, part)

@@ -73,7 +73,8 @@ def _appended(parent: Any, template: tuple[str, ...], field: str, *containers: J
 def _of_type(parent: Any, template: tuple[str, ...], node_type: str) -> Any:
     if not mapping(parent, *template):
         return parent
-    path, of_group = (*template, "metadata", "labels"), mapping(parent, *template[:-1], "labels")
+    path = (*template, "metadata", "labels")
+    of_group = mapping(parent, *template[:-1], "labels")
     return put(parent, path, _RAY_LABELS | mapping(parent, *path) | of_group | {"ray.io/node-type": node_type})
 
 

@@ -92,7 +92,8 @@ def described(whole: Scope, kind: KindRule) -> Iterator[PodSet]:
             name = (
                 rule.name or text(element.at(rule.name_from).value) or (str(element.path[-1]) if rule.each else "pods")
             )
-            template, replicas = _template(element, rule, kind), _replicas(element, rule, name.lower())
+            template = _template(element, rule, kind)
+            replicas = _replicas(element, rule, name.lower())
             parent = get(element.value, *template.path[len(element.path) : -2])
             first_pod = max(-rule.size_offset, 0)
             yield PodSet(name.lower(), template.value, template.path, replicas, max(size, 0), parent, name, first_pod)
@@ -111,7 +112,8 @@ def typos(whole: Scope, kind: KindRule) -> Findings:
 
 
 def _replicas(scope: Scope, rule: PodSetRule, name: str) -> int:
-    default, least = rule.default_replicas, rule.min_replicas
+    default = rule.default_replicas
+    least = rule.min_replicas
     replicas = scope.number(rule.replicas, default if isinstance(default, int) else default.get(name, 1))
     replicas = max(replicas, least if isinstance(least, int) else scope.number(least, 0))
     return min(replicas, scope.number(rule.max_replicas, replicas))

@@ -136,7 +136,8 @@ class _Reader:
         for origin in dict.fromkeys(entry.origin for entry in (*entries, *self._applied)):
             if origin.source.kind != "Run":  # its resources have no units
                 self._warn(origin, doubtful_quantities(origin.source.body))
-        warnings, left_out = list(dict.fromkeys(self._warnings)), list(dict.fromkeys(self._left_out))
+        warnings = list(dict.fromkeys(self._warnings))
+        left_out = list(dict.fromkeys(self._left_out))
         return Application(entries, self._applied, +self._skipped, warnings, left_out)
 
     def _note_queues(self) -> None:
@@ -147,8 +148,10 @@ class _Reader:
             origin.caveats += list(queues.queue_caveats(body)) or filter(None, of_defaults)
 
     def _add(self, whole: Scope, name: str, depth: int) -> None:
-        body, origin = whole.value, whole.origin
-        group, kind = api_group(body), text(body, "kind")
+        body = whole.value
+        origin = whole.origin
+        group = api_group(body)
+        kind = text(body, "kind")
         if not kind or depth > _MAX_NESTING:
             raise whole.error("is nested too deeply" if kind else "must be an object with kind, metadata and spec")
         self._warn(origin, unknown_fields(body, whole.path, type_of(body)))

@@ -8,7 +8,8 @@ if TYPE_CHECKING:
 
 def all_clear(answer: "ExplainPendingResponse", namespace: str, selector: str) -> str:
     """Return the first line of an answer without Pending items. The answer's notes say what it leaves out."""
-    labels, where = " with these labels" if selector else "", f" in namespace {namespace}" if namespace else ""
+    labels = " with these labels" if selector else ""
+    where = f" in namespace {namespace}" if namespace else ""
     kinds = answer.kinds or ("Pod", "Run")  # an older server does not say
     if not answer.selected:
         return f"There are no {' or '.join(f'{kind}s' for kind in kinds)}{labels}{where}."

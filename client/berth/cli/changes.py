@@ -46,7 +46,8 @@ class Changes:
             print_lines(self._rolling.lines(Table(["EVENT".ljust(len("MODIFIED")), *table.head], cells)))
 
     def _compare(self, rows: Sequence[Any], now: datetime) -> list[tuple[str, Any]]:
-        before, self._known = self._known, {}
+        before = self._known
+        self._known = {}
         events = []
         for row in rows:
             cells = {column.head: column.cell(row, now) for column in self._columns if not column.ticks}

@@ -58,8 +58,10 @@ def _pools(candidates: "Sequence[pb.CandidateSummary]") -> Iterator[list[str]]:
     for candidate in candidates:
         pools["nodes" if candidate.kind == "Pod" else f"{candidate.namespace}/{candidate.runtime}"].append(candidate)
     for name, members in sorted(pools.items()):
-        ready, kind = [member for member in members if member.available], members[0].kind
-        used, capacity = Counter[str](), Counter[str]()
+        ready = [member for member in members if member.available]
+        kind = members[0].kind
+        used = Counter[str]()
+        capacity = Counter[str]()
         for candidate in ready:
             for resource, use in candidate.resources.items():
                 used[resource] += use.used

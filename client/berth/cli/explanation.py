@@ -154,7 +154,8 @@ async def _of_member(
     manifest = fields_of(item.manifest)
     tree = as_member(item)
     plan = await client.plan_group(tree, profile=profile)
-    lines, blocked = list(group_text.paragraph(plan)), group_text.is_blocked(plan)
+    lines = list(group_text.paragraph(plan))
+    blocked = group_text.is_blocked(plan)
     kind = "Run" if item.HasField("run") or manifest.get("kind") == "Run" else "Pod"
     name = _name(item)
     # A member that is only in the request has no UID. The Pod of a template also has another name.
@@ -226,7 +227,8 @@ async def _of_plan(
     client: Client, session: Session, what: groups.Named | PlanGroupRequest, plan: PlanGroupResponse, profile: str
 ) -> Explanation:
     preview = await previews.summary(client, session, what, profile) if _lacks_capacity(plan) else None
-    lines, data = list(group_text.paragraph(plan)), fields_of(plan) | _data(preview)
+    lines = list(group_text.paragraph(plan))
+    data = fields_of(plan) | _data(preview)
     waiting = [member for member in group_text.members_of(plan) if not member.scheduled]
     # A member that a filter rejects has the most exact cause.
     first = next((member for member in waiting if member.HasField("diagnosis")), next(iter(waiting), None))
@@ -271,6 +273,7 @@ def _framed(lines: Sequence[str], preview: Sequence[str], member: ExplainRespons
     """Put a member's cause before the group's lines, and the remedies, the preview and its status after them."""
     cause = item_text.cause(member, _name(item)) if member.HasField("cause") else ()
     advice = item_text.advice(member, _namespace(item), "The group")
-    reports, notes = item_text.reports(member, _name(item) if cause else ""), map(as_line, member.notes)
+    reports = item_text.reports(member, _name(item) if cause else "")
+    notes = map(as_line, member.notes)
     findings = [*cause, *reports, *lines] if cause else [*lines, *reports]
     return [*findings, *advice, *preview, *notes, *item_text.status(member)]

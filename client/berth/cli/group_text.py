@@ -110,7 +110,8 @@ def members_table(plan: pb.PlanGroupResponse) -> Table:
 
 
 def _misses(root: pb.GroupResult, most: int | None) -> Iterator[str]:
-    nearest, level = root.nearest_miss, _level(root)
+    nearest = root.nearest_miss
+    level = _level(root)
     if root.domains:
         yield f"No {level} fits: {len(root.domains)} considered"
         ranked = sorted(root.domains, key=lambda domain: (not domain.nearest_miss.members, domain.nearest_miss.members))

@@ -79,7 +79,8 @@ def reserve(
         return await client.reserve_group(group, hold=hold, owner_token=owner_token, profile=profile)
 
     answer = session.call(ask)
-    blocked, said = group_text.is_blocked(answer.plan), group_text.verdict(answer.plan)
+    blocked = group_text.is_blocked(answer.plan)
+    said = group_text.verdict(answer.plan)
     if blocked and must_fit:
         raise CliError(f"{_title(named)}: {said}")
     if answer.held:

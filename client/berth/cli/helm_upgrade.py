@@ -59,7 +59,8 @@ def read(session: Session, files: Sequence[str], kinds: str, *, force: bool) -> 
 
 
 def _refused(tried: helm.TriedObject) -> SimulationResult:
-    kind, name = tried.body["kind"], text(tried.body, "metadata", "name")
+    kind = tried.body["kind"]
+    name = text(tried.body, "metadata", "name")
     verdict = Verdict(code=VERDICT_CODE_REFUSED, reason="UpdateRefused", message=tried.refusal)
     return SimulationResult(
         title=tried.title, kind=kind, name=name, reason=verdict.reason, message=verdict.message, verdict=verdict

@@ -81,7 +81,8 @@ def default_kinds(environment: Mapping[str, str]) -> str:
 def located(application: "Application", error: "BerthError", first_step: int = 0) -> CliError:
     """Convert an error about the request into one that names the file, the line and the object."""
     if error.violations:
-        first, others = error.violations[0], len(error.violations) - 1
+        first = error.violations[0]
+        others = len(error.violations) - 1
         if message := application.located(first.field, f"{first.description}.", first_step):
             several = f"{others + 1} fields are wrong; the first is " if others else ""
             return CliError(printable(" ".join(f"{several}{message}".split())))

@@ -30,7 +30,8 @@ def paragraph(
     from berth import outcomes  # noqa: PLC0415 - imports protobuf
     from berth.v1 import resources_pb2  # noqa: PLC0415 - imports protobuf
 
-    diagnosis, outcome = answer.plan.diagnosis, outcomes.outcome(answer.plan)
+    diagnosis = answer.plan.diagnosis
+    outcome = outcomes.outcome(answer.plan)
     held = outcome.reservation if isinstance(outcome, outcomes.Fits | outcomes.Unschedulable) else None
     rejected = isinstance(outcome, outcomes.Unschedulable) and held is None and diagnosis.considered > 0
     has_cause = answer.HasField("cause")
@@ -99,7 +100,8 @@ def nearest(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
 
 def _is_repeated(answer: "inspection_pb.ExplainResponse") -> bool:
     """Whether the first line of the diagnosis already says all about the nearest candidate."""
-    first, nearest = answer.plan.diagnosis.reasons[0], answer.nearest
+    first = answer.plan.diagnosis.reasons[0]
+    nearest = answer.nearest
     is_named = first.nearest.name in ("", nearest.candidate.name)
     return is_named and [reason.reason for reason in nearest.reasons] == [first.reason]
 
@@ -138,7 +140,8 @@ def status(answer: "inspection_pb.ExplainResponse", preemption: Sequence[str] = 
 
 def _wait(answer: "inspection_pb.ExplainResponse", preemption: Sequence[str]) -> Iterator[str]:
     """Yield what holds the item back in the queue, unless the cause above has said so."""
-    item, now = answer.queue.item, answer.now.seconds
+    item = answer.queue.item
+    now = answer.now.seconds
     if item.wait_reason in (*_EXPLAINED, answer.reason) or item.message in answer.message:
         return
     # The message of a preemptor begins with the rejections, which are shown already.

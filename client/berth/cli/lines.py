@@ -36,7 +36,10 @@ class Line(str):  # noqa: SLOT000 - a subclass of str cannot have slots that hol
     ) -> Self:
         """Escape control characters. `hint` names a flag of the command line, so only the terminal shows it."""
         line = super().__new__(cls, printable(f"{'- ' if bullet else ''}{text}{hint}"))
-        line.text, line.depth, line.role, line.counted = printable(text), 0, role, counted
+        line.text = printable(text)
+        line.depth = 0
+        line.role = role
+        line.counted = counted
         return line
 
 

@@ -151,7 +151,8 @@ def _with_session(command: F, *, is_read: bool) -> F:
         # `dump` has no namespace. It is about a server's own state, so it never falls back to reading the cluster.
         is_version = invoked.info_name == "version"
         may_fall_back = is_read and ("namespace" in kwargs or is_version)
-        namespace, everywhere = kwargs.pop("namespace", None), kwargs.get("everywhere", False)
+        namespace = kwargs.pop("namespace", None)
+        everywhere = kwargs.get("everywhere", False)
         first = cluster[0] if cluster else ""
         target = Target(first, kubeconfig, server, context, namespace, as_user, as_groups, not is_version)
         session = target.session(

@@ -55,7 +55,8 @@ def _counts(answer: "pb.ExplainPendingResponse") -> str:
 
 def not_found(answer: "pb.ExplainPendingResponse", title: str, namespace: str) -> str:
     """Word the error for a workload of which nothing was found. Only one that was looked up is known not to exist."""
-    where, notes = f" in namespace {namespace}" if namespace else "", map(printable, answer.notes)
+    where = f" in namespace {namespace}" if namespace else ""
+    notes = map(printable, answer.notes)
     if answer.HasField("workload"):
         return " ".join([f"there is no {title.replace('/', ' ')}{where}.", *notes])
     hint = f"If it exists, `kubectl describe {title.lower()}` shows why."
@@ -66,7 +67,8 @@ def overview(
     answer: "pb.ExplainPendingResponse", preemptions: Sequence[Sequence[str]], namespace: str, selector: str
 ) -> Iterator[str]:
     """Yield the Pending items by cause, the workloads that lack Pods, and the other Pods that are not ready."""
-    where, sections = printable(f" in namespace {namespace}") if namespace else "", []
+    where = printable(f" in namespace {namespace}") if namespace else ""
+    sections = []
     if answer.pending:
         head = f"{total(answer)} Pending{where}, {counted(len(answer.causes), 'cause')}"
         sections.append([head, *_paragraphs(answer.causes, preemptions, namespaces=not namespace)])
@@ -156,7 +158,8 @@ def _names(cause: "pb.PendingCause", *, namespaces: bool) -> Iterator[str]:
 
 def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
     """Return the facts and the remedies of the cause's example, and name it unless its name is the only one listed."""
-    example, lines = cause.example, list(preemption)
+    example = cause.example
+    lines = list(preemption)
     if example.HasField("cause"):
         lines = [*_of_pod(cause), *preemption]
         lines += map(caveat, example.plan.diagnosis.caveats if cause.unschedulable else ())
@@ -174,7 +177,8 @@ def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
 
 
 def _of_pod(cause: "pb.PendingCause") -> Iterator[str]:
-    example, key = cause.example, cause.items[0]
+    example = cause.example
+    key = cause.items[0]
     # The summary of bound Pods names neither their Nodes nor their containers.
     if example.cause.reason in _WITH_AMOUNTS or example.reason in ("Assigned", "Terminal", "Terminating"):
         yield f"{example.cause.message[:1].upper()}{example.cause.message[1:].removesuffix('.')}."

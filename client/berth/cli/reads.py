@@ -122,7 +122,8 @@ def score(
     """
     item = None
     if not files and words:
-        item, words = options.any_item(words[0]), words[1:]
+        item = options.any_item(words[0])
+        words = words[1:]
     asked = OneItem.of(session, item, files, kinds)
 
     async def call(client: "Client") -> "placement_pb.ScoreResponse":

@@ -103,7 +103,8 @@ class Scenario:
                 return await replace(self, application=loose).ask(client, profile)
             raise located(application, error, len(self.names)) from None
         if self.warns and not report.answer.fits:
-            results, would_fit = report.results()[len(self.names) :], await self.fit_if_tolerating(client, profile)
+            results = report.results()[len(self.names) :]
+            would_fit = await self.fit_if_tolerating(client, profile)
             for workload, result, fits in zip(application.workloads, results, would_fit, strict=False):
                 if fits and not result.fits:
                     workload.parts[0][0].origin.caveats.append(TAINT_CAVEAT)
@@ -216,12 +217,14 @@ async def _fewest(attempt: Callable[[int], Awaitable[SimulationReport]], room: i
             return replace(best, conclusion=f"the search reached a limit after adding {high}")
         if high == most:
             return replace(best, conclusion=f"adding {high} like {best.answer.added[-1].like} is not enough")
-        low, high = high, min(high * 2 or 1, most)
+        low = high
+        high = min(high * 2 or 1, most)
         best = await attempt(high)
     while high - low > 1:
         middle = (low + high) // 2
         if (tried := await attempt(middle)).answer.fits:
-            best, high = tried, middle
+            best = tried
+            high = middle
         else:
             low = middle
     return replace(best, conclusion=f"add {high} like {best.answer.added[-1].like}")

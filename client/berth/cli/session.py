@@ -196,7 +196,8 @@ class Session:
         """Return a client that `stack` closes. Files or a real cluster are read now."""
         from berth.client import Client  # noqa: PLC0415 - imports gRPC
 
-        target, credentials = self.settings.server, _credentials(self.settings)
+        target = self.settings.server
+        credentials = _credentials(self.settings)
         if self.kubernetes is not None:
             with _without_collections():
                 target = await self._snapshot(self.kubernetes, stack, progress)

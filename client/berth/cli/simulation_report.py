@@ -57,7 +57,8 @@ class SimulationReport:
 
     def _with_failing_sets(self) -> Iterator[tuple[pb.SimulationResult, list[pb.SimulationResult]]]:
         """Yield each of `results`, with a result for each of its Pod sets that does not fit."""
-        workloads, left = self.application.workloads, iter(self.answer.results)
+        workloads = self.application.workloads
+        left = iter(self.answer.results)
         named = islice(left, len(self.answer.results) - sum(len(workload.parts) for workload in workloads))
         yield from ((result, []) for result in named)
         for workload in workloads:
@@ -71,7 +72,8 @@ class SimulationReport:
     def details(self, *, wide: bool = False, remedies: bool = False) -> Iterator[list[str]]:
         """Yield the lines of each of `results`."""
         results = self.results()
-        new, changes = self._new_workloads(results), self._changes(results)
+        new = self._new_workloads(results)
+        changes = self._changes(results)
         for position, (result, failing) in enumerate(self._with_failing_sets()):
             # Each Pod set has its own explanation. That of a gang also says how many members it lacks.
             if failing and result.title not in self.without_gang:
@@ -129,10 +131,12 @@ class SimulationReport:
 
         An upgrade or a drain has many workloads, so those that simply complete share one line, unless it is `wide`.
         """
-        results, heading = self.results(), ["The last copy that was tried:"] if self.copies else []
+        results = self.results()
+        heading = ["The last copy that was tried:"] if self.copies else []
         heading += [f"{refusal.title}: {refusal.message}" for refusal in self.answer.refused]
         is_brief = bool(self.updates or self.answer.evicted) and len(results) > 1 and not wide
-        new, uneventful = self._new_workloads(results), list[str]()
+        new = self._new_workloads(results)
+        uneventful = list[str]()
         for position, lines in enumerate(self.details(wide=wide, remedies=remedies)):
             if not (is_brief and _is_uneventful(results[position])):
                 heading += lines
@@ -179,10 +183,8 @@ class SimulationReport:
             least = "at least " if any(result.reason == simulation_text.LIMIT_REACHED for result in results) else ""
             line = f"{least}{self.answer.copies} whole {'copy fits' if self.answer.copies == 1 else 'copies fit'}"
         else:
-            placed, wanted = (
-                sum(result.items_placed for result in results),
-                sum(result.items_requested for result in results),
-            )
+            placed = sum(result.items_placed for result in results)
+            wanted = sum(result.items_requested for result in results)
             nouns = sorted({"Run" if is_runs(result) else "Pod" for result in results}) or ["Pod"]
             noun = " and ".join(noun if wanted == 1 else f"{noun}s" for noun in nouns)
             workloads = f"{group_text.counted(len(results), 'workload')} {'fits' if len(results) == 1 else 'fit'}"
@@ -243,7 +245,8 @@ def _failing_sets(workload: Workload, results: Sequence[pb.SimulationResult]) ->
     for name, steps in by_name.items():
         if not all(step.fits for step in steps):
             failing = _merged(Workload([]), steps)
-            failing.title, failing.name = f"Pod set {name}", name
+            failing.title = f"Pod set {name}"
+            failing.name = name
             for shared in ("placements", "caveats", "preemption"):
                 failing.ClearField(shared)  # the workload has them
             yield failing

@@ -45,7 +45,9 @@ def _outcome(result: pb.SimulationResult) -> int:
 
 
 def _forecast(result: pb.SimulationResult, change: str) -> Iterator[str]:
-    rollout, forecast, limits = result.rollout, result.forecast, ""
+    rollout = result.rollout
+    forecast = result.forecast
+    limits = ""
     if rollout.max_surge or rollout.max_unavailable:
         limits = f" (maxSurge {rollout.max_surge}, maxUnavailable {rollout.max_unavailable})"
     progress = f" with {rollout.updated} of {result.requested} updated{limits}" if rollout.replaces_pods else ""

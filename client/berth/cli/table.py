@@ -32,7 +32,8 @@ class RollingTable:
         if self._headers:
             shown.insert(0, list(table.head))
         needed = (max(map(len, column)) for column in zip(*shown, strict=True))
-        self._headers, self._widths = False, [max(pair) for pair in zip_longest(self._widths, needed, fillvalue=0)]
+        self._headers = False
+        self._widths = [max(pair) for pair in zip_longest(self._widths, needed, fillvalue=0)]
         for row in shown:
             yield GAP.join(cell.ljust(width) for cell, width in zip(row, self._widths, strict=True)).rstrip()
 

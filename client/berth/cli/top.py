@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 
 _DECISIONS: Final = 10
 _SHORTEST_INTERVAL: Final = 0.1
-_ENTER, _LEAVE = "\x1b[?1049h\x1b[?25l\x1b[?7l", "\x1b[?7h\x1b[?25h\x1b[?1049l"
+_ENTER = "\x1b[?1049h\x1b[?25l\x1b[?7l"
+_LEAVE = "\x1b[?7h\x1b[?25h\x1b[?1049l"
 """Escape sequences that enter and leave the alternate screen, with the cursor and line wrapping off."""
 _EXAMPLES = """\b
 Examples:
@@ -69,7 +70,8 @@ class _Sampler:
         """Fetch one screen's data. Parts that lack a permission or a leader are left out and named in `Frame.notes`."""
         from berth import listing  # noqa: PLC0415 - used when a server is called
 
-        frame, namespace = Frame(await client.server_info(), self._namespace), self._namespace
+        frame = Frame(await client.server_info(), self._namespace)
+        namespace = self._namespace
         if "Run" in listed_kinds(frame.info):
             with optional(frame.notes, "Runtime Pods"):
                 frame.candidates += [row async for row in listing.candidates(client, namespace=namespace)]
@@ -129,7 +131,8 @@ def _keys(has_quit: asyncio.Event) -> Iterator[None]:
     import termios  # noqa: PLC0415 - POSIX only
     import tty  # noqa: PLC0415 - POSIX only
 
-    loop, keyboard = asyncio.get_running_loop(), sys.stdin.fileno()
+    loop = asyncio.get_running_loop()
+    keyboard = sys.stdin.fileno()
     saved = termios.tcgetattr(keyboard)
     tty.setcbreak(keyboard)
     loop.add_reader(keyboard, lambda: has_quit.set() if os.read(keyboard, 1) in (b"q", b"") else None)

@@ -80,7 +80,8 @@ COLUMNS: Final = (
 def watch(session: Session, since: str, form: str, *, everywhere: bool, once: bool, no_headers: bool) -> None:
     """Print the recent decisions, then each new one, until Ctrl-C."""
     session = session.without_fallback()
-    namespace, rolling = "" if everywhere else session.settings.namespace, RollingTable(headers=not no_headers)
+    namespace = "" if everywhere else session.settings.namespace
+    rolling = RollingTable(headers=not no_headers)
 
     async def show(client: "Client") -> None:
         from berth.v1 import history_pb2 as messages  # noqa: PLC0415 - imports protobuf
@@ -113,7 +114,9 @@ async def _events(
         try:
             stream = client.watch_decisions(since_id=since, namespace=namespace, once=once)
             async for event in session.in_time(stream, pause=_HEARTBEAT_SECONDS):
-                since, has_answered, is_connected = event.resume_id, True, True
+                since = event.resume_id
+                has_answered = True
+                is_connected = True
                 yield event
         except BerthError as error:
             is_transient = error.code.name in ("UNAVAILABLE", "DEADLINE_EXCEEDED") or error.reason == "NOT_LEADER"

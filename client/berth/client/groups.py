@@ -77,7 +77,8 @@ class GroupCalls(Transport):
         The members whose write fails while their reservation stays are tried again within the deadline.
         """
         request = group_pb.BindGroupRequest(**named_group(group), attempt_id=attempt_id, owner_token=owner_token)
-        until, tries = time.monotonic() + self._deadline, count(1)
+        until = time.monotonic() + self._deadline
+        tries = count(1)
         answer = await self._call(lambda to: to.groups.BindGroup, request)
         members = {member.item.uid: member for member in answer.members}
         while any(map(is_kept, members.values())) and await pause_before_retry(until, next(tries)):

@@ -157,7 +157,8 @@ class Held(ABC, Generic[Bound]):
 
     async def release(self) -> None:
         """Stop renewing, and release what is not bound. The end of the block does this."""
-        renewing, self._renewing = self._renewing, None
+        renewing = self._renewing
+        self._renewing = None
         if renewing is None:
             return
         renewing.cancel()
@@ -239,7 +240,8 @@ class Held(ABC, Generic[Bound]):
             raise
         except BerthError:
             return False
-        places, before = _places(again).items(), _places(self.reservations).items()
+        places = _places(again).items()
+        before = _places(self.reservations).items()
         is_the_rest = self._has_tried_bind and places <= before  # the previous leader has bound the others
         if places != before and not is_the_rest:
             await self._release()

@@ -242,7 +242,8 @@ class PlacementCalls(Transport):
         )
 
     async def _bind(self, request: placement_pb.BindRequest) -> placement_pb.BindResponse:
-        until, tries = time.monotonic() + self._deadline, count(1)
+        until = time.monotonic() + self._deadline
+        tries = count(1)
         while True:
             try:
                 return await self._call_until(lambda to: to.placement.Bind, request, until)
@@ -262,7 +263,8 @@ class PlacementCalls(Transport):
             raise  # a repeated call can still tell
         except BerthError:
             return False  # the item is gone, or the caller may not read it
-        assigned, reserved = answer.already_assigned.candidate, reservation.candidate
+        assigned = answer.already_assigned.candidate
+        reserved = reservation.candidate
         return assigned.name == reserved.name and assigned.uid in ("", reserved.uid)  # a Pod has only its Node's name
 
     async def _candidate(self, item: ItemLike, candidate: CandidateLike) -> pb.CandidateRef:

@@ -35,7 +35,8 @@ class Term:
 
     def renewed(self) -> None:
         """Start the term again."""
-        self.renewed_at, self.error = time.monotonic(), None
+        self.renewed_at = time.monotonic()
+        self.error = None
 
 
 class Renewer:

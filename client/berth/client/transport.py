@@ -72,7 +72,8 @@ class Transport:
         self._leader_name = ""
 
     async def __aenter__(self) -> Self:
-        self._connection, self._pid = self._connect(self.target), os.getpid()
+        self._connection = self._connect(self.target)
+        self._pid = os.getpid()
         return self
 
     async def __aexit__(
@@ -82,8 +83,10 @@ class Transport:
 
     async def close(self) -> None:
         """Close the connection; calls in progress end with BerthError. Closing twice does nothing."""
-        connection, self._connection = self._connection, None
-        leader, self._leader = self._leader, None
+        connection = self._connection
+        self._connection = None
+        leader = self._leader
+        self._leader = None
         if connection is not None:
             await connection.channel.close()
         if leader is not None:
@@ -91,7 +94,8 @@ class Transport:
 
     async def _call(self, method: "_Method[Request, Response]", request: Request, wait: float = 0.0) -> Response:
         """Make a unary call. `wait` extends the deadline for a long poll."""
-        connection, left = self._opened(), self._deadline + wait
+        connection = self._opened()
+        left = self._deadline + wait
         until = time.monotonic() + left
         _log_call(request)
         while True:
@@ -114,7 +118,8 @@ class Transport:
 
         It is repeated like a unary call, but only before the first message, so that no message comes twice.
         """
-        connection, has_begun = self._opened(), False
+        connection = self._opened()
+        has_begun = False
         until = time.monotonic() + self._deadline
         _log_call(request)
         while True:
@@ -185,7 +190,8 @@ class Transport:
     def _to(self, address: str) -> "Connection":
         """Return a connection to the leader, reusing the last one if the address is unchanged."""
         if self._leader is None or self._leader[0] != address:
-            before, self._leader = self._leader, (address, self._connect(address))
+            before = self._leader
+            self._leader = (address, self._connect(address))
             if before is not None:
                 # Close the old channel in the background, so that its calls in progress can finish.
                 closing = asyncio.create_task(before[1].channel.close(grace=self._deadline))

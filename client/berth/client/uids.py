@@ -44,7 +44,8 @@ def _key_of(item: pb.Item) -> pb.ObjectKey:
 async def _complete(key: pb.ObjectKey, dry_run: Callable[[], Awaitable[object]]) -> None:
     if key.uid or not key.name:
         return
-    key.uid, until = "unknown", time.monotonic() + _WATCH_LAG_SECONDS
+    key.uid = "unknown"
+    until = time.monotonic() + _WATCH_LAG_SECONDS
     while True:
         try:
             await dry_run()

@@ -34,7 +34,8 @@ class Classes:
         spec = body.get("spec")
         if not isinstance(spec, dict):
             return self._defaults, []
-        defaults, missing = list(self._defaults), []
+        defaults = list(self._defaults)
+        missing = []
         for part in _parts(spec):
             name = part.get("priorityClassName")
             if not isinstance(name, str) or not name or name in _SYSTEM:
@@ -48,7 +49,8 @@ class Classes:
 
 
 def _assumed(name: str, part: dict[str, Any]) -> PriorityClass:
-    value, policy = part.get("priority"), part.get("preemptionPolicy")
+    value = part.get("priority")
+    policy = part.get("preemptionPolicy")
     return PriorityClass(
         metadata=ObjectMeta(name=name),
         value=value if isinstance(value, int) else 0,

@@ -48,7 +48,8 @@ class Mistake:
 
 def identify(body: dict[str, Any], target: Target) -> Identity | Mistake:
     """Return an object's Identity, or the Mistake in its apiVersion or kind."""
-    kind, api_version = body.get("kind"), body.get("apiVersion")
+    kind = body.get("kind")
+    api_version = body.get("apiVersion")
     for field, value in (("kind", kind), ("apiVersion", api_version)):
         if value is not None and not isinstance(value, str):
             return Mistake(field, f"must be a string, not {_type(value)}")

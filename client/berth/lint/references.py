@@ -78,7 +78,8 @@ def _group(one: Object, by_key: dict[Key, Object]) -> Iterator[Found]:
         yield _found(
             one, "spec.parentCompositePodGroupName", f"CompositePodGroup {parent} is not in the input", "warning"
         )
-    name, template = _at(spec, "workloadRef", "workloadName"), _at(spec, "workloadRef", "templateName")
+    name = _at(spec, "workloadRef", "workloadName")
+    template = _at(spec, "workloadRef", "templateName")
     if not isinstance(name, str) or not isinstance(template, str) or not name or not template:
         return
     workload = by_key.get(_key(one, "Workload", name))
@@ -97,7 +98,8 @@ def _group(one: Object, by_key: dict[Key, Object]) -> Iterator[Found]:
 
 
 def _differing(spec: Any, template: Any) -> Iterator[str]:
-    ours, theirs = _at(spec, "schedulingPolicy"), _at(template, "schedulingPolicy")
+    ours = _at(spec, "schedulingPolicy")
+    theirs = _at(template, "schedulingPolicy")
     if isinstance(ours, dict) and isinstance(theirs, dict) and ours.keys() != theirs.keys():
         yield "schedulingPolicy"
     # Compare only the fields that the template sets, so that defaults do not count as differences.
@@ -118,7 +120,8 @@ def _members(one: Object) -> tuple[str, int]:
     """Return the PodGroup of an object's Pods, and how many Pods the object runs at once."""
     match one.kind:
         case "Pod":
-            group, count = _at(one.body, "spec", "schedulingGroup", "podGroupName"), 1
+            group = _at(one.body, "spec", "schedulingGroup", "podGroupName")
+            count = 1
         case "Job":
             group = _at(one.body, "spec", "template", "spec", "schedulingGroup", "podGroupName")
             count = _parallelism(one)
@@ -132,7 +135,8 @@ def _members(one: Object) -> tuple[str, int]:
 
 
 def _parallelism(one: Object) -> int:
-    at_once, in_all = _at(one.body, "spec", "parallelism"), _at(one.body, "spec", "completions")
+    at_once = _at(one.body, "spec", "parallelism")
+    in_all = _at(one.body, "spec", "completions")
     count = at_once if isinstance(at_once, int) else 1
     return min(count, in_all) if isinstance(in_all, int) else count
 

@@ -28,7 +28,8 @@ def distance(word: str, other: str) -> int:
             if row > 1 and column > 1 and letter == other[column - 2] and word[row - 2] == beside:
                 cost = min(cost, before[column - 2] + 1)
             current.append(cost)
-        before, above = above, current
+        before = above
+        above = current
     return min(above[-1], _FAR)
 
 

@@ -96,7 +96,8 @@ def tar_members(file: IO[bytes], budget: Budget) -> Iterator[Member]:
             if entry.isfile():
                 limited.header_limit = None
                 yield entry.name, partial(cast("Callable[..., IO[bytes]]", archive.extractfile), entry)
-            limited.header_limit, limited.header_bytes = _HEADER, 0
+            limited.header_limit = _HEADER
+            limited.header_bytes = 0
         # tarfile takes a missing or damaged header for the end of the archive.
         if file.tell() < archive.offset + tarfile.BLOCKSIZE or file.read(tarfile.BLOCKSIZE).strip(b"\0"):
             raise EOFError

@@ -70,12 +70,16 @@ def _read(lines: list[str], aliases: Aliases | None, *, ends_line: bool) -> Any:
     """Build the value in one loop, because a call for each line would double the time."""
     root: dict[Any, Any] = {}
     stack: list[tuple[int, Any]] = []
-    level, into = -1, root  # the open container; a sequence has the odd level just above the column of its dashes
+    # The open container; a sequence has the odd level just above the column of its dashes.
+    level = -1
+    into = root
     pending: tuple[Any, Any] | None = root, None
-    number, count = 0, len(lines)
+    number = 0
+    count = len(lines)
     while number < count:
         column, has_dash, key, value = _parsed(lines[number])
-        start, number = number, number + 1
+        start = number
+        number = number + 1
         own = 2 * column - 3 if has_dash else 2 * column
         if pending is not None and own > level:
             stack.append((level, into))
@@ -91,7 +95,8 @@ def _read(lines: list[str], aliases: Aliases | None, *, ends_line: bool) -> Any:
             into.append(into := {})  # type: ignore[attr-defined]
             level = 2 * column
         if value is _NESTED:
-            value, pending = None, (into, key)
+            value = None
+            pending = (into, key)
         elif value is _MAPPING:
             value = {}
         elif value is _SEQUENCE:
@@ -99,7 +104,8 @@ def _read(lines: list[str], aliases: Aliases | None, *, ends_line: bool) -> Any:
         else:
             deeper = " " * (level // 2 + 1)
             while number < count and (lines[number].startswith(deeper) or not lines[number]):
-                value, number = _COMPLEX, number + 1
+                value = _COMPLEX
+                number = number + 1
             if value is _COMPLEX:
                 is_ended = ends_line or number < count
                 value = _complex(lines[start:number], aliases, ends_line=is_ended, is_keyed=key is not None)

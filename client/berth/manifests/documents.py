@@ -107,7 +107,8 @@ def decoded(data: bytes) -> str:
 
 def _chunks(text: str) -> Iterator[tuple[int, str | UnreadableError]]:
     """Yield the first line number and the text of each chunk between `---` separators."""
-    position, line = 0, 1
+    position = 0
+    line = 1
     for match in _SEPARATOR.finditer(text):
         yield line, text[position : match.start()].removeprefix("\ufeff")
         line += text.count("\n", position, match.start())

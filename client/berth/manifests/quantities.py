@@ -42,9 +42,11 @@ def _problem(resource: str, value: object) -> str:
     parts = _QUANTITY.fullmatch(str(value)[:128].strip())
     if parts is None:
         return "is not a quantity, such as 500m or 2Gi"
-    number, unit = parts["number"], parts["unit"]
+    number = parts["number"]
+    unit = parts["unit"]
     if unit == "k" and number.isdigit():  # the API server writes 2000 as 2k
-        number, unit = f"{number}000", ""
+        number = f"{number}000"
+        unit = ""
     if not 0 < float(number) < _MOST_TYPED:
         return ""
     if is_bytes and unit in ("m", ""):

@@ -58,7 +58,8 @@ class _SchemaReader:
 
     def value(self, data: Any, schema: Any, path: str, other_keys: Sequence[str] = ()) -> Any:
         schema = without_none(schema)
-        origin, arguments = get_origin(schema), get_args(schema)
+        origin = get_origin(schema)
+        arguments = get_args(schema)
         if is_dataclass(schema) or origin is Mapping:
             data = {} if data is None else data
             if not isinstance(data, dict) or not all(isinstance(key, str) for key in data):

@@ -48,7 +48,8 @@ class Cluster:
             empty.write_text(json.dumps(_EMPTY), encoding="utf-8")
             config = self._config
             if isinstance(config, Mapping):
-                content, config = json.dumps(config, default=dict), Path(folder) / "config.json"
+                content = json.dumps(config, default=dict)
+                config = Path(folder) / "config.json"
                 config.write_text(content, encoding="utf-8")
             self._loop = LoopThread("berth server")
             stack.callback(self._loop.close)

@@ -13,7 +13,9 @@ from berth.amounts import rounded
 from berth.v1 import resources_pb2 as pb
 from berth.v1.inspection_service_pb2 import CandidateSummary
 
-POOL, NODE, NOTHING = "(runtime)", "(node)", "(nothing)"
+POOL = "(runtime)"
+NODE = "(node)"
+NOTHING = "(nothing)"
 """The groupings that are not labels. A label key cannot contain parentheses."""
 MAX_ROWS: Final = 400
 """A map with more candidates shows each as a small square instead of a row."""
@@ -188,7 +190,8 @@ def map_of(inventory: Inventory, resource: str = "", by: str = "", *, search: st
     held, kept = _reserved(inventory.reservations, resource)
     domains: defaultdict[str | None, list[Tile]] = defaultdict(list)
     for candidate in (summary for summary in inventory.candidates if search in summary.candidate.name):
-        use, uid = candidate.resources.get(resource), candidate.candidate.uid
+        use = candidate.resources.get(resource)
+        uid = candidate.candidate.uid
         capacity, total = (use.capacity, use.used) if use is not None else (0, 0)
         # The server counts held capacity as used, and capacity that is kept for a waiting item as free.
         used = max(total - held[uid], 0)
@@ -214,7 +217,8 @@ def _start_and_end(name: str) -> str:
 
 
 def _reserved(reservations: Iterable[pb.Reservation], resource: str) -> tuple[Counter[str], Counter[str]]:
-    held, kept = Counter[str](), Counter[str]()
+    held = Counter[str]()
+    kept = Counter[str]()
     for reservation in reservations:
         amounts = kept if reservation.state == pb.RESERVATION_STATE_STANDING else held
         amounts[reservation.candidate.uid] += reservation.requests.get(resource, 0)

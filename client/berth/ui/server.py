@@ -172,7 +172,9 @@ async def _submit(source: Source, request: web.Request) -> web.Response:
 
 async def _respond(source: Source, section: str, show: _Show, request: web.Request) -> web.Response:
     query = {"namespace": source.namespace, **request.query, **request.match_info}
-    status, wait, info = 200, MIN_SECONDS, None
+    status = 200
+    wait = MIN_SECONDS
+    info = None
     try:
         info = await source.info()
         page = await show(source, query)
@@ -181,14 +183,16 @@ async def _respond(source: Source, section: str, show: _Show, request: web.Reque
         status = _STATUSES.get(code, 503)
         if code in ("DEADLINE_EXCEEDED", "RESOURCE_EXHAUSTED"):  # the server is busy, perhaps with this call
             wait = source.pause_after(source.session.timeout)
-        server, embedded = source.session.settings.server, not source.is_live
+        server = source.session.settings.server
+        embedded = not source.is_live
         message = (failure_of(error, server, embedded=embedded) if isinstance(error, BerthError) else error).message
         if code == "UNAVAILABLE" and not error.reason:  # gRPC's own text is long, and the flags are of no use here
             message = f"The connection to {server} failed. This page updates when the server answers again."
         page = Page("error.html", _TITLES[status], {"message": message, "status": status})
     age = 0.0
     if page.reading is not None:
-        age, wait = source.clock() - page.reading.at, max(page.reading.until - source.clock(), 0.1)
+        age = source.clock() - page.reading.at
+        wait = max(page.reading.until - source.clock(), 0.1)
     if not source.is_live:
         age = source.clock() - source.read_at
     refreshes = source.is_live and (page.reading is not None or status != 200)

@@ -40,7 +40,8 @@ class PriorityClasses:
     """The PriorityClasses of a cluster, including the two system classes."""
 
     def __init__(self, classes: Iterable[PriorityClass] = ()) -> None:
-        self._by_name, self.default = _OF_THE_SYSTEM, _NO_CLASS
+        self._by_name = _OF_THE_SYSTEM
+        self.default = _NO_CLASS
         own = tuple(classes)
         if not own:
             return

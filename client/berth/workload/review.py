@@ -170,7 +170,8 @@ def _update(new: AnyObject, old: AnyObject | None, resource: Resource, request: 
 
 def _check_resource_version(new: AnyObject, old: AnyObject, resource: Resource) -> None:
     """Raise Refusal if an update's resourceVersion is missing or stale. Groups allow no unconditional updates."""
-    sent, stored = new.metadata.resource_version, old.metadata.resource_version
+    sent = new.metadata.resource_version
+    stored = old.metadata.resource_version
     if not stored or (resource.unconditional and not sent):
         return
     if sent in ("", "0"):

@@ -75,7 +75,8 @@ class Result(msgspec.Struct, frozen=True, gc=False):
         )
 
     def __str__(self) -> str:
-        diagnosis, placements = self.diagnosis, self.placements
+        diagnosis = self.diagnosis
+        placements = self.placements
         if self.preemption is not None:
             nominated = ", ".join(
                 f"{nomination.name} on {nomination.candidate}" for nomination in self.preemption.nominations

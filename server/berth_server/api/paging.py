@@ -64,7 +64,9 @@ def decode(token: str, scope: str) -> str:
     try:
         prefix, separator, after = base64.b64decode(token, altchars=b"-_", validate=True).decode().partition(_SEPARATOR)
     except ValueError:  # not ASCII, base64 or UTF-8
-        separator, prefix, after = "", "", ""
+        separator = ""
+        prefix = ""
+        after = ""
     if not separator:
         raise _no_token()
     if prefix != scope:
@@ -96,7 +98,8 @@ async def smallest(
     things: AsyncIterable[T], key: Callable[[T], str], wants: Callable[[T], bool], query: ListQuery, listing: str
 ) -> tuple[list[T], str]:
     """Return one page of the `things` that match `wants`, sorted by their unique `key`, and the next page's token."""
-    size, scope = query.page_size, query.scope(listing)
+    size = query.page_size
+    scope = query.scope(listing)
     after = decode(query.page_token, scope)
     # One row more than fits tells whether another page follows.
     best: list[tuple[str, T]] = []
@@ -104,7 +107,8 @@ async def smallest(
         if wants(thing) and (name := key(thing)) > after and (len(best) <= size or name < best[-1][0]):
             insort(best, (name, thing), key=itemgetter(0))
             del best[size + 1 :]
-    page_of, rest = best[:size], best[size:]
+    page_of = best[:size]
+    rest = best[size:]
     return [thing for _, thing in page_of], encode(scope, page_of[-1][0]) if rest else ""
 
 

@@ -9,7 +9,8 @@ from berth_server.placement.service import PlacementService
 
 async def log_decisions(service: PlacementService, log: Log) -> None:
     """Log decisions until cancelled."""
-    since_id, pause = "", ShortSteps(service.clock)
+    since_id = ""
+    pause = ShortSteps(service.clock)
     while True:
         answer = await service.decisions.read(DecisionsRequest(since_id, wait=HEARTBEAT_SECONDS))
         since_id = answer.resume_id

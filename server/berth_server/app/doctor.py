@@ -93,7 +93,8 @@ async def examine(settings: Settings, config: Config, *, now: int | None = None)
 async def _cluster(
     settings: Settings, config: Config, source: Source, client: LibraryClient, now: int | None
 ) -> AsyncIterator[Finding]:
-    connection, checkup = client.connection, Checkup(client)
+    connection = client.connection
+    checkup = Checkup(client)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     try:
         version, there = await version_and_clock(connection)
@@ -226,7 +227,8 @@ async def _kruntimes_scheduler(checkup: Checkup, namespace: str, now: int) -> As
 
 
 async def _kube_scheduler(checkup: Checkup, namespace: str, name: str, now: int) -> Finding:
-    title, leases = f"{namespace}/{name}", await checkup.leases(name, namespace)
+    title = f"{namespace}/{name}"
+    leases = await checkup.leases(name, namespace)
     if leases is None:
         remedy = f"To see whether kube-scheduler runs, allow Berth to get the Lease {title}."
         return Finding("lease", State.WARNING, f"may not read {title}", remedy)

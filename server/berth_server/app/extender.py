@@ -46,7 +46,8 @@ def build_extension(settings: Settings, parts: Parts, limits: CallLimits, log: L
     """Return the extender with its port bound, or None if it is off. Raises ExtenderError."""
     if settings.extender_listen is None:
         return None
-    service, replica = extender_of(parts.service, settings.extender_profile), parts.service.reader.replica
+    service = extender_of(parts.service, settings.extender_profile)
+    replica = parts.service.reader.replica
 
     def leader_url() -> str:
         # Sidecars on different machines publish the same loopback URL, and cannot reach each other.

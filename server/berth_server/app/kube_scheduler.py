@@ -46,17 +46,21 @@ async def watch_rival(
     read: Callable[[float], Awaitable[LeaseRecord | None]], lease: tuple[str, str], clock: Clock, log: Log
 ) -> None:
     """Log an error for every check that finds the Lease renewed. It runs until it is cancelled."""
-    title, renewed, has_failed = "/".join(lease), None, False
+    title = "/".join(lease)
+    renewed = None
+    has_failed = False
     while True:
         try:
             record = await read(CHECK_SECONDS)
         except KubeError as error:
             if not has_failed:
                 log.warning("cannot tell whether kube-scheduler still runs", lease=title, problem=str(error))
-            renewed, has_failed = None, True
+            renewed = None
+            has_failed = True
         else:
             # Comparing two readings needs no clock that agrees with kube-scheduler's.
             if record is not None and record.holder and renewed not in (None, record.renewed):
                 log.error(RACE, lease=title, holder=record.holder, fix=remedy_of(*lease))
-            renewed, has_failed = "" if record is None else record.renewed, False
+            renewed = "" if record is None else record.renewed
+            has_failed = False
         await sleep(clock, CHECK_SECONDS)

@@ -136,7 +136,8 @@ class Candidacy:
 
     async def _catch_up(self, service: PlacementService, kind: str) -> None:
         # A quiet watch never shows that it is up to date, so wait no longer than a new list would take.
-        view, version = service.ingest.views[kind], await self._version_of(kind)
+        view = service.ingest.views[kind]
+        version = await self._version_of(kind)
         list_seconds = _LEAST_PATIENCE_SECONDS + len(view.held) / _LISTED_PER_SECOND
         if list_seconds > _PROBE_SECONDS and view.version < version and self._last_change is not None:
             version = await self._last_change(kind, view.version, version)

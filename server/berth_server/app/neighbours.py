@@ -37,15 +37,21 @@ async def neighbours(settings: Settings, config: Config, kinds: Kinds, checkup: 
     """Warn if another scheduler could bind to the same capacity as Berth. Raises a KubeError."""
     if settings.role != "scheduler" or config.pods.mode != "schedule":
         return
-    pods, claims = kinds.followed["Pod"].api, kinds.followed["ResourceClaim"].api
+    pods = kinds.followed["Pod"].api
+    claims = kinds.followed["ResourceClaim"].api
     if not await checkup.may(NeededRight("list", pods)):
         return
-    nodes, pools, is_ours = _Use(), _Use(), dict[str, bool]()
+    nodes = _Use()
+    pools = _Use()
+    is_ours = dict[str, bool]()
     router = router_of(config)
     async for pod in checkup.objects(pods, fieldSelector=_RUNNING):
-        metadata, spec = pod["metadata"], pod["spec"]
+        metadata = pod["metadata"]
+        spec = pod["spec"]
         if not any(owner["kind"] in _PER_NODE for owner in metadata.get("ownerReferences", ())):
-            named, namespace, priority = spec.get("schedulerName", ""), metadata["namespace"], spec.get("priority", 0)
+            named = spec.get("schedulerName", "")
+            namespace = metadata["namespace"]
+            priority = spec.get("priority", 0)
             is_ours[metadata["uid"]] = router.scheduler_of(named, namespace, priority) in config.pods.scheduler_names
             if not router.is_exempt(named, namespace, priority):
                 nodes.add([spec["nodeName"]], is_ours=is_ours[metadata["uid"]])
@@ -79,7 +85,8 @@ async def _avoided_nodes(config: Config, kinds: Kinds, checkup: Checkup) -> set[
         return set()
     avoided = set()
     async for node in checkup.objects(api):
-        name, labels = node["metadata"]["name"], node["metadata"].get("labels") or {}
+        name = node["metadata"]["name"]
+        labels = node["metadata"].get("labels") or {}
         if all(affinity.rules_out(name, labels) for affinity in affinities):
             avoided.add(name)
     return avoided

@@ -156,7 +156,8 @@ async def _run_until(
     def supervised(name: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         return _supervised(name, work, stopping, log)
 
-    service, candidacy = parts.service, parts.candidacy
+    service = parts.service
+    candidacy = parts.candidacy
     started = {name: supervised(name, begin()) for name, begin in parts.background.items()}
     ended_last = [started.pop(EVENTS)] if EVENTS in started else []
     background = list(started.values())
@@ -228,7 +229,8 @@ async def _close(server: RpcServer, grace: float) -> None:
 
 async def _done_before(stopping: asyncio.Event, work: Coroutine[Any, Any, None]) -> bool:
     """Run `work` and return True, or cancel it and return False if `stopping` is set first. Errors propagate."""
-    working, waiting = asyncio.create_task(work), asyncio.create_task(stopping.wait())
+    working = asyncio.create_task(work)
+    waiting = asyncio.create_task(stopping.wait())
     await asyncio.wait((working, waiting), return_when=asyncio.FIRST_COMPLETED)
     waiting.cancel()
     if working.done():

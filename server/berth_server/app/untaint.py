@@ -44,7 +44,8 @@ async def _untaint_all(source: Source) -> None:
 
 async def _untaint(client: LibraryClient, node: dict[str, Any]) -> bool:
     """Return False if the Node has changed since it was listed."""
-    metadata, taints = node["metadata"], node.get("spec", {}).get("taints", [])
+    metadata = node["metadata"]
+    taints = node.get("spec", {}).get("taints", [])
     others = [taint for taint in taints if taint["key"] != PREEMPTING]
     if others == taints:
         return True

@@ -232,7 +232,8 @@ def build_parts(
     observe_plugins(engines, metrics, log)
     if has_metrics:
         metrics.set_build(version_of("berth-scheduler"), revision)
-    clock, instance = clock or SystemClock(), str(uuid.uuid4())
+    clock = clock or SystemClock()
+    instance = str(uuid.uuid4())
     build_cluster = _kubernetes if settings.cluster == KUBERNETES else _from_files
     scheme = Scheme(kinds.followed, kinds.decoder)
     replica = Replica(instance, leader=settings.role == "scheduler" and not settings.elects, elects=settings.elects)
@@ -395,7 +396,8 @@ def _from_files(
     if settings.play is not None:
         background["kubelet"] = Kubelet(store, clock, duration=settings.play).run
     frozen_at = None if loaded.live else loaded.as_of
-    origin, named = _origin(settings, loaded), ClusterInfo(settings.cluster)
+    origin = _origin(settings, loaded)
+    named = ClusterInfo(settings.cluster)
     return ClusterAccess(store, origin, frozen_at, play, background=background, named=named, lookup=FileLookup(store))
 
 

@@ -233,7 +233,8 @@ class AuthorizingInspection(Inspection):
             if isinstance(change, simulation.Drain):  # the answer names the evicted items
                 await self._authorizer.check(rights.ITEMS.within(change.what.namespace))
         answer = await self._inspection.simulate(request)
-        outcomes, remedies = [], await self._of_remedies(answer.remedies)
+        outcomes = []
+        remedies = await self._of_remedies(answer.remedies)
         for result in answer.results:
             shown = [await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace)) for pool in result.pools]
             outcomes.append(await self._of_step(result if all(shown) else simulated(result)))
@@ -339,7 +340,8 @@ class AuthorizingInspection(Inspection):
 
 def _withheld(answer: Rows) -> Rows:
     """Remove the rows, and name the right that shows them. Otherwise the answer would look like "nothing fits"."""
-    right, diagnosis = rights.CANDIDATES.within(answer.pool.namespace), counts(answer.diagnosis)
+    right = rights.CANDIDATES.within(answer.pool.namespace)
+    diagnosis = counts(answer.diagnosis)
     if diagnosis.feasible:
         message = f"it fits on {diagnosis.feasible} of {diagnosis.considered}, but the caller cannot {right}"
         diagnosis = replace(diagnosis, message=message)

@@ -54,7 +54,8 @@ def mentioning(why: Cause, visible: Container[str]) -> Cause:
 
 def cause(found: PendingCause) -> PendingCause:
     """Return a cause whose summary has no labels, taints, conditions or amounts of candidates."""
-    why, summary = found.example.cause, found.summary
+    why = found.example.cause
+    summary = found.summary
     if found.unschedulable:
         summary = ", ".join(found.reasons)
     elif why is not None and why.public not in (None, why.message):

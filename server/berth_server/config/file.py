@@ -254,7 +254,8 @@ def _contradictions(sections: Sections) -> Iterator[str]:
         for name in profile.scheduler_names:
             if owners.setdefault(name, index) != index:
                 yield f"profiles[{index}].schedulerNames: {name!r} already belongs to profiles[{owners[name]}]"
-    pods, groups = sections.kinds.pod, sections.groups
+    pods = sections.kinds.pod
+    groups = sections.groups
     if both := set(pods.scheduler_names) & set(pods.extended_schedulers):
         yield f"kinds.pod.extendedSchedulers: must not name {min(both)}, which is in schedulerNames"
     if pods.routing.enabled and not (pods.mode == "schedule" and pods.runtime_pods):

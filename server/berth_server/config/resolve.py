@@ -17,7 +17,8 @@ def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> tuple[Setti
     try:
         config = load_config(path, flags.get("scheduler_config") or environ.get("BERTH_SCHEDULER_CONFIG"))
     except ConfigError as error:
-        config, faults = Config(), list(error.faults)
+        config = Config()
+        faults = list(error.faults)
     given = {FILE_SETTINGS[key]: Given(f"{path}: {key}", raw) for key, raw in config.settings.items()}
     given |= given_values(Settings, {**flags, "config": str(path) if path else None}, environ)
     values = parse_values(Settings, given, faults)
@@ -77,7 +78,8 @@ def _contradictions(values: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _extender_faults(settings: Settings, config: Config) -> Iterator[str]:
-    address, tls = settings.extender_listen, settings.extender_tls
+    address = settings.extender_listen
+    tls = settings.extender_tls
     if address is None:
         return
     if tls is None and settings.extender_client_ca_file is not None:

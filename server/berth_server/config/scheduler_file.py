@@ -116,7 +116,9 @@ def _translated(file: _Configuration, where: str) -> SchedulerImport:
     ignored = [resource.name for resource in managed if resource.ignored_by_scheduler]
     # The name appears in answers, so leave out a password in the URL.
     extenders = tuple(f"Extender {re.sub(r'//[^/]*@', '//', extender.url_prefix)}" for extender in file.extenders)
-    profiles, faults, warnings = [], [], []
+    profiles = []
+    faults = []
+    warnings = []
     names = [entry.scheduler_name for entry in entries]
     for index, entry in enumerate(entries):
         path = f"{where}: profiles[{index}]"

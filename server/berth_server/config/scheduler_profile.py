@@ -91,7 +91,8 @@ class ProfileTranslator:
     """Translates one profile, and collects errors and warnings. The result is valid only while `faults` is empty."""
 
     def __init__(self, entry: KubeProfile, path: str) -> None:
-        self._entry, self._path = entry, path
+        self._entry = entry
+        self._path = path
         self.faults: list[str] = []
         self.warnings: list[str] = []
 
@@ -145,7 +146,8 @@ class ProfileTranslator:
         filters = self._runs(name, "filter")
         if name == "NodeAffinity" and not filters and self._runs(name, "preFilter"):
             # Its PreFilter alone still keeps the Pod of a DaemonSet on the Node that it names.
-            filters, arguments = True, arguments | {"onlyNodeNames": True}
+            filters = True
+            arguments = arguments | {"onlyNodeNames": True}
         indexes = (index for index, config in enumerate(self._entry.plugin_config) if config.name == name)
         return PluginConfig(
             name,

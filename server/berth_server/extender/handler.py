@@ -80,7 +80,8 @@ class Handler:
         try:
             result, response = await self._respond(verb, request)
         except _RequestError as error:
-            result, response = "invalid", _error(error.status, str(error))
+            result = "invalid"
+            response = _error(error.status, str(error))
             response.force_close()
             self._warn(verb, str(error))
         except PlacementError as error:
@@ -146,7 +147,9 @@ class Handler:
 async def _body(request: web.BaseRequest) -> bytes:
     if (request.content_length or 0) > MAX_BODY_BYTES:
         raise _too_large()
-    content, chunks, size = request.content, [], 0
+    content = request.content
+    chunks = []
+    size = 0
     try:
         if content.is_eof() and content.total_bytes <= MAX_BODY_BYTES:
             return content.read_nowait()  # the usual case, which needs no timer

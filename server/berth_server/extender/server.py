@@ -82,7 +82,8 @@ class _Reloading:
         # Keep the previous certificate while the files are half written.
         with suppress(OSError):
             if (stamps := self._stamp()) != self._stamps:
-                self._newest, self._stamps = self._files.context(), stamps
+                self._newest = self._files.context()
+                self._stamps = stamps
         connection.context = self._newest
 
     def _stamp(self) -> list[tuple[int, int, int]]:

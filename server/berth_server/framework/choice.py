@@ -21,7 +21,8 @@ def chosen(cycle: Cycle, best: int, feasible: Rows | None = None) -> int:
 
     Pass the `feasible` rows if only a part of the pool is allowed.
     """
-    columns, name = cycle.view.columns, cycle.item.nominated
+    columns = cycle.view.columns
+    name = cycle.item.nominated
     uids = avoided(cycle.item, cycle.view.index(Refusals))
     if best < 0 or not (name or uids):
         return best

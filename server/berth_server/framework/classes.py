@@ -83,7 +83,8 @@ class ClassCache:
         view = cycle.view
         if not len(view.columns):
             return None  # each view creates its own empty pool, so a cached class would never match
-        profile, item = cycle.profile, cycle.item
+        profile = cycle.profile
+        item = cycle.item
         # A volatile plugin's result on one row depends on other rows: a Pod on one Node repels others from its whole
         # zone. The change log names only the row that changed, so such results cannot be patched.
         fresh = prepare_some(profile, item, view, profile.volatile)
@@ -140,7 +141,8 @@ class ClassCache:
         Items with equal requests can belong to different classes, so each request vector has `WAYS` slots. Custom
         plugins can split a class into many, for example by namespace, so each of their class keys has its own slots.
         """
-        pool, custom = cycle.view.pool.key, cycle.profile.custom
+        pool = cycle.view.pool.key
+        custom = cycle.profile.custom
         requests: Hashable = cycle.item.requests
         if custom:
             requests = (
@@ -164,7 +166,8 @@ class ClassCache:
 
         The pool's generations must be unchanged, and the item must have the same class keys and skip the same plugins.
         """
-        view, item = cycle.view, cycle.item
+        view = cycle.view
+        item = cycle.item
         # The change log has only changes of usage. Prepared values and fixed results also rest on capacities, labels
         # and taints, so a change of those discards the entry.
         return (
@@ -234,7 +237,8 @@ def _key(speaking: Sequence[Plugin], item: Item) -> list[Hashable]:
 
 
 def _compute(cycle: Cycle, cycle_state: CycleState, fixed_codes: Codes) -> _Class | None:
-    profile, view = cycle.profile, cycle.view
+    profile = cycle.profile
+    view = cycle.view
     measures: list[NDArray[Any]] = []
     totals: Scored | None = None
     by_row: tuple[RowChain, RowArgmaxScore, Prepared] | None = None
@@ -244,7 +248,8 @@ def _compute(cycle: Cycle, cycle_state: CycleState, fixed_codes: Codes) -> _Clas
     if leader is not None and cycle_state.is_cacheable(cycle.profile):
         codes = _chain(view, cycle_state.filters, cycle.profile.custom, slice(None), len(view.columns))
         measures = _measure(view, leader, slice(None), codes)
-        chain, leading = row_chain(cycle.profile, cycle_state.filters), row_leading(cycle.profile, leader)
+        chain = row_chain(cycle.profile, cycle_state.filters)
+        leading = row_leading(cycle.profile, leader)
         by_row = None if chain is None or leading is None else (chain, *leading)
     else:
         ranked = scored(cycle.profile, cycle_state, view, fixed_codes)
@@ -297,7 +302,8 @@ def _patch(known: _Class, changed: list[int], view: View) -> None:
 def _patch_row(
     known: _Class, chain: RowChain, leader: RowArgmaxScore, prepared: Prepared, row: int, view: View
 ) -> None:
-    before, code = known.codes.item(row), chain.judge(view, row)
+    before = known.codes.item(row)
+    code = chain.judge(view, row)
     known.codes[row] = code
     known.counts[before] -= 1
     known.counts[code] += 1

@@ -223,7 +223,8 @@ class Cycle:
         return _checked(plugin.NAME, guarded(plugin.NAME, plugin.normalize, keys), len(rows))
 
     def _custom_verdicts(self, plugin: CustomFilter, prepared: Prepared, rows: slice, earlier: Codes) -> Codes:
-        profile, rejected = self.profile, earlier.max(axis=0)
+        profile = self.profile
+        rejected = earlier.max(axis=0)
         lasting = [
             name not in profile.custom and code not in profile.resolvable
             for code, (name, _) in enumerate(profile.reasons, 1)

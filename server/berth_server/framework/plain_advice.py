@@ -42,7 +42,8 @@ def in_words(reason: str) -> str:
 
 def _nearest(cycle: Cycle, verdicts: Codes) -> int:
     against = np.count_nonzero(verdicts, axis=0)
-    rows, ranks = np.flatnonzero(against == against.min()), []
+    rows = np.flatnonzero(against == against.min())
+    ranks = []
     while len(rows):
         codes = verdicts[:, rows[0]]
         alike = (verdicts[:, rows] == codes[:, np.newaxis]).all(axis=0)

@@ -297,7 +297,8 @@ def build_all(
     `registries` maps each kind to its built-in plugins, and `custom` to the custom ones that `choices` names. Raises
     ProfileError as `build` does.
     """
-    chosen, own = list(choices), {kind: (custom or {}).get(kind, ()) for kind in registries}
+    chosen = list(choices)
+    own = {kind: (custom or {}).get(kind, ()) for kind in registries}
     names = {kind: [*map(_name_of, registries[kind]), *(plugin.NAME for plugin in own[kind])] for kind in registries}
     known = dict.fromkeys(name for of_kind in names.values() for name in of_kind)
     for choice in chosen:

@@ -111,7 +111,8 @@ class Scored(Mutable):
 
     def _patch_row(self, chain: RowChain, scores: RowScores, view: View, row: int, codes: Codes) -> bool:
         """Re-evaluate one row, and return whether all rows must be rescaled."""
-        before, code = codes.item(row), chain.judge(view, row, code=self.fixed_codes.item(row))
+        before = codes.item(row)
+        code = chain.judge(view, row, code=self.fixed_codes.item(row))
         codes[row] = code
         sum_of_moving = 0
         for (score, weight, prepared), keys in zip(scores, self.moving_keys, strict=True):
@@ -143,7 +144,8 @@ class Scored(Mutable):
         """Recompute the ends over the feasible rows, then all totals."""
         feasible = codes == 0
         count = int(np.count_nonzero(feasible))
-        everywhere, anywhere = count == len(codes), count > 0
+        everywhere = count == len(codes)
+        anywhere = count > 0
         self.ends = [
             _ends(keys, feasible, everywhere=everywhere) if plugin.SCALED and anywhere else (0, 0)
             for (plugin, _, _), keys in zip(
@@ -152,7 +154,8 @@ class Scored(Mutable):
         ]
         ends = self.ends[: len(self.fixed)]
         if self.base_ends != ends:  # fixed keys never change, so their sum is stale only if their ends have moved
-            self.base, self.base_ends = _sum(self.fixed, self.fixed_keys, ends, len(codes)), ends
+            self.base = _sum(self.fixed, self.fixed_keys, ends, len(codes))
+            self.base_ends = ends
         total = self.base + self._moving_sum(_ALL)
         self.total = total if everywhere else np.where(feasible, total, _INFEASIBLE)
 
@@ -186,7 +189,8 @@ def scored(profile: Profile, cycle_state: CycleState, view: View, fixed_codes: C
     filters = [step for step in cycle_state.filters if step[0].NAME not in profile.fixed]
     fixed = [score for score in scores if score[0].FIXED]
     moving = [score for score in scores if not score[0].FIXED]
-    by_row, by_score = row_chain(profile, filters), row_scores(profile, moving)
+    by_row = row_chain(profile, filters)
+    by_score = row_scores(profile, moving)
     # Patches write into the codes and the moving keys. Without copies, those could be `fixed_codes` or a plugin's own.
     codes = merge_codes(filters, view, _ALL, fixed_codes, profile.custom).copy()
     result = Scored(
@@ -244,7 +248,8 @@ def merge_codes(
 
 def _ends(keys: Int64s, feasible: NDArray[np.bool_], *, everywhere: bool) -> Ends:
     """Return the smallest and the largest key of the feasible rows. At least one row must be feasible."""
-    low, high = keys.item(keys.argmin()), keys.item(keys.argmax())
+    low = keys.item(keys.argmin())
+    high = keys.item(keys.argmax())
     if everywhere or low == high:
         return low, high
     kept = keys[feasible]

@@ -45,7 +45,8 @@ class StandingReservations(Alike):
         """Skip the filter unless a standing reservation applies to the item."""
         if not view.standings:
             return None
-        kept, known = _kept(view), view.columns.resources
+        kept = _kept(view)
+        known = view.columns.resources
         asked = [(known[name], amount, kept[known[name]]) for name, amount in item.requests if name in known]
         return _Kept(item, view.standings, asked)
 
@@ -75,7 +76,8 @@ class StandingReservations(Alike):
     def detail(self, prepared: _Kept, view: View, row: int, code: int) -> str:
         """Name the owner, unless it is in another namespace, and the run time that backfill allows."""
         there = [standing for standing in prepared.standings if view.columns.uids[row] in standing.kept]
-        first, window = min(there, key=lambda standing: standing.order), int(min(standing.window for standing in there))
+        first = min(there, key=lambda standing: standing.order)
+        window = int(min(standing.window for standing in there))
         owner = first.title if first.namespace == prepared.item.namespace else f"a {first.kind} of another namespace"
         backfill = f"; a maximum run time of {window}s or less may use it" if window else ""
         return f"reserved for {owner}, which has waited long{backfill}"
@@ -88,7 +90,8 @@ class StandingReservations(Alike):
 
 def _kept(view: View) -> Int64s:
     """Return the capacity that `view.standings` keep, as int64[resources, rows]. The pool caches it."""
-    key, columns = " ".join(("kept", *(standing.uid for standing in view.standings))), view.columns
+    key = " ".join(("kept", *(standing.uid for standing in view.standings)))
+    columns = view.columns
     if key not in view.pool.derived:
         kept = (pair for standing in view.standings for pair in standing.kept.items())
         row_of = columns.row_of_uid

@@ -14,7 +14,8 @@ PERIOD_SECONDS: Final = 5.0
 
 def refresh(service: PlacementService) -> None:
     """Update all gauges from the state. The cost grows with the number of items, so call this infrequently."""
-    metrics, counts = service.metrics, service.queueing.work.counts()
+    metrics = service.metrics
+    counts = service.queueing.work.counts()
     metrics.pending["active"].set(counts["active"])
     metrics.pending["backoff"].set(counts["backoff"] + counts["retry_delay"])
     metrics.pending["unschedulable"].set(counts["unschedulable"])

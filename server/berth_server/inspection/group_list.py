@@ -24,7 +24,8 @@ _NO_CONDITION: Final = OwnCondition("", "", "")
 
 async def summaries(reader: Reader, groups: Sequence[Group]) -> list[GroupSummary]:
     """Describe the groups, yielding to the event loop at intervals. A group that is deleted meanwhile is left out."""
-    pause, rows = ShortSteps(reader.clock), []
+    pause = ShortSteps(reader.clock)
+    rows = []
     faults: dict[str, str] = {}  # cached by root UID, and valid until the next pause
     for listed in groups:
         if await pause():

@@ -89,7 +89,8 @@ def _with_capacity(cycle: Cycle, rows: Rows) -> Rows:
 
 def _for_lacks(state: ClusterState, kind: Kind, cycle: Cycle, row: int, lacks: Sequence[Lack]) -> Iterator[str]:
     columns = cycle.view.columns
-    name, uid = columns.names[row], columns.uids[row]
+    name = columns.names[row]
+    uid = columns.uids[row]
     capacity = state.candidates[uid].capacity or {}
     another = kind.messages.describe(cycle.item.pool).replace("a ", "another ", 1)
     # Freeing resources helps only if the request is within the candidate's total capacity.

@@ -179,8 +179,10 @@ class Inspector(Inspection):
     @override
     async def list_pending(self, query: ListQuery) -> results.Page[results.PendingItem]:
         self._service.reader.require_leader()
-        state, queue = self._service.state, self._service.queue
-        scope, size = query.scope("pending"), query.page_size
+        state = self._service.state
+        queue = self._service.queue
+        scope = query.scope("pending")
+        size = query.page_size
         start = paging.offset(query.page_token, scope)
         shown: list[results.PendingItem] = []
         selected = 0
@@ -273,7 +275,9 @@ class Inspector(Inspection):
     async def _counts(self) -> dict[str, int]:
         service = self._service
         state = service.state
-        by_kind, uncompiled, sharing = Counter[str](), 0, Sharing(service.reader)
+        by_kind = Counter[str]()
+        uncompiled = 0
+        sharing = Sharing(service.reader)
         async for item in self._scan(state.items.values()):
             by_kind[item.kind] += 1
             sharing.add(item)
@@ -320,7 +324,8 @@ class Inspector(Inspection):
         )
 
     def _candidate(self, candidate: Candidate, query: ListQuery) -> results.CandidateSummary:
-        state, kind = self._service.state, self._service.kinds[candidate.pool.kind]
+        state = self._service.state
+        kind = self._service.kinds[candidate.pool.kind]
         use = state.occupancy.ledger.use(candidate.uid)
         capacity = candidate.capacity or {}
         return results.CandidateSummary(

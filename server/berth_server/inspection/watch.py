@@ -22,7 +22,8 @@ async def watch(
     Every read goes through `inspection`, so the stream ends if the caller loses permission or the server loses
     leadership.
     """
-    heartbeat_at, pause = clock.monotonic(), Notifier(clock)
+    heartbeat_at = clock.monotonic()
+    pause = Notifier(clock)
     while True:
         answer = await inspection.decisions(replace(request, wait=heartbeat_at - clock.monotonic()))
         request = replace(request, since_id=answer.resume_id)

@@ -51,7 +51,8 @@ _SERVER_ERROR: Final = 500
 _PROTOBUF: Final = "application/vnd.kubernetes.protobuf"
 _MAGIC: Final = b"k8s\0"
 """Precedes the protobuf envelope, whose field 2 is the object."""
-_UID, _VERSION = (2, 1, 5), (2, 1, 6)
+_UID = (2, 1, 5)
+_VERSION = (2, 1, 6)
 
 
 _Scope = tuple[str, str, str]
@@ -156,7 +157,8 @@ class KubernetesStore(Store):
 
     @override
     async def apply(self, write: ObjectWrite) -> Identity:
-        ref, api = ObjectRef(write.kind, write.namespace, write.name), self._scheme.api(write.kind)
+        ref = ObjectRef(write.kind, write.namespace, write.name)
+        api = self._scheme.api(write.kind)
         required = {"uid": write.uid} | ({"resourceVersion": str(write.version)} if write.version else {})
         match write:
             case PatchObject():
@@ -194,7 +196,8 @@ class KubernetesStore(Store):
         if (wait := self._paused_until.get(scope, 0.0) - self._monotonic()) > 0:
             await asyncio.sleep(wait)
         path = self._scheme.api(ref.kind).path(ref.namespace, ref.name) + (f"/{subresource}" if subresource else "")
-        timeout, began = self._write_timeout.seconds(), self._monotonic()
+        timeout = self._write_timeout.seconds()
+        began = self._monotonic()
         self._sent_at.append(began)
         try:
             answer = await self._connection.request(

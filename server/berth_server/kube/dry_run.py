@@ -29,7 +29,8 @@ class DryRunClient:
 
     async def path_of(self, manifest: JSON, namespace: str) -> str:
         """Return the path of an object, or "" if its kind is not served. Without a name, it ends with a slash."""
-        root, name = _root(manifest), quote(str(manifest["metadata"].get("name") or ""), safe="")
+        root = _root(manifest)
+        name = quote(str(manifest["metadata"].get("name") or ""), safe="")
         for resource in (await self._description(root)).get("resources") or ():
             if resource["kind"] == manifest["kind"] and "/" not in resource["name"]:
                 scope = f"/namespaces/{quote(namespace, safe='')}" if resource["namespaced"] else ""

@@ -53,7 +53,8 @@ class StrategicPatcher:
         return patch
 
     def _of_list(self, old: list[JSON], new: list[JSON], live: list[JSON], field: JSON, key: str) -> list[JSON]:
-        names, patches = [entry[key] for entry in new], []
+        names = [entry[key] for entry in new]
+        patches = []
         for entry in new:
             # Two entries may share a key, as port 53 does for TCP and UDP. A patch would merge them into one.
             if names.count(entry[key]) == 1 or entry not in old:

@@ -161,7 +161,8 @@ class EventRecorder(Recorder):
 
     def _join_series(self, event: _Event) -> _Event:
         """Count an occurrence, and return the Event of its series."""
-        now, key = event.last_seen, (event.regarding.uid, event.reason, without_counts(event.note))
+        now = event.last_seen
+        key = (event.regarding.uid, event.reason, without_counts(event.note))
         earlier = self._series.pop(key, None)
         if earlier is not None and now - earlier.last_seen <= SERIES_SECONDS:
             earlier.count += 1
@@ -181,7 +182,8 @@ class EventRecorder(Recorder):
             self._metrics.events["dropped"].inc()
 
     def _take_next(self) -> _Event | None:
-        now, is_busy = self._monotonic(), self._busy()
+        now = self._monotonic()
+        is_busy = self._busy()
         for queue, events in self._queues.items():
             if not events or events[0].retry_at > now:
                 continue
@@ -210,10 +212,14 @@ class EventRecorder(Recorder):
         namespace = event.regarding.namespace or "default"
         event.name = event.name or f"{event.regarding.name[:_NAME_CHARACTERS]}.{secrets.token_hex(8)}"
         if event.is_created:
-            method, path, content = "PATCH", EVENTS.path(namespace, event.name), MERGE_PATCH
+            method = "PATCH"
+            path = EVENTS.path(namespace, event.name)
+            content = MERGE_PATCH
             body = {"series": {"count": event.count, "lastObservedTime": _micro_time(self._now())}}
         else:
-            method, path, content = "POST", EVENTS.path(namespace, ""), JSON_TYPE
+            method = "POST"
+            path = EVENTS.path(namespace, "")
+            content = JSON_TYPE
             body = self._manifest(event, namespace)
         try:
             response = await self._connection.request(

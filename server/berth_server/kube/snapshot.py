@@ -129,7 +129,8 @@ class SnapshotStore(Store):
         if kind not in self._requested:
             yield Listing(kind, 0, ())
             return
-        (task, pages), undecodable = self._requested[kind], 0
+        (task, pages) = self._requested[kind]
+        undecodable = 0
         while (page := await pages.get()) is not None:
             for part in page:
                 undecodable = len(part.undecodable) + (0 if part.first else undecodable)
@@ -206,7 +207,8 @@ class Lister(Frozen):
             failure = f"cannot list {followed.api.resource}: {error}"
             if followed.role in (Role.ITEM, Role.CANDIDATE):
                 raise UnavailableError(failure) from None
-            older, listed = None, Listed(Absence.UNAVAILABLE, failure=failure)
+            older = None
+            listed = Listed(Absence.UNAVAILABLE, failure=failure)
         if listed.absent:
             put([Listing(kind, 0, (), absent=listed.absent, older=older)])
         return listed
@@ -250,5 +252,6 @@ class Lister(Frozen):
     async def _selected(self, followed: Followed, namespace: str, token: str, fields: str) -> ListPage:
         wanted = {"limit": str(PAGE), "labelSelector": followed.selector, "fieldSelector": fields, "continue": token}
         params = {name: value for name, value in wanted.items() if value}
-        path, accept = followed.api.path(namespace), METADATA_LIST if followed.metadata_only else JSON_TYPE
+        path = followed.api.path(namespace)
+        accept = METADATA_LIST if followed.metadata_only else JSON_TYPE
         return page_of(await self.connection.request("GET", path, params=params, accept=accept, seconds=self.seconds))

@@ -127,7 +127,8 @@ class StatusWriter(Writer):
             self._slots.pop(uid, None)
 
     async def _patch(self, item: Outgoing, slot: _Slot, what: StatusPatch) -> int:
-        changed, version = self._changed(item, slot, what), max(slot.version, item.version)
+        changed = self._changed(item, slot, what)
+        version = max(slot.version, item.version)
         with _attaching_version(version):
             written = await self._store.patch_status(item.ref, changed, version=version)
         return self._written(slot, written)
@@ -139,7 +140,8 @@ class StatusWriter(Writer):
         return version + 1
 
     async def _delete(self, item: Outgoing, slot: _Slot) -> int:
-        ref, version = item.ref, max(slot.version, item.version)
+        ref = item.ref
+        version = max(slot.version, item.version)
         with _attaching_version(version):
             await self._store.apply(DeleteObject(ref.kind, ref.namespace, ref.name, ref.uid, version=0))
         return version + 1

@@ -98,7 +98,8 @@ class StoppedClock(Clock):
 
     def set(self, wall: int, monotonic: float) -> None:
         """Move both clocks, forwards or back."""
-        self._wall, self._monotonic = wall, monotonic
+        self._wall = wall
+        self._monotonic = monotonic
 
     @override
     def monotonic(self) -> float:

@@ -157,7 +157,8 @@ def foreign_groups(*, schedules: bool) -> tuple[Followed, ...]:
 
 def declaration_of_pod(metadata: ObjectMeta) -> Declaration | None:
     """Return what a Pod's labels and annotations say about its gang, or None if they do not mention one."""
-    labels, annotations = metadata.labels or {}, metadata.annotations or {}
+    labels = metadata.labels or {}
+    annotations = metadata.annotations or {}
     if _KEYS.isdisjoint(labels) and _KEYS.isdisjoint(annotations):
         return None
     link = link_of(labels, annotations)
@@ -169,7 +170,8 @@ def declaration_of_pod(metadata: ObjectMeta) -> Declaration | None:
     if link.source == OLD_COSCHEDULING:
         refusal = f"PodGroups of {OLD_COSCHEDULING} are not supported: use those of {COSCHEDULING}"
         return _annotated(Declaration(COSCHEDULING, link.name, refusal=refusal), annotations)
-    task, hint = annotations.get(TASK) or labels.get(TASK, ""), _order_hint(link.source, labels, annotations)
+    task = annotations.get(TASK) or labels.get(TASK, "")
+    hint = _order_hint(link.source, labels, annotations)
     declaration = _annotated(Declaration(link.source, link.name, task=task, hint=hint), annotations)
     for key in _TERMS:
         if key in labels and key not in annotations:
@@ -185,7 +187,8 @@ def declaration_of_pod(metadata: ObjectMeta) -> Declaration | None:
 
 def declaration_of_group(resource: ForeignGroup) -> Declaration:
     """Return what another project's PodGroup says."""
-    metadata, spec = resource.metadata, resource.spec or ForeignGroupSpec()
+    metadata = resource.metadata
+    spec = resource.spec or ForeignGroupSpec()
     status = resource.status or ForeignGroupStatus()
     declaration = Declaration(
         resource.source,
@@ -238,7 +241,8 @@ def _unlinked(keys: set[str]) -> Declaration | None:
 
 
 def _annotated(declaration: Declaration, annotations: Mapping[str, str]) -> Declaration:
-    key, mode = annotations.get(TOPOLOGY_KEY, ""), annotations.get(DISRUPTION_MODE, "")
+    key = annotations.get(TOPOLOGY_KEY, "")
+    mode = annotations.get(DISRUPTION_MODE, "")
     # Running members may have a bad value too. In doubt they are evicted together.
     declaration = replace(declaration, disruption_mode=mode if mode in ("", "single") else "all")
     if key and not _LABEL_KEY.fullmatch(key):

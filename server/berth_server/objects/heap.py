@@ -48,7 +48,8 @@ class LazyHeap(Generic[KeyT, RankT]):
 
     def head(self) -> tuple[RankT, KeyT] | None:
         """Return the first (rank, key) without removing it, or None if the heap is empty."""
-        heap, orders = self._heap, self._orders
+        heap = self._heap
+        orders = self._orders
         while heap:
             order, key = first = heap[0]
             # A key that was removed and pushed again with the same rank has two entries. Either one is valid.

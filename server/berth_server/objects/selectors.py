@@ -30,7 +30,9 @@ MAX_LABEL: Final = 63
 MAX_PREFIX: Final = 253
 _OPERATORS: Final = {operator.value: operator for operator in Operator}
 # Module-level aliases for speed: looking up an enum member costs as much as the comparison itself.
-_IN, _NOT_IN, _EXISTS = Operator.IN, Operator.NOT_IN, Operator.EXISTS
+_IN = Operator.IN
+_NOT_IN = Operator.NOT_IN
+_EXISTS = Operator.EXISTS
 
 
 @read_only

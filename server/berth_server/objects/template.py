@@ -52,14 +52,17 @@ def at(value: Any, *path: str) -> JSON:
 
 def pod_of(owner: JSON, field: str, complain: Complain) -> JSON:
     """Return what all Pods of `owner` have in common, as a Pod with the owner's name and namespace."""
-    kind, path = owner["kind"], field
+    kind = owner["kind"]
+    path = field
     node: Any = owner
     for step in TEMPLATES[kind][1]:
-        node, path = node.get(step), f"{path}.{step}"
+        node = node.get(step)
+        path = f"{path}.{step}"
         if not isinstance(node, dict):
             complain(path, "must be an object")
             return owner
-    metadata, spec = node.get("metadata") or {}, node.get("spec")
+    metadata = node.get("metadata") or {}
+    spec = node.get("spec")
     if not isinstance(metadata, dict):
         complain(f"{path}.metadata", "must be an object")
         metadata = {}
@@ -95,7 +98,8 @@ def numbered(pod: JSON, owner: JSON, index: int) -> list[JSON]:
     """Return one particular Pod of `owner`, followed by the claims that are created for it."""
     start = at(owner, "spec", "ordinals").get("start")
     ordinal = index + (start if type(start) is int else 0)
-    name, namespace = f"{pod['metadata']['name']}-{ordinal}", pod["metadata"]["namespace"]
+    name = f"{pod['metadata']['name']}-{ordinal}"
+    namespace = pod["metadata"]["namespace"]
     claims: dict[str, JSON] = {}
     for volume, (pattern, template) in claim_templates(pod, owner).items():
         metadata = {**at(template, "metadata"), "name": pattern.format(pod=name, volume=volume), "namespace": namespace}
@@ -160,7 +164,9 @@ def _job_spec(owner: JSON) -> JSON:
 
 def _controller(owner: JSON, labels: JSON, unique: str) -> JSON:
     """Return the Pod's controller reference. Its extra field `selector` stands in for the unsubmitted controller."""
-    kind, name, selector = owner["kind"], owner["metadata"]["name"], at(owner, "spec", "selector")
+    kind = owner["kind"]
+    name = owner["metadata"]["name"]
+    selector = at(owner, "spec", "selector")
     reference = {"apiVersion": TEMPLATES[kind][0], "kind": kind, "name": name, "controller": True}
     match kind:
         case "Deployment":

@@ -51,7 +51,9 @@ class IntOrPercent(Frozen):
         return whole + 1 if rest and round_up else whole
 
 
-_NONE, _ONE, _QUARTER = IntOrPercent(0), IntOrPercent(1), IntOrPercent(25, is_percent=True)
+_NONE = IntOrPercent(0)
+_ONE = IntOrPercent(1)
+_QUARTER = IntOrPercent(25, is_percent=True)
 
 
 class UpdatePolicy(Frozen):
@@ -89,7 +91,8 @@ REPLICA_SETS: Final = ("ReplicaSet", "ReplicationController")
 
 def update_of(owner: JSON, field: str, complain: Complain) -> UpdatePolicy:
     """Return the policy of a manifest. A kind without a strategy recreates its Pods, or else keeps them."""
-    kind, spec = str(owner.get("kind")), at(owner, "spec")
+    kind = str(owner.get("kind"))
+    spec = at(owner, "spec")
     if kind in _ROLLING:
         policy = _strategy(kind, spec, f"{field}.spec", complain)
     else:
@@ -129,13 +132,15 @@ def _phase(kind: str, owner: JSON) -> ReleasePhase:
 
 def _strategy(kind: str, spec: JSON, path: str, complain: Complain) -> UpdatePolicy:
     key, allowed, surge, unavailable = _ROLLING[kind]
-    given, names = at(spec, key), [strategy.value for strategy in allowed]
+    given = at(spec, key)
+    names = [strategy.value for strategy in allowed]
     name = given.get("type") or Strategy.ROLLING.value
     if name not in names:
         complain(f"{path}.{key}.type", f"must be {' or '.join(names)}")
     elif name != Strategy.ROLLING.value:
         return UpdatePolicy(Strategy(name))
-    rolling, path = at(given, "rollingUpdate"), f"{path}.{key}.rollingUpdate"
+    rolling = at(given, "rollingUpdate")
+    path = f"{path}.{key}.rollingUpdate"
     partition = None
     if kind != "StatefulSet":
         surge = _limit(rolling, "maxSurge", surge, path, complain)
@@ -150,7 +155,8 @@ def _strategy(kind: str, spec: JSON, path: str, complain: Complain) -> UpdatePol
 
 
 def _limit(rolling: JSON, key: str, default: IntOrPercent, path: str, complain: Complain) -> IntOrPercent:
-    limit, allows_percent = IntOrPercent.parse(rolling.get(key)), key != "partition"
+    limit = IntOrPercent.parse(rolling.get(key))
+    allows_percent = key != "partition"
     if limit is not None and (allows_percent or not limit.is_percent):
         return limit
     if rolling.get(key) is not None:

@@ -99,7 +99,8 @@ class _BatchWriter:
         self._lines.append(line)
 
     def _write(self) -> None:
-        lines, self._lines = self._lines, []
+        lines = self._lines
+        self._lines = []
         self._writer.msg("\n".join(lines))
 
 

@@ -75,8 +75,11 @@ class OtelTracer(Tracer):
         self._provider = TracerProvider(resource=Resource.create({"service.name": SERVICE_NAME}))
         self._provider.add_span_processor(processor)
         self._tracer = self._provider.get_tracer("berth_server")
-        self._attach, self._detach, self._current = context.attach, context.detach, context.get_current
-        self._current_span, self._error = trace.get_current_span, trace.StatusCode.ERROR
+        self._attach = context.attach
+        self._detach = context.detach
+        self._current = context.get_current
+        self._current_span = trace.get_current_span
+        self._error = trace.StatusCode.ERROR
         self._w3c = tracecontext.TraceContextTextMapPropagator()
         # These loggers would log every malformed header, including text that the caller controls.
         for name in (tracecontext.__name__, trace.TraceState.__module__):

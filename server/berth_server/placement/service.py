@@ -57,10 +57,19 @@ class PlacementService(Service):
             reservation_ended=self._reservation_ended,
             lease_expired=self._lease_expired,
         )
-        self.store, self.kinds, self.clock, self.metrics = given.store, given.kinds, given.clock, given.metrics
-        self.state, self.ingest, self.reader = context.state, context.ingest, context.reader
-        self.queue, self.attempts, self.reservations = context.queue, context.attempts, context.reservations
-        self.timers, self.decisions, self.telemetry = context.timers, context.decisions, context.telemetry
+        self.store = given.store
+        self.kinds = given.kinds
+        self.clock = given.clock
+        self.metrics = given.metrics
+        self.state = context.state
+        self.ingest = context.ingest
+        self.reader = context.reader
+        self.queue = context.queue
+        self.attempts = context.attempts
+        self.reservations = context.reservations
+        self.timers = context.timers
+        self.decisions = context.decisions
+        self.telemetry = context.telemetry
 
         # Each package builds its own parts, in its `parts.py`.
         self.writes = writes = WriteParts(context)

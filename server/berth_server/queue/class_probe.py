@@ -56,12 +56,14 @@ class ClassProbe:
         signature = self._signature(entry.key.uid) if self._places.waiting.has_pool(entry.key.pool) else None
         if signature != entry.signature or entry.alone:
             self.step_aside(entry, now)
-            entry.signature, entry.alone = signature, False
+            entry.signature = signature
+            entry.alone = False
 
     def joins_its_class(self, entry: Entry, now: float) -> bool:
         """Move a popped key into the unschedulable pool if its class waits there. Return whether it was moved."""
         self.refresh_signature(entry, now)
-        known, uid = self._places.waiting.find(entry.class_id), entry.key.uid
+        known = self._places.waiting.find(entry.class_id)
+        uid = entry.key.uid
         if known is None or entry.own_turn or (known.is_clear and known.trying == uid):
             return False
         if known.trying == uid:
@@ -167,7 +169,8 @@ class ClassProbe:
 
     def next_due(self) -> float:
         """Return when the next turn or the next wait of a class ends, in monotonic seconds, or infinity."""
-        turn, wait = self._ends.head(), self._places.waiting.deadlines.head()
+        turn = self._ends.head()
+        wait = self._places.waiting.deadlines.head()
         return min(inf if turn is None else turn[0], inf if wait is None else wait[0][0])
 
     def pass_time(self, now: float) -> None:

@@ -55,7 +55,9 @@ class Entry(Mutable, eq=False):
         """Begin to wait after an attempt, and return the next state."""
         self.errors = self.errors + 1 if wait.reason in FAILED else 0
         if wait.reason is WaitReason.MORE_MEMBERS:
-            self.attempts, self.backoff_until, self.wait = 0, -inf, NOT_TRIED
+            self.attempts = 0
+            self.backoff_until = -inf
+            self.wait = NOT_TRIED
         if wait.reason in IMMEDIATE:
             return KeyState.ACTIVE
         self.wait = wait

@@ -91,7 +91,8 @@ class PendingQueue:
         else:
             self._turns.step_aside(entry, now)
             self._places.leave(entry)
-        entry.key, entry.alone = key, True
+        entry.key = key
+        entry.alone = True
         entry.wait = Wait(WaitReason.NOT_ELIGIBLE, message, reasons=(reason,))
         self._places.enter(entry, KeyState.UNSCHEDULABLE)
         self._turns.settle(entry, NO_HINTS)
@@ -165,7 +166,8 @@ class PendingQueue:
                 if must_pause():
                     break
                 continue
-            entry.own_turn, entry.started = False, now
+            entry.own_turn = False
+            entry.started = now
             self._places.enter(entry, KeyState.IN_FLIGHT)
             self._turns.begin(entry, now)
             popped.append(Popped(entry.attempt, entry.key))

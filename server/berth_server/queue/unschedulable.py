@@ -125,7 +125,8 @@ class UnschedulablePool:
             self._delist(known)
             known.hints = hints
             self._enlist(known)
-        known.wait, known.is_clear = wait, False
+        known.wait = wait
+        known.is_clear = False
         self.deadlines.discard(known)
         if wait.until is not None:
             self.deadlines.push(known, (wait.until, next(self._serials)))
@@ -184,7 +185,8 @@ class UnschedulablePool:
         pools, hints = lot.key
         for pool, hint in product(pools, hints):
             # Pools of one namespace share the index entry of a namespace-wide hint, so it may be gone already.
-            here, place = near(hint.kind, pool), _place(hint, pool)
+            here = near(hint.kind, pool)
+            place = _place(hint, pool)
             places = self._index.get(here, {})
             if lot not in places.get(place, {}):
                 continue

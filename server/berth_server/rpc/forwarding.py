@@ -101,7 +101,8 @@ class Forwarder:
 
     async def close(self) -> None:
         """Close the channel once no call uses it."""
-        current, self._current = self._current, None
+        current = self._current
+        self._current = None
         await self._close_if_unused(current)
 
     def _keeps_identity(self, context: Context) -> bool:
@@ -124,7 +125,8 @@ class Forwarder:
         if not self._keeps_identity(context):
             yield None
             return
-        address, trust = self._leader(), None if self._certificates is None else self._certificates.peer_trust()
+        address = self._leader()
+        trust = None if self._certificates is None else self._certificates.peer_trust()
         before = used = self._current
         if used is None or (used.address, used.trust) != (address, trust):
             used = self._current = _LeaderChannel(address, trust, _open(address, trust))
@@ -151,11 +153,13 @@ class Forwarder:
                     await used.channel.wait_for_state_change(state)
                     state = used.channel.get_state(try_to_connect=True)
         if state is ChannelConnectivity.READY:
-            used.has_connected, used.failing_since = True, None
+            used.has_connected = True
+            used.failing_since = None
             return True
         now = self._clock.monotonic()
         if used.failing_since is None:
-            used.failing_since, used.has_warned = now, False
+            used.failing_since = now
+            used.has_warned = False
             self._log.info(_UNREACHABLE, leader=used.address)  # normal while a leader shuts down
         elif now >= used.failing_since + FAILOVER_SECONDS and not used.has_warned:
             used.has_warned = True

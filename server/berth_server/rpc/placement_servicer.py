@@ -58,13 +58,15 @@ class PlacementServicer(PlacementServiceServicer):
     async def RenewReservation(
         self, request: pb.RenewReservationRequest, context: Context
     ) -> pb.RenewReservationResponse:
-        decoded, response = decode.renew_question(request, identity=caller_of(context)), pb.RenewReservationResponse()
+        decoded = decode.renew_question(request, identity=caller_of(context))
+        response = pb.RenewReservationResponse()
         encode.put_reservation(response.reservation, await self._service.renew(decoded))
         return response
 
     @override
     async def GetReservation(self, request: pb.GetReservationRequest, context: Context) -> pb.GetReservationResponse:
-        decoded, response = decode.renew_question(request, identity=caller_of(context)), pb.GetReservationResponse()
+        decoded = decode.renew_question(request, identity=caller_of(context))
+        response = pb.GetReservationResponse()
         encode.put_reservation(response.reservation, await self._service.renew(decoded))
         return response
 

@@ -28,7 +28,8 @@ class QueueServicer(QueueServiceServicer):
 
     @override
     async def Pop(self, request: pb.PopRequest, context: Context) -> pb.PopResponse:
-        clock, asked = self._deadlines.clock, queue.pop_arguments(request)
+        clock = self._deadlines.clock
+        asked = queue.pop_arguments(request)
         left = self._deadlines.until(context) - clock.monotonic() - ANSWER_SECONDS
         wait = max(min(asked.wait, left), 0.0)
         popped = await self._service.pop(max_items=asked.max_items, wait=wait, lease=asked.lease)
@@ -43,7 +44,8 @@ class QueueServicer(QueueServiceServicer):
     async def WatchQueueStats(
         self, request: pb.WatchQueueStatsRequest, context: Context
     ) -> AsyncIterator[pb.WatchQueueStatsResponse]:
-        interval, told = queue.stats_interval(request), None
+        interval = queue.stats_interval(request)
+        told = None
         while True:
             stats = await self._inspection.queue_stats()
             if stats != told:

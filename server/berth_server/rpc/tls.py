@@ -94,10 +94,12 @@ class Certificates:
                     self._said = str(error)
                     self._log.warning("cannot reload the certificate; keeping the old one", reason=str(error))
                 return
-            self._stamp, self._said = stamp, ""
+            self._stamp = stamp
+            self._said = ""
             if content == self._content:
                 return
-            self._previous, self._content = self._content, content
+            self._previous = self._content
+            self._content = content
             self._log.info("loaded a new certificate", file=str(self._files.certificate))
 
     def _stamps(self) -> _Stamp:

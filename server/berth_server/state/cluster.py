@@ -289,7 +289,8 @@ class ClusterState:
 
     def take_events(self) -> list[StateEvent]:
         """Return and clear the pending events, oldest first."""
-        events, self._events = self._events, []
+        events = self._events
+        self._events = []
         return events
 
     # --- internals ------------------------------------------------------------------------------------------------
@@ -314,7 +315,8 @@ class ClusterState:
         return True
 
     def _reservation_of(self, item_uid: str) -> tuple[str, str] | None:
-        uid, name = self.reserved.get(item_uid), self._reserved_names.get(item_uid)
+        uid = self.reserved.get(item_uid)
+        name = self._reserved_names.get(item_uid)
         return None if uid is None else (uid, "" if name is None else name[2])
 
     def _withdraw(self, uid: str) -> None:

@@ -44,7 +44,8 @@ class Fork(ClusterState):
         With `only`, the fork has just the candidates with these UIDs, and the items on them.
         """
         candidates, items = _all_of(state, namespaces) if only is None else _part_of(state, only)
-        where, groups = state.occupancy.snapshot(), list(state.groups)
+        where = state.occupancy.snapshot()
+        groups = list(state.groups)
         self._copied_uids = state.item_uids.copy()
         self.related.update(state.related)
         related = list(state.related.values())
@@ -205,7 +206,8 @@ class Fork(ClusterState):
             self._undo.append(undo)
 
     def _roll_back(self) -> Iterator[None]:
-        steps, self._undo = self._undo or [], None
+        steps = self._undo or []
+        self._undo = None
         for undo in reversed(steps):
             undo()
             self.take_events()
@@ -216,8 +218,11 @@ class Fork(ClusterState):
         """Note how to restore all that is stored under an item's UID."""
         if self._undo is None:
             return
-        item, where, assumed = self.items.get(uid), dict(self.occupancy.where(uid)), self.assumed.of_holder(uid)
-        reserved, was_removed = self.reserved.get(uid), uid in self.removed
+        item = self.items.get(uid)
+        where = dict(self.occupancy.where(uid))
+        assumed = self.assumed.of_holder(uid)
+        reserved = self.reserved.get(uid)
+        was_removed = uid in self.removed
 
         def restore() -> None:
             self.generation += 1

@@ -86,7 +86,8 @@ class Heartbeats:
 
     def _judge(self, uid: str, monotonic: float, wall: int) -> Pulse:
         if self._frozen_at is not None:
-            monotonic, wall = 0.0, self._frozen_at
+            monotonic = 0.0
+            wall = self._frozen_at
         pulse, until = judge(self._heartbeats[uid], monotonic=monotonic, wall=wall)
         self._pulses[uid] = pulse
         if self._frozen_at is None and until < math.inf:

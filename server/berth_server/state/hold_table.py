@@ -113,7 +113,8 @@ class HoldTable:
         """
         if item.had_its_turn:
             return ()
-        own, priority = self.standing_of(item.uid), self._groups.priority_of(item)
+        own = self.standing_of(item.uid)
+        priority = self._groups.priority_of(item)
         return tuple(
             standing
             for standing in self.standings
@@ -125,7 +126,8 @@ class HoldTable:
 
     def members_of(self, standings: Iterable[Standing], columns: Columns, besides: Container[str]) -> list[HeldRow]:
         """Return the members of standing reservations on the rows of `columns`, except those in `besides`."""
-        items, row_of = self._items, columns.row_of_uid
+        items = self._items
+        row_of = columns.row_of_uid
         return [
             (row_of[candidate], items[uid])
             for standing in standings
@@ -166,7 +168,8 @@ class HoldTable:
         if not self._known:
             return NO_NOMINEES
         counted = self._from_priority(columns, self._groups.priority_of(item))
-        others, held = counted.by_uid, counted.held
+        others = counted.by_uid
+        held = counted.held
         left_out = (others.keys() & besides) | (others.keys() & {item.uid})
         if len(left_out) == len(others):
             return NO_NOMINEES
@@ -179,7 +182,8 @@ class HoldTable:
 
     def _from_priority(self, columns: Columns, priority: int) -> _Counted:
         """Return the nominees of at least this priority. The last answer is kept up to date."""
-        last, version = self._last, self._groups.version
+        last = self._last
+        version = self._groups.version
         if last is None or last.columns is not columns or (last.priority, last.groups_version) != (priority, version):
             by_uid = {
                 uid: (row, other)

@@ -49,7 +49,8 @@ class Overcommits:
 
     def take_count(self) -> int:
         """Return and reset the count of overcommits."""
-        count, self._counted = self._counted, 0
+        count = self._counted
+        self._counted = 0
         return count
 
     def __iter__(self) -> Iterator[str]:

@@ -29,7 +29,8 @@ class PlacedTerms(Frozen):
 
     def in_state(self, row: int) -> Iterator[Hashable]:
         """Yield the terms that the state has on a row, the item's own included. A trial does not change them."""
-        uid, occupancy = self.pool.columns().uids[row], self.occupancy
+        uid = self.pool.columns().uids[row]
+        occupancy = self.occupancy
         return (term for item in occupancy.ledger.items_on(uid) for term in occupancy.where(item)[uid].target.terms)
 
     def added_by_row(self, types: tuple[type, ...]) -> Int64s:
@@ -38,7 +39,8 @@ class PlacedTerms(Frozen):
 
     def left_out_by_row(self, types: tuple[type, ...]) -> Int64s:
         """Count the terms of these types that a trial removes from each row, or that are the item's own."""
-        query, row_of = OfTypes(types), self.pool.columns().row_of_uid
+        query = OfTypes(types)
+        row_of = self.pool.columns().row_of_uid
         counts = self._by_row(self.removed, query, "removed")
         for placed in self.own:
             for uid in placed.keys() & row_of.keys():

@@ -122,7 +122,8 @@ class Pool(Mutable):
     def show_availability(self, name: str, availability: int) -> int:
         """Update a candidate's availability, and return the previous value."""
         row = self._rows[name]
-        before, row.availability = row.availability, availability
+        before = row.availability
+        row.availability = availability
         self._refresh(name)
         return before
 
@@ -155,7 +156,9 @@ class Pool(Mutable):
     def forget_facets(self) -> None:
         """Reset `facets`, because the labels or status of a candidate or of its Node changed."""
         self.facet_generation += 1
-        self.facets, self._image_facets = {}, {}  # not cleared: a snapshot may share them
+        # Not cleared: a snapshot may share them.
+        self.facets = {}
+        self._image_facets = {}
 
     def image_facet(self, name: str, images: tuple[str, ...], compute: Callable[[], T]) -> T:
         """Return `compute()`, cached like a facet, but also only until one of `images` changes on a candidate."""
@@ -221,7 +224,8 @@ class Pool(Mutable):
         self._used = _matrix([row.use for row in rows], advertised, 0)
         uids = tuple(row.candidate.uid for row in rows)
         if uids != self._uids:
-            self._uids, self._epoch = uids, next(_epochs)
+            self._uids = uids
+            self._epoch = next(_epochs)
         return Columns(
             key=self.key,
             epoch=self._epoch,
@@ -238,7 +242,9 @@ class Pool(Mutable):
     def _refresh(self, name: str) -> None:
         if self._columns is None:
             return
-        number, row, resources = self._columns.row_of_name[name], self._rows[name], self._columns.resources
+        number = self._columns.row_of_name[name]
+        row = self._rows[name]
+        resources = self._columns.resources
         self._candidates[number] = row.candidate
         self._availability[number] = row.availability
         for resource, index in resources.items():

@@ -16,7 +16,8 @@ class ReferenceIndex:
 
     def put(self, related: Related) -> None:
         """Add or update an object. One with another type of value is ignored."""
-        key, value = related.key, related.value
+        key = related.key
+        value = related.value
         self.remove(key)
         if isinstance(value, Referring):
             self._buckets.setdefault((*key[:2], value.target), {})[key] = value

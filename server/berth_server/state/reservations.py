@@ -285,7 +285,8 @@ class Reservations:
                 self._by_group.setdefault(reservation.group, {})[reservation.id] = reservation
 
     def _hold(self, reservation: Reservation, assumed: Assumptions) -> Reservation:
-        item, candidate = reservation.item, reservation.candidate
+        item = reservation.item
+        candidate = reservation.candidate
         self._by_id[reservation.id] = self._by_item[item.uid] = reservation
         self._state.reserve(item, candidate.uid, candidate.name if candidate.by_name else "", assumed)
         reservation.checked_generation = self._state.generation
@@ -314,7 +315,8 @@ class Reservations:
         members = list(self._by_group.pop(root).values())
         for reservation in members:
             if reservation.state is State.PRE_BINDING:
-                reservation.state, reservation.held_until = State.HELD, held_until
+                reservation.state = State.HELD
+                reservation.held_until = held_until
             self.renew(reservation, held_until)
         return members
 
@@ -327,7 +329,8 @@ class Reservations:
 
     def restore(self, reservation: Reservation) -> None:
         """Add a reservation from a dump, unchanged. It never expires."""
-        item, candidate = self._state.items[reservation.item.uid], reservation.candidate
+        item = self._state.items[reservation.item.uid]
+        candidate = reservation.candidate
         self._by_id[reservation.id] = self._by_item[item.uid] = reservation
         if reservation.group and reservation.state.is_unsent:
             self._by_group.setdefault(reservation.group, {})[reservation.id] = reservation
@@ -398,7 +401,8 @@ class Reservations:
         """Record that PreBind starts. The reservation no longer expires, because PreBind enforces `timeout_at`."""
         assert reservation.state is State.HELD
         self._holds.discard(reservation.id)
-        reservation.state, reservation.held_until = State.PRE_BINDING, timeout_at
+        reservation.state = State.PRE_BINDING
+        reservation.held_until = timeout_at
         reservation.pre_bound = self._state.assumed.of_holder(reservation.item.uid)
 
     def send(self, reservation: Reservation, version: int) -> None:
@@ -439,8 +443,10 @@ class Reservations:
         elif reservation.candidate.uid not in self._state.candidates:
             self.drop(reservation, End.CANDIDATE_GONE)
         else:
-            reservation.state, reservation.newest = State.HELD, None
-            reservation.held_until, reservation.checked_generation = 0.0, UNCHECKED
+            reservation.state = State.HELD
+            reservation.newest = None
+            reservation.held_until = 0.0
+            reservation.checked_generation = UNCHECKED
             if reservation.group:
                 # The members that are left form a hold again, which a repeated BindGroup completes.
                 self._by_group.setdefault(reservation.group, {})[reservation.id] = reservation

@@ -118,7 +118,8 @@ def _from_scratch(sources: list[Targets], query: Query, columns: Columns) -> Int
 
 def _by_row(by_candidate: Iterable[Mapping[str, int]], columns: Columns) -> Int64s:
     """Sum up counts by candidate UID. Candidates outside the pool go to an extra row, which is cut off."""
-    parts, size = list(by_candidate), len(columns)
+    parts = list(by_candidate)
+    size = len(columns)
     rows = np.fromiter(map(columns.row_of_uid.get, chain.from_iterable(parts), repeat(size)), np.intp)
     amounts = np.fromiter(chain.from_iterable(part.values() for part in parts), np.float64)
     return np.bincount(rows, amounts, size + 1)[:size].astype(np.int64)

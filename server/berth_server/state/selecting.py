@@ -78,7 +78,8 @@ class SelectorIndex:
         """Add or update an object. Any but such a Service is ignored."""
         if related.kind != "Service":
             return
-        key, selector = related.key, related.value
+        key = related.key
+        selector = related.value
         self.remove(key)
         if not isinstance(selector, Selector):
             return

@@ -55,7 +55,8 @@ class Targets:
 
     def __init__(self, catalog: TargetCatalog | None = None, namespace: str = "") -> None:
         """The distinct labels and terms are also kept in `catalog`, under `namespace`."""
-        self._catalog, self._namespace = catalog, namespace
+        self._catalog = catalog
+        self._namespace = namespace
         self._by_labels: dict[LabelSet, TargetCounts] = {}
         self._by_pair: dict[tuple[str, str], set[LabelSet]] = {}
         self._by_term: dict[Hashable, TargetCounts] = {}

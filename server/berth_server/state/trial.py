@@ -74,7 +74,8 @@ class Trial:
         self._state = state
         self._departed = departed
         self._generation = state.generation
-        self._placed, self._removed = _Layer(1), _Layer(-1)
+        self._placed = _Layer(1)
+        self._removed = _Layer(-1)
         self._log: list[tuple[_Layer, Hashable, Presences | None, Assumptions]] = []
         """Each change, with the values that it replaced."""
         self._assumed: Assumed[Hashable] = Assumed()
@@ -125,7 +126,8 @@ class Trial:
     def view(self, item: Item) -> View:
         """Return the view for a decision on `item`. It is valid until the next await or change of the trial."""
         view = self._state.view(item, self._uids)
-        placed, removed = self._placed, self._removed
+        placed = self._placed
+        removed = self._removed
         if not placed.items and not removed.items and self._departed is None:
             return view
         self._follow_state()
@@ -180,7 +182,8 @@ class Trial:
         row = columns.row_of_uid.get(candidate)
         if row is None:
             return
-        base, delta = self._state.occupancy.ledger.use(candidate), self._delta.get(candidate, {})
+        base = self._state.occupancy.ledger.use(candidate)
+        delta = self._delta.get(candidate, {})
         for presence in without:
             delta = _plus(dict(delta), presence, -1)
         used[:, row] = [min(base.get(name, 0) + delta.get(name, 0), MAX_UNITS) for name in columns.resources]

@@ -90,7 +90,9 @@ class View:
         self.pool = pool
         self.columns = columns = pool.columns()
         self.generation = generation
-        self._around, self._uid, self._tried = around, item.uid, besides
+        self._around = around
+        self._uid = item.uid
+        self._tried = besides
         self._overlay: Overlay | None = None
         occupancy = around.occupancy
         self._place = place = (item.kind, item.namespace)
@@ -177,7 +179,8 @@ class View:
 
     def namespaces(self, selector: Selector) -> list[str]:
         """Return the namespaces in which `selector` may match an assigned or reserved item of this kind."""
-        kind, occupancy = self.pool.key.kind, self._around.occupancy
+        kind = self.pool.key.kind
+        occupancy = self._around.occupancy
         matching = occupancy.catalogs[kind].namespaces(selector)
         if matching is None:
             matching = [namespace for of, namespace in occupancy.targets if of == kind]
@@ -215,12 +218,14 @@ class View:
 
     def leaving(self, row: int) -> list[str]:
         """Return the UIDs of the terminating items on a row."""
-        occupancy, candidate = self._around.occupancy, self.columns.uids[row]
+        occupancy = self._around.occupancy
+        candidate = self.columns.uids[row]
         return [uid for uid in occupancy.ledger.items_on(candidate) if occupancy.where(uid)[candidate].target.leaving]
 
     def placed_terms(self) -> PlacedTerms:
         """Return the terms of the other assigned or reserved items, row by row."""
-        overlay, occupancy = self._overlay, self._around.occupancy
+        overlay = self._overlay
+        occupancy = self._around.occupancy
         if overlay is None:
             return PlacedTerms(self.pool, occupancy, {}, {}, [self._besides])
         return PlacedTerms(self.pool, occupancy, overlay.everywhere, overlay.removed, [self._besides, overlay.besides])
@@ -228,7 +233,8 @@ class View:
     @property
     def bears_anywhere(self) -> bool:
         """Whether any placed item of this kind, in any namespace, has affinity terms."""
-        kind, overlay = self.pool.key.kind, self._overlay
+        kind = self.pool.key.kind
+        overlay = self._overlay
         if self._around.occupancy.catalogs[kind].has_terms:
             return True
         return overlay is not None and any(own.bears for place, own in overlay.everywhere.items() if place[0] == kind)
@@ -353,7 +359,8 @@ class View:
 
     def _count(self, query: Query, namespaces: tuple[str, ...]) -> Int64s:
         """Add up the state and a trial's placements, without the trial's removals and the item's own entries."""
-        overlay, places = self._overlay, [(self.pool.key.kind, namespace) for namespace in namespaces]
+        overlay = self._overlay
+        places = [(self.pool.key.kind, namespace) for namespace in namespaces]
         layers: list[_TargetLayer] = [(np.add, self._around.occupancy.targets, self._besides)]
         if overlay is not None:
             layers += [(np.add, overlay.everywhere, overlay.besides), (np.subtract, overlay.removed, _NOWHERE)]

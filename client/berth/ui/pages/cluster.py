@@ -73,7 +73,8 @@ class PlacedItems:
 
 
 async def _read_placed(source: Source, kind: str, candidate: CandidateSummary) -> PlacedItems:
-    placed, name = PlacedItems(), candidate.candidate.name
+    placed = PlacedItems()
+    name = candidate.candidate.name
     with optional(placed.notes, f"its {kind}s"):
         page: ListPodsResponse | ListRunsResponse
         if kind == "Pod":

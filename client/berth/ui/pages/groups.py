@@ -75,7 +75,8 @@ async def _read(source: Source, namespace: str, named: groups.Named) -> Tree:
     tree = Tree(await groups.planned(source.client, session, named, ""))
     if tree.plan.outcome != pb.GROUP_OUTCOME_FITS:
         why = await explained(source.client, session, named)
-        tree.lines, tree.preview = why.lines, why.preview
+        tree.lines = why.lines
+        tree.preview = why.preview
     root = tree.plan.root
     member = next(group_text.members_of(tree.plan), None)
     if member is None or not root.domains:

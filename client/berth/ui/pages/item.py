@@ -11,8 +11,11 @@ _ROWS: Final = {"": 20, "more": 200}
 
 async def show(source: Source, query: Query) -> Page:
     """Show the item that the path names. `rows=more` shows more candidates."""
-    kind, namespace, name = "Pod" if query["kind"] == "pods" else "Run", query["namespace"], query["name"]
-    session, rows = source.session_in(namespace), _ROWS.get(query.get("rows", ""), _ROWS[""])
+    kind = "Pod" if query["kind"] == "pods" else "Run"
+    namespace = query["namespace"]
+    name = query["name"]
+    session = source.session_in(namespace)
+    rows = _ROWS.get(query.get("rows", ""), _ROWS[""])
     reading = await source.read(
         ("item", kind, namespace, name, rows),
         lambda: item_answer.read(source.client, session, session.item(kind, name), "", rows),

@@ -12,7 +12,8 @@ from berth.ui.pages.page import Page, Query, first
 from berth.ui.source import Reading, Source
 from berth.v1 import inspection_service_pb2 as pb
 
-_FEW, _MANY = 5, 1000
+_FEW = 5
+_MANY = 1000
 """The number of items of a cause in the overview, and on the page of that cause."""
 _MAX_QUEUE: Final = 5000
 
@@ -74,7 +75,8 @@ async def _read(source: Source, namespace: str, selector: str, only: str) -> Wai
     pending = sorted(answer.causes, key=lambda cause: (not cause.unschedulable, cause.kind != "Pod"))
     causes = [cause for cause in (*pending, *answer.unready_causes) if only in ("", _key(cause))]
     notes = list(answer.notes)
-    ages, now = {}, await source.now()
+    ages = {}
+    now = await source.now()
     for kind, rows in (("Pod", listing.pods), ("Run", listing.runs)):
         if names := sorted({key.name for cause in causes if cause.kind == kind for key in cause.items})[:_MANY]:
             async for row in rows(client, namespace=namespace, names=names):

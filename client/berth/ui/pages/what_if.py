@@ -91,7 +91,8 @@ async def _simulated(source: Source, form: Query) -> dict[str, Any]:
     if not parsed.entries and not drain:
         raise CliError("There is nothing to place. Paste a workload, or name a Node to drain.")
     report = await Scenario(session, parsed, add=_added(form), drain=drain, remedies=True).ask(source.client, "")
-    results, notes = report.results(), list(parsed.warnings)
+    results = report.results()
+    notes = list(parsed.warnings)
     if parsed.skipped:
         notes.append(f"Skipped, because they need no capacity: {', '.join(sorted(parsed.skipped))}.")
     maps = []

@@ -7,7 +7,8 @@ that match, a trailing dot or dash left by truncation is not removed.
 
 from berth.workload.validation.formats import MAX_LONG_NAME
 
-_OFFSET, _PRIME = 0x811C9DC5, 0x01000193
+_OFFSET = 0x811C9DC5
+_PRIME = 0x01000193
 _LETTERS = "bcdfghjklmnpqrstvwxz2456789"
 
 
@@ -46,7 +47,8 @@ def _joined(digest: str, *names: str) -> str:
         elif len(second) <= half:
             first = first[: room - len(second)]
         else:
-            first, second = first[: room - half], second[:half]
+            first = first[: room - half]
+            second = second[:half]
         kept = [first, second]
     return "-".join([*kept, digest])
 

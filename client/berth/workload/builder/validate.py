@@ -64,7 +64,8 @@ def tree_errors(root: WorkloadItem, old_root: WorkloadItem | None, options: Buil
 
 
 def _item_errors(place: ItemAt, options: BuildOptions) -> Errors:
-    item, config = place.item, resolve(place.item)
+    item = place.item
+    config = resolve(place.item)
     fixed = frozenset(options.frozen) & (changed(item, place.old) if place.old is not None else frozenset())
     yield from _frozen(item, fixed)
     if options.declarative_validation:
@@ -119,7 +120,8 @@ def _claims(item: WorkloadItem, old: Sequence[PodGroupResourceClaim]) -> Errors:
     block = item.input.resource_claims
     stored = {claim.name: claim for claim in old}
     for index, claim in enumerate(block.data or ()):
-        path, former = f"{item.at(block)}[{index}]", stored.get(claim.name)
+        path = f"{item.at(block)}[{index}]"
+        former = stored.get(claim.name)
         before = resource_claim(former, path, CREATION) if former is not None else []
         yield from _news(resource_claim(claim, path, CREATION), before)
 

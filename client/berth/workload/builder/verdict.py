@@ -42,7 +42,8 @@ def _places(item: WorkloadItem, above: str, index: int = 0) -> Iterator[tuple[st
 
 
 def _said_at(field: str, items: dict[str, WorkloadItem], root: WorkloadItem) -> str:
-    template, rest = field, ""
+    template = field
+    rest = ""
     while template and template not in items:
         template, _, last = template.rpartition(".")
         rest = f"{last}.{rest}" if rest else last

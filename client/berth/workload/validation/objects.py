@@ -59,7 +59,8 @@ def _lists(spec: WorkloadSpec) -> dict[str, bool]:
 def pod_group(new: PodGroup, old: PodGroup | None, case: Case) -> Errors:
     """Validate a PodGroup. In its spec, only `gang.minCount` may change."""
     yield from _metadata(new.metadata, old.metadata if old else None)
-    spec, was = new.spec, old.spec if old else PodGroupSpec()
+    spec = new.spec
+    was = old.spec if old else PodGroupSpec()
     yield from _parent_needs_workload(spec, old.spec if old else None, case)
     yield from parent(
         spec.parent_composite_pod_group_name,
@@ -98,7 +99,8 @@ def composite_pod_group(new: CompositePodGroup, old: CompositePodGroup | None, c
     Its spec is immutable, except that `gang.minGroupCount` may change in v1.38 and later.
     """
     yield from _metadata(new.metadata, old.metadata if old else None)
-    spec, was = new.spec, old.spec if old else CompositePodGroupSpec()
+    spec = new.spec
+    was = old.spec if old else CompositePodGroupSpec()
     yield from parent(
         spec.parent_composite_pod_group_name,
         was.parent_composite_pod_group_name,

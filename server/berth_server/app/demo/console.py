@@ -100,7 +100,8 @@ class Console:
         """
         if driven:
             await until_quiet(self._service)
-        items, groups = await self._items(), await roots(self._service.kinds, self._inspector)
+        items = await self._items()
+        groups = await roots(self._service.kinds, self._inspector)
         await self._picture(items, groups, driven=driven)
         seen = ""
         while self._live:
@@ -109,8 +110,10 @@ class Console:
             for line in preemptions(decided.decisions):
                 self._out(line)
             await asyncio.sleep(TICK_SECONDS)
-            before, items = items, await self._items()
-            groups_before, groups = groups, await roots(self._service.kinds, self._inspector)
+            before = items
+            items = await self._items()
+            groups_before = groups
+            groups = await roots(self._service.kinds, self._inspector)
             clock = time.strftime("%H:%M:%S")
             for line in (
                 *news(before, items, clock),
@@ -121,7 +124,8 @@ class Console:
     async def _items(self) -> Items:
         items: list[results.ItemSummary] = []
         for kind in self._service.kinds:
-            token, more = "", True
+            token = ""
+            more = True
             while more:
                 page = await self._inspector.list_items(ListQuery(kind=kind.name, page_size=PAGE, page_token=token))
                 items.extend(page.rows)
@@ -166,7 +170,8 @@ class Console:
                 there.setdefault(place, []).append(item.name if item.pool.namespace else _key(item))
         rows: list[tuple[str, str, list[str]]] = []
         for row in page.rows:
-            namespace, name = row.pool.namespace, row.candidate.name
+            namespace = row.pool.namespace
+            name = row.candidate.name
             names = [*self._remarks(row), *there.get((namespace, name), ())]
             rows.append((f"{namespace}/{name}" if namespace else name, _use(row), names))
         candidates = self._service.state.candidates.values()
@@ -288,7 +293,8 @@ def target_of(addresses: Sequence[ListenAddress]) -> str:
 
 def pasteable(program: str) -> str:
     """Return how to run a program from here; empty if it is missing. The virtual environment's copy is preferred."""
-    own, on_path = Path(sys.executable).parent / program, shutil.which(program)
+    own = Path(sys.executable).parent / program
+    on_path = shutil.which(program)
     if os.access(own, os.X_OK) and on_path != str(own):
         return shlex.quote(os.path.relpath(own) if own.is_relative_to(Path.cwd()) else str(own))
     return program if on_path else ""

@@ -22,20 +22,24 @@ _PAGE: Final = 1000
 async def roots(kinds: Kinds, inspector: Inspection) -> list[GroupSummary]:
     """List the root group of every tree. The list is empty if groups are off."""
     groups: list[GroupSummary] = []
-    token, more = "", POD_GROUP in kinds.followed
+    token = ""
+    more = POD_GROUP in kinds.followed
     while more:
         page = await inspector.list_groups(ListQuery(page_size=_PAGE, page_token=token))
         groups += [row for row in page.rows if not row.group.parent]
-        token, more = page.next_page_token, bool(page.next_page_token)
+        token = page.next_page_token
+        more = bool(page.next_page_token)
     return groups
 
 
 async def waiting_row(service: PlacementService, row: GroupSummary) -> tuple[str, str, str]:
     """Return the name of a tree, the number of its pending members, and where it would go or why it does not fit."""
-    group, verdict = row.group, ""
+    group = row.group
+    verdict = ""
     with suppress(PlacementError):  # deleted since it was listed
         plan = await service.plan_group(PlanGroupRequest(GroupRef(group.kind, group.namespace, group.name)))
-        root, verdict = plan.root, plan.message
+        root = plan.root
+        verdict = plan.message
         if root is not None and root.nearest_miss is not None:
             verdict = root.nearest_miss.message
         elif root is not None and plan.outcome is GroupOutcome.FITS:

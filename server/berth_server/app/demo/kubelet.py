@@ -57,7 +57,8 @@ class Kubelet:
         """Start a task for a Pending Pod that is bound or has GATE. The task ends by itself if the Pod is deleted."""
         if not isinstance(pod, BasePod) or pod.spec is None:
             return
-        uid, phase = pod.metadata.uid, (pod.status.phase if pod.status is not None else None) or "Pending"
+        uid = pod.metadata.uid
+        phase = (pod.status.phase if pod.status is not None else None) or "Pending"
         if phase == "Pending" and uid not in self._lives and (pod.spec.node_name or self._has_gate(pod)):
             ref = ObjectRef(BasePod.kind, pod.metadata.namespace, pod.metadata.name, uid)
             self._lives[uid] = task = tasks.create_task(self._live(ref) if pod.spec.node_name else self._ungate(ref))

@@ -112,7 +112,8 @@ class Play:
         """Start a task for a Run's new assignment, and cancel the task of an assignment that has ended."""
         if not isinstance(run, Run):
             return
-        uid, claim = run.metadata.uid, _claim_of(run)
+        uid = run.metadata.uid
+        claim = _claim_of(run)
         life = self._lives.get(uid)
         if life is not None and life.claim != claim:
             self._lives.pop(uid).task.cancel()

@@ -24,7 +24,8 @@ async def welcome(
 ) -> None:
     """Print the screen once the queue is idle."""
     await until_quiet(service)
-    info, waiting = await inspector.server_info(), await inspector.explain_pending(ExplainPendingRequest())
+    info = await inspector.server_info()
+    waiting = await inspector.explain_pending(ExplainPendingRequest())
     target = target_of(addresses)
     # Most readers come with a Pod, and a Pod that does not fit has the most to explain.
     causes = sorted(waiting.causes, key=lambda cause: (not cause.unschedulable, cause.kind != "Pod"))

@@ -50,14 +50,16 @@ class EmbeddedCluster:
 
     async def patch_status(self, manifest: Manifest, status: Manifest) -> None:
         """Merge `status` into the current status of the object."""
-        ref, version = self._ref(manifest), int((await self.get(manifest))["metadata"]["resourceVersion"])
+        ref = self._ref(manifest)
+        version = int((await self.get(manifest))["metadata"]["resourceVersion"])
         with _refusals():
             stored = await self._store.patch_status(ref, status, version=version)
         await self._reacted(ref.kind, stored.metadata.version)
 
     async def delete(self, manifest: Manifest) -> None:
         """Remove an object."""
-        ref, version = self._ref(manifest), self._store.version + 1
+        ref = self._ref(manifest)
+        version = self._store.version + 1
         with _refusals():
             await self._store.delete(ref)
         await self._reacted(ref.kind, version)
@@ -76,7 +78,8 @@ class EmbeddedCluster:
 
     async def _settle(self) -> None:
         """Retry the entries that are in backoff without waiting, until a round of retries changes nothing."""
-        service, generation = self._service, -1
+        service = self._service
+        generation = -1
         while generation != service.state.generation:
             generation = service.state.generation
             service.run_due_timers()

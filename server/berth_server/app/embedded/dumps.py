@@ -157,13 +157,15 @@ def _reading(source: str) -> Iterator[None]:
 
 
 def _parts(header: Header, given: Config | None, clock: StoppedClock, log: Log) -> Parts:
-    settings, config = Settings(cluster="-"), header.config
+    settings = Settings(cluster="-")
+    config = header.config
     if given is not None:
         preemption = config.preemption if given.preemption == PreemptionConfig() else given.preemption
         config = replace(config, profiles=given.profiles, preemption=preemption)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     engines = engines_of(config, kinds)
-    store, metrics = EmbeddedStore(Scheme(kinds.followed, kinds.decoder)), metrics_of(None, kinds, engines)
+    store = EmbeddedStore(Scheme(kinds.followed, kinds.decoder))
+    metrics = metrics_of(None, kinds, engines)
     observe_plugins(engines, metrics, log)
     surroundings = Dependencies(
         store=store,

@@ -142,7 +142,8 @@ class Gaps:
     def _incomplete(self, followed: list[Followed], same_effect: str = "") -> Iterator[str]:
         forbidden: dict[str, list[str]] = {}
         for kind in dict.fromkeys(resource.kind for resource in followed if resource.kind in self._affecting):
-            listed, resource = self._listed[kind], self._resource(kind)
+            listed = self._listed[kind]
+            resource = self._resource(kind)
             effect = same_effect or _EFFECTS.get(kind, "they count as absent")
             if listed.absent is Absence.FORBIDDEN:
                 forbidden.setdefault(effect, []).append(resource)

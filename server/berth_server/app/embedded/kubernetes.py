@@ -81,7 +81,8 @@ async def serving(
     as_groups: Sequence[str] = (),
 ) -> AsyncIterator[tuple[str, list[str]]]:
     """Serve a snapshot of the cluster. Yield its address and the warnings. Raises StartError."""
-    source, total = Source(kubeconfig, context, like_kubectl=True, as_user=as_user, as_groups=tuple(as_groups)), 0
+    source = Source(kubeconfig, context, like_kubectl=True, as_user=as_user, as_groups=tuple(as_groups))
+    total = 0
     warnings: list[str] = []
     given = read_config(config_file, warnings.append, scheduler_file)
 
@@ -132,7 +133,8 @@ async def _start(
 ) -> tuple[SnapshotStore, Parts]:
     """Start a service on as much of the cluster as the question needs. `stack` stops it."""
     connection = lister.connection
-    named, lookup = ClusterInfo(connection.context, connection.server), ClusterLookup(connection)
+    named = ClusterInfo(connection.context, connection.server)
+    lookup = ClusterLookup(connection)
     store = await stack.enter_async_context(aclosing(SnapshotStore(lister)))
     cluster = ClusterAccess(store, "a snapshot", as_of, named=named, lookup=lookup, queue_source=QueueSource.NONE)
 

@@ -74,7 +74,8 @@ class Question(Frozen):
         """Return the resources whose absence changes the answer without a word in it. None means all."""
         if not self.names or self._names_group(state):
             return None
-        kinds, asked = {POD, NODE}, self._asked(state)
+        kinds = {POD, NODE}
+        asked = self._asked(state)
         for kind, name in self.names:
             if kind == _ANY and (name == _ANY or not asked):
                 kinds.update(_CONTROLLERS.values(), [RUN])

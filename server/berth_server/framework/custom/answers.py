@@ -65,7 +65,10 @@ class Answers(ABC):
 
         With `counts_nominees`, use includes the capacity that is held for nominated items, as filters need.
         """
-        self._caller, self._reads, self._ask, self._counts_nominees = caller, reads, ask, counts_nominees
+        self._caller = caller
+        self._reads = reads
+        self._ask = ask
+        self._counts_nominees = counts_nominees
         self._views = Views(reads)
         self._memo: dict[tuple[Values, Values], int] = {}
         self._width = len(reads.candidate_capacity) + len(reads.candidate_used)
@@ -76,7 +79,8 @@ class Answers(ABC):
         at = slots.of_row[rows]
         table = slots.tables.get(item) or self._table(slots, item)
         answers = table.answers.take(at)
-        stale, amounts = answers == _UNKNOWN, self._amounts(view, rows, len(at))
+        stale = answers == _UNKNOWN
+        amounts = self._amounts(view, rows, len(at))
         for now, then in zip(amounts, table.amounts, strict=True):
             stale |= now != then.take(at)
         if not stale.any():
@@ -109,9 +113,11 @@ class Answers(ABC):
     def tentative(self, item: Values, view: View, rows: Rows) -> Codes:
         """Like `of_rows`, for rows that other filters reject. The answer is 0 where the plugin fails."""
         slots = view.facet(self, self._slots)
-        at, amounts = slots.of_row[rows], self._amounts(view, rows, len(rows))
+        at = slots.of_row[rows]
+        amounts = self._amounts(view, rows, len(rows))
         distinct, first, back = np.unique(at, return_index=True, return_inverse=True)
-        amounts, answers = amounts[:, first], np.zeros(len(distinct), np.uint8)
+        amounts = amounts[:, first]
+        answers = np.zeros(len(distinct), np.uint8)
         # Split a batch that fails, so that one candidate does not hide the answers for the others.
         batches = [(0, len(distinct))] if len(rows) else []
         while batches:
@@ -137,7 +143,8 @@ class Answers(ABC):
 
         Return None if the plugin fails only on several slots together.
         """
-        start, end = 0, len(at)
+        start = 0
+        end = len(at)
         while end - start > 1:
             middle = (start + end) // 2
             for low, high in ((start, middle), (middle, end)):
@@ -145,7 +152,8 @@ class Answers(ABC):
                 try:
                     self._caller.run(compute, counts_errors=False)
                 except CustomPluginError:
-                    start, end = low, high
+                    start = low
+                    end = high
                     break
             else:
                 return None
@@ -172,7 +180,8 @@ class Answers(ABC):
         return slots.tables[item]
 
     def _amounts(self, view: View, rows: Rows | slice, count: int) -> Int64s:
-        reads, columns = self._reads, view.columns
+        reads = self._reads
+        columns = view.columns
         amounts = np.zeros((self._width, count), np.int64)
         for line, resource in enumerate(reads.candidate_capacity):
             if (index := columns.resources.get(resource)) is not None:
@@ -185,7 +194,9 @@ class Answers(ABC):
         return amounts
 
     def _amounts_of_row(self, view: View, row: int) -> tuple[int, ...]:
-        columns, held, amounts = view.columns, view.nominated if self._counts_nominees else None, []
+        columns = view.columns
+        held = view.nominated if self._counts_nominees else None
+        amounts = []
         for resource in self._reads.candidate_capacity:
             index = columns.resources.get(resource)
             amounts.append(0 if index is None else max(columns.capacity.item(index, row), 0))

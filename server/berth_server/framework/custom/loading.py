@@ -105,7 +105,9 @@ def _built(choice: PluginConfig, cls: Any) -> Adapter:
 
 def _arguments(choice: PluginConfig, cls: Any) -> dict[str, object]:
     """Return the profile's arguments by field name, converted to the fields' types."""
-    fields, types, arguments = _fields(cls), get_type_hints(cls), {}
+    fields = _fields(cls)
+    types = get_type_hints(cls)
+    arguments = {}
     for key, value in choice.arguments.items():
         path = choice.path_of(key)
         if key not in fields:

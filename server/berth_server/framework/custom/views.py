@@ -82,11 +82,13 @@ class _View:
 
 
 class _ItemView(_View):
-    SUBJECT, OPTIONAL = "item", _ITEM_FIELDS
+    SUBJECT = "item"
+    OPTIONAL = _ITEM_FIELDS
 
 
 class _CandidateView(_View):
-    SUBJECT, OPTIONAL = "candidate", ("name",)
+    SUBJECT = "candidate"
+    OPTIONAL = ("name",)
 
 
 class _CandidatesView(_CandidateView):
@@ -104,7 +106,9 @@ class _CandidatesView(_CandidateView):
 def item_values(reads: Reads) -> Callable[[Item], Values]:
     """Return a function that extracts the declared values of an item."""
     fields = ["arrival" if name == "created" else name for name in _ITEM_FIELDS if getattr(reads, f"item_{name}")]
-    labels, annotations, requests = reads.item_labels, reads.item_annotations, reads.item_requests
+    labels = reads.item_labels
+    annotations = reads.item_annotations
+    requests = reads.item_requests
 
     def extract(item: Item) -> Values:
         values: list[Hashable] = [item.kind]

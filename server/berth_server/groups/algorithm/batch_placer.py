@@ -45,7 +45,8 @@ class BatchPlacer:
 
     def batches(self, shapes: Sequence[int]) -> Iterator[slice]:
         """Split a list of members, given as shape indexes, into batches for `place`."""
-        start, most = 0, max(_MAX_MERGED // len(self._starts), 1)
+        start = 0
+        most = max(_MAX_MERGED // len(self._starts), 1)
         for _, run in groupby(shapes):
             end = start + len(list(run))
             step = most if end - start >= MIN_MERGED else 1
@@ -68,7 +69,8 @@ class BatchPlacer:
         for part in keys[1:]:
             best = np.where(best == best.take(cells)[:, np.newaxis], part.reshape(best.shape), INFEASIBLE)
             cells = best.argmin(axis=1) + self._starts
-        rows, fits = self._rows[cells], keys[0].take(cells) != INFEASIBLE
+        rows = self._rows[cells]
+        fits = keys[0].take(cells) != INFEASIBLE
         shape.add(rows[fits])
         self._changed.append(cells[fits])
         return np.where(fits, rows, NO_ROW)[:, np.newaxis]
@@ -98,16 +100,19 @@ class BatchPlacer:
         domain.
         """
         saved = [(array, array.copy()) for array in shape.scratch]
-        cells, keys = np.arange(len(self._rows)), self._current(shape)
+        cells = np.arange(len(self._rows))
+        keys = self._current(shape)
         # Each line keeps its `count` best keys so far on the left, and receives the new offers on the right.
         best = np.full((len(self._starts), count + self._width), INFEASIBLE - 1, np.int64)
-        all_cells, all_keys = [], []
+        all_cells = []
+        all_keys = []
         for _ in range(count):
             lines, columns = np.divmod(cells, self._width)
             best[lines, count + columns] = keys[0]
             best.partition(count - 1, axis=1)
             followed = np.flatnonzero(keys[0] <= best[lines, count - 1])
-            cells, keys = cells[followed], keys.take(followed, axis=1)
+            cells = cells[followed]
+            keys = keys.take(followed, axis=1)
             all_cells.append(cells)
             all_keys.append(keys)
             if not len(cells):
@@ -118,7 +123,8 @@ class BatchPlacer:
         # Offers are only bids. `_many` adds the usage of those that win.
         for array, before in saved:
             array[:] = before
-        cells, keys = np.concatenate(all_cells), np.concatenate(all_keys, axis=1)
+        cells = np.concatenate(all_cells)
+        keys = np.concatenate(all_keys, axis=1)
         left = np.flatnonzero(keys[0] <= best[cells // self._width, count - 1])
         return cells[left], keys.take(left, axis=1)
 

@@ -48,7 +48,8 @@ def classify(members: Sequence[Item], *, by_labels: bool) -> list[list[Item]]:
 def copies(cycle: Cycle, most: int) -> Int64s:
     """Return for each row an upper bound on the copies of the item that its free capacity takes, up to `most`."""
     view = cycle.view
-    capacity, counts = view.columns.capacity, np.full(len(view.columns), most, np.int64)
+    capacity = view.columns.capacity
+    counts = np.full(len(view.columns), most, np.int64)
     for resource, amount in cycle.profile.checked_requests(cycle.item):
         if amount and (index := view.columns.resources.get(resource)) is not None:
             fitting = np.maximum(capacity[index] - view.used[index], 0) // amount

@@ -123,7 +123,8 @@ class PlacementContext:
         key = (view.pool.key, view.columns.epoch, region, label)
         cached = self._rows.get(key)
         if cached is None:
-            inside, domains = self.rows(view, region), view.topology(label)
+            inside = self.rows(view, region)
+            domains = view.topology(label)
             codes = domains.codes[inside]
             order = np.argsort(codes, kind="stable")
             edges = np.searchsorted(codes[order], np.arange(len(domains.values) + 1)).tolist()

@@ -35,11 +35,15 @@ class CountingEvaluator(DomainEvaluator):
 
     @override
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
-        subject, leaf, cycle = self._subject, self._subject.leaf, self._shape.cycle
-        size, everywhere = len(cycle.view.columns), np.concatenate(list(subject.places.values()))
+        subject = self._subject
+        leaf = self._subject.leaf
+        cycle = self._shape.cycle
+        size = len(cycle.view.columns)
+        everywhere = np.concatenate(list(subject.places.values()))
         # A gang that is tied to one rack needs only a few rows of a large pool.
         where = np.sort(everywhere) if len(everywhere) * _FEW < size else ALL
-        takes, codes = np.zeros(size, np.int64), np.zeros(size, np.uint8)
+        takes = np.zeros(size, np.int64)
+        codes = np.zeros(size, np.uint8)
         takes[where] = room(subject.shapes, where)
         codes[where] = filter_after(subject.shapes, where, takes[where])
         outcomes = []
@@ -49,7 +53,8 @@ class CountingEvaluator(DomainEvaluator):
             first: tuple[Refused, ...] = ()
             if fitting < len(leaf.pending):
                 first = (Refused(leaf.pending[fitting], subject.explain(cycle, rows, codes[rows], True)),)
-            outcome, load = leaf_outcome(leaf, place, fitting, self._refusals(fitting), first), Load()
+            outcome = leaf_outcome(leaf, place, fitting, self._refusals(fitting), first)
+            load = Load()
             if outcome.fits and fitting:
                 load.add(subject.context, cycle.item, fitting)
             outcomes.append((outcome, load))
@@ -57,8 +62,10 @@ class CountingEvaluator(DomainEvaluator):
 
     @override
     async def completed(self, outcome: Outcome) -> Outcome:
-        subject, cycle = self._subject, self._shape.cycle
-        rows, refusals = subject.places[outcome.region], self._refusals(outcome.found)
+        subject = self._subject
+        cycle = self._shape.cycle
+        rows = subject.places[outcome.region]
+        refusals = self._refusals(outcome.found)
         why = subject.explain(cycle, rows, cycle.filter(rows), False) if refusals > 1 else None
         # If the group does not fit, only the number of members matters, not their rows.
         chosen = await self._place(rows, outcome.found) if outcome.fits else [0] * outcome.found
@@ -84,14 +91,16 @@ def room(shapes: Shapes, rows: Rows | slice) -> Int64s:
     """
     shapes.reset()
     likely = copies(shapes.distinct[0].cycle, len(shapes.of_member))[rows]
-    low, high = np.zeros(len(likely), np.int64), np.full(len(likely), len(shapes.of_member), np.int64)
+    low = np.zeros(len(likely), np.int64)
+    high = np.full(len(likely), len(shapes.of_member), np.int64)
     # `low` members are known to fit on each row, and more than `high` do not. Usually capacity alone decides, and the
     # first two probes settle the row. The third settles rows that take one member, as with a host port.
     probes = iter((likely, likely + 1, 2))
     while (unsettled := low < high).any():
         middle = np.minimum(np.maximum(next(probes, (low + high + 1) // 2), low + 1), high)
         takes = filter_after(shapes, rows, np.maximum(middle - 1, 0)) == 0
-        low, high = np.where(takes, middle, low), np.where(takes | ~unsettled, high, middle - 1)
+        low = np.where(takes, middle, low)
+        high = np.where(takes | ~unsettled, high, middle - 1)
     return low
 
 

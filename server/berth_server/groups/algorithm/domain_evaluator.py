@@ -67,7 +67,9 @@ class Subject(Frozen):
 
         `rows` holds the row of each member that was tried, or NO_ROW. `whys` holds each shape's refusal explanation.
         """
-        uids, members, shapes = self.shapes.view.columns.uids, self.leaf.pending, self.shapes.of_member
+        uids = self.shapes.view.columns.uids
+        members = self.leaf.pending
+        shapes = self.shapes.of_member
         placed: list[Placed] = []
         refused: list[Refused] = []
         for some in chunks(range(len(rows))):
@@ -115,7 +117,8 @@ class MixedEvaluator(DomainEvaluator):
             left = left[lines:]
 
     async def _fill(self, places: Sequence[Region]) -> None:
-        subject, shapes = self._subject, self._subject.shapes
+        subject = self._subject
+        shapes = self._subject.shapes
         grid = BatchPlacer(subject.context, [subject.places[place] for place in places])
         chosen = [np.zeros((len(places), 0), np.intp)]
         refusals = np.zeros(len(places), np.int64)
@@ -135,19 +138,23 @@ class MixedEvaluator(DomainEvaluator):
         self._chosen.update(zip(places, np.concatenate(chosen, axis=1), strict=True))
 
     async def _explain(self, place: Region, shape: int) -> None:
-        subject, whys = self._subject, self._whys[place]
+        subject = self._subject
+        whys = self._whys[place]
         await subject.context.pause()
-        cycle, rows = subject.shapes.distinct[shape].cycle, subject.places[place]
+        cycle = subject.shapes.distinct[shape].cycle
+        rows = subject.places[place]
         whys[shape] = subject.explain(cycle, rows, cycle.filter(rows), not whys)
 
     def _tried(self, place: Region) -> Rows:
         """Return the row of each member, up to the refusal that makes the minimum unreachable."""
-        rows, slack = self._chosen[place], self._subject.slack
+        rows = self._chosen[place]
+        slack = self._subject.slack
         refused = np.flatnonzero(rows == NO_ROW)
         return rows if len(refused) <= slack else rows[: refused[slack] + 1]
 
     def _outcome(self, place: Region) -> tuple[Outcome, Load]:
-        subject, leaf = self._subject, self._subject.leaf
+        subject = self._subject
+        leaf = self._subject.leaf
         fits = self._tried(place) != NO_ROW
         refused = np.flatnonzero(~fits)
         first = tuple(Refused(leaf.pending[at], self._whys[place][self._shapes[at]]) for at in refused[:1].tolist())

@@ -156,7 +156,8 @@ class _Evaluation:
         left = self.possible[id(group)] = await possible(self._context, group, places)
         ranked = await best_first(self._context, members, left, is_whole=is_all_or_nothing(group))
         # Explanations are costly, and only those of the first place are reported.
-        self.has_skipped, quiet = True, _Evaluation(self._context, unexplained, skip=True)
+        self.has_skipped = True
+        quiet = _Evaluation(self._context, unexplained, skip=True)
         by_place: dict[Region, tuple[Outcome, Load]] = {}
         for place in ranked or left:
             outcome, _ = by_place[place] = await quiet._tentative(group, place)
@@ -220,7 +221,8 @@ class _Evaluation:
         return replace(outcome, placed=tuple(filled.placed)) if outcome.fits else outcome
 
     async def _composite(self, group: Composite, region: Region) -> Outcome:
-        succeeded, left = 0, len(group.children)
+        succeeded = 0
+        left = len(group.children)
         children: list[Outcome] = []
         so_far = prospect(group.minimum, succeeded, left)
         for child in group.children:

@@ -52,7 +52,8 @@ async def fill(
 
     `start` is the UID of the only candidate to try for the first member.
     """
-    scheduled, remaining = leaf.minimum - leaf.needed, len(leaf.pending)
+    scheduled = leaf.minimum - leaf.needed
+    remaining = len(leaf.pending)
     filled = Filled(prospect(leaf.minimum, scheduled, remaining), left=remaining)
     for item in leaf.pending:
         if filled.prospect is Prospect.HOPELESS:
@@ -65,7 +66,8 @@ async def fill(
         codes = cycle.filter(rows)
         row = _choose(cycle, rows, codes)
         if row >= 0:
-            candidate, assumed = cycle.view.columns.uids[row], cycle.reserve(row)
+            candidate = cycle.view.columns.uids[row]
+            assumed = cycle.reserve(row)
             context.trial.place(item, candidate, assumed)
             filled.placed.append(Placed(item, candidate, assumed))
         else:

@@ -88,7 +88,8 @@ def still_fit(
     `members` must not be empty. This modifies `context.trial`, so discard the trial afterwards. Raises PluginError.
     """
     region, first = members[0]
-    shapes, alike = Shapes(context, first.item), list[Placed]()
+    shapes = Shapes(context, first.item)
+    alike = list[Placed]()
     for own_region, member in members:
         if own_region != region or not shapes.add(member.item) or len(shapes.distinct) > 1:
             break
@@ -106,7 +107,8 @@ def still_fit(
 
 def _all_fit(context: PlacementContext, shapes: Shapes, region: Region, alike: Sequence[Placed]) -> bool:
     """The members are alike and independent of each other, so one pass over their rows checks them all."""
-    kind, view = context.kinds.of(alike[0].item), context.trial.view(alike[0].item)
+    kind = context.kinds.of(alike[0].item)
+    view = context.trial.view(alike[0].item)
     if any(unjudged(kind, member.item, view, context.profile_of(member.item)) for member in alike):
         return False
     counts = Counter(shapes.view.columns.row_of_uid.get(member.candidate, -1) for member in alike)

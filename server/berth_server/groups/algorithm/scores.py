@@ -71,7 +71,8 @@ async def best_first(
     `is_whole` says that a place with fewer members is not feasible. If such a place is feasible, and members use
     different resources, it may score more with fewer members. Then no such order exists, and the result is None.
     """
-    load, resources = Load(), set[Hashable]()
+    load = Load()
+    resources = set[Hashable]()
     for some in chunks(members):
         await context.pause()
         for item in some:
@@ -97,7 +98,8 @@ def _fullness(
         asked: dict[tuple[str, str], int] = {}
         have: dict[tuple[str, str], int] = {}
         for (pool, resource, use), amount in load.amounts.items():
-            key, (capacity, used) = (pool.kind, resource), totals[pool, resource, use]
+            key = (pool.kind, resource)
+            (capacity, used) = totals[pool, resource, use]
             asked[key] = asked.get(key, 0) + used[number] + amount
             have[key] = have.get(key, 0) + capacity[number]
         shares = [min(asked[key], there) * MAX_SCORE // there for key, there in have.items() if there]
@@ -107,8 +109,10 @@ def _fullness(
 
 def _totals(view: View, domains: Sequence[Rows], resource: str, use: str) -> tuple[list[int], list[int]]:
     """Return each domain's capacity of `resource` and usage of `use`. Candidates without `resource` are ignored."""
-    rows, resources = np.concatenate(domains), view.columns.resources
-    edges, nothing = np.cumsum([0, *map(len, domains)]), np.zeros(len(rows), np.int64)
+    rows = np.concatenate(domains)
+    resources = view.columns.resources
+    edges = np.cumsum([0, *map(len, domains)])
+    nothing = np.zeros(len(rows), np.int64)
     capacity = view.columns.capacity[resources[resource]][rows] if resource in resources else nothing
     used = view.used[resources[use]][rows] if use in resources else nothing
     return _sums(np.maximum(capacity, 0), edges), _sums(np.where(capacity > 0, used, 0), edges)

@@ -146,7 +146,8 @@ class _Searcher:
         classes = [_Class(leaf, at, alike) for leaf, at in layout.leaves() for alike in self._alike[leaf.name]]
         needed = {(leaf.name, True): len(leaf.required) for leaf, _ in layout.leaves()}
         needed |= {(leaf.name, False): max(leaf.needed - len(leaf.required), 0) for leaf, _ in layout.leaves()}
-        trial, seen = self._context.trial, set[Hashable]()
+        trial = self._context.trial
+        seen = set[Hashable]()
         # The depth is the number of members, so the search keeps its own stack instead of recursing. `stack` has the
         # untried moves at each depth, and `path` the moves taken, each with the trial's mark from before it.
         path: list[tuple[_Class, Placed, int]] = []
@@ -204,7 +205,8 @@ class _Searcher:
             usable = feasible if self._is_monotone else rows[passing(cycle, is_monotone=False)[rows]]
             slack[alike.quota] += min(left, int(copies(cycle, left)[usable].sum()))
             if len(feasible):
-                uids, size = cycle.view.columns.uids, sum(amount for _, amount in cycle.item.requests)
+                uids = cycle.view.columns.uids
+                size = sum(amount for _, amount in cycle.item.requests)
                 best_first = [uids[row] for row in feasible[cycle.score(feasible).order()].tolist()]
                 options.append(((len(feasible), -size), alike, best_first))
         if min(slack.values(), default=0) < 0:

@@ -81,7 +81,8 @@ class Shape:
             return False
         if item.labels == first.labels and (item.spec is first.spec or item.spec == first.spec):
             return True
-        cycle_state, view = self.cycle.cycle_state, self.cycle.view
+        cycle_state = self.cycle.cycle_state
+        view = self.cycle.view
         return self._class_keys_of(item) == self._class_keys and all(
             guarded(plugin.NAME, plugin.prepare, item, view) is None for plugin in cycle_state.silent
         )
@@ -112,7 +113,8 @@ class Shape:
         The keys omit scores that are scaled relative to other rows (see `scaled`). Raises IncomparableError and
         PluginError.
         """
-        cycle_state, view = self.cycle.cycle_state, self.cycle.view
+        cycle_state = self.cycle.cycle_state
+        view = self.cycle.view
         if not self._is_comparable:
             raise IncomparableError
         rejected = self._rejected(rows)
@@ -139,7 +141,9 @@ class Shape:
 
     def _rejected(self, rows: Rows) -> Codes:
         """Return a nonzero value for each of `rows` that a filter rejects."""
-        view, custom, rejected = self.cycle.view, self.cycle.profile.custom, np.zeros(len(rows), np.uint8)
+        view = self.cycle.view
+        custom = self.cycle.profile.custom
+        rejected = np.zeros(len(rows), np.uint8)
         for plugin, _, prepared in self.cycle.cycle_state.filters:
             if plugin.NAME in custom:
                 rejected |= on_feasible(plugin.filter, prepared, view, rows, rejected)

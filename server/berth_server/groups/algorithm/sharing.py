@@ -36,7 +36,8 @@ async def fill_sharing(context: PlacementContext, leaf: Leaf, region: Region, ex
         return first
     # The chooser goes first, so that its candidate decides the claim. Candidates that give the same choice are skipped.
     reordered = replace(leaf, pending=(chooser.item, *(item for item in leaf.pending if item is not chooser.item)))
-    tried, steps = {(), _choice(chooser.assumed, shared)}, STEPS + 2 * len(leaf.pending)
+    tried = {(), _choice(chooser.assumed, shared)}
+    steps = STEPS + 2 * len(leaf.pending)
     for uid in _best_first(context, chooser.item, region):
         await context.pause()
         choice = _choice(_assumed(context, chooser.item, uid), shared)

@@ -37,7 +37,8 @@ def leaf_outcome(
     if refused and refused[0].item.uid in leaf.required:
         # The members that fit after it are of no use.
         found = next(number for number, item in enumerate(leaf.pending) if item.uid == refused[0].item.uid)
-        unschedulable, refused = 1, refused[:1]
+        unschedulable = 1
+        refused = refused[:1]
     scheduled = leaf.minimum - leaf.needed + found
     if scheduled >= leaf.minimum:
         return Outcome(leaf, OutcomeCode.FITS, region, found=found, refused=refused)

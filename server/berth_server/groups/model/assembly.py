@@ -97,7 +97,8 @@ class Roster:
     def add(self, uids: Iterable[str]) -> None:
         """Add the current versions of these members. Deleted members are skipped."""
         for item in filter(None, map(self._state.items.get, uids)):
-            members, seat = self.groups[item.group], seat_of(self._state, item)
+            members = self.groups[item.group]
+            seat = seat_of(self._state, item)
             if item.stage is Stage.TERMINAL:
                 members.ended.append(item)
             elif is_leaving(self._state, item):
@@ -181,7 +182,8 @@ def _tree(state: ClusterState, group: Group, roster: Roster) -> Tree:
     if group.kind != POD_GROUP:
         children = tuple(_tree(state, child, roster) for child in state.groups.children(group))
         return Composite(group.name, group.minimum, children, group.key, group.uid)
-    members, wave = roster.groups[group.name], roster.wave(group)
+    members = roster.groups[group.name]
+    wave = roster.wave(group)
     own = {item.uid for item in wave.live}
     pending = [item for item in members.pending if item.uid in own]
     roster.aside += [item for item in members.pending if item.uid not in own]
@@ -204,7 +206,8 @@ def _required(
     if not (group.tasks or has_other_runs):
         return frozenset()
     seated = [item for item in wave.live if seat_of(state, item) is not None]
-    short, required = short_tasks(group, seated), set()
+    short = short_tasks(group, seated)
+    required = set()
     for item in pending:
         if short[task_of(item)] > 0:
             short[task_of(item)] -= 1

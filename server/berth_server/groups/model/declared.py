@@ -84,7 +84,8 @@ def declared_group(
     gang = members[0].declaration.name if members else name
     sources = _sources(members) or [given.source if given and not members else LABEL]
     own = given if given and given.source == sources[0] else _pod_group(related, sources[0], namespace, gang)
-    terms, whole_jobs = _newest_terms(members), _whole_jobs(related, run, members)
+    terms = _newest_terms(members)
+    whole_jobs = _whole_jobs(related, run, members)
     minimum = max(own.minimum, terms.minimum, whole_jobs.minimum)
     # A PodGroup that does not exist yet is no reason to split: some operators create it after the first Pod.
     is_awaited = not own.minimum and not own.refusal and sources[0] != LABEL
@@ -139,7 +140,8 @@ def _up_to_date(related: _RelatedObjects, namespace: str, members: list[Membersh
 
 def _ranked_terms(related: _RelatedObjects, namespace: str, pod: Membership) -> tuple[tuple[object, ...], Declaration]:
     """Return the terms of a Pod's template, or else its own, after a key that sorts the newest last."""
-    controller, terms = pod.owner.stored(related, namespace), pod.declaration
+    controller = pod.owner.stored(related, namespace)
+    terms = pod.declaration
     if controller is not None and controller.gang is not None and controller.gang.name == terms.name:
         terms = replace(controller.gang, accepts_split=terms.accepts_split, hint=terms.hint)
     # A controller that the watch has not shown yet is newer than all that it has.

@@ -52,7 +52,9 @@ def of_finished_runs(pods: Sequence[Item], minimum: int) -> set[str]:
     """
     by_age = sorted(pods, key=lambda pod: (pod.arrival, pod.stage is not Stage.TERMINAL, pod.version))
     placed = sum(pod.assigned for pod in pods)
-    run_begins, succeeded, last_to_end = 0, 0, by_age[0]
+    run_begins = 0
+    succeeded = 0
+    last_to_end = by_age[0]
     for index, (pod, following) in enumerate(pairwise(by_age), 1):
         if pod.stage is not Stage.TERMINAL:
             break
@@ -66,7 +68,8 @@ def of_finished_runs(pods: Sequence[Item], minimum: int) -> set[str]:
         else:
             came_later = following.version > last_to_end.version
         if came_later and succeeded >= _minimum_of(pod, minimum):
-            run_begins, succeeded = index, 0
+            run_begins = index
+            succeeded = 0
     return {pod.uid for pod in by_age[:run_begins]}
 
 

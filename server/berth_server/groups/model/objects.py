@@ -84,7 +84,8 @@ def follows(*, pod_group: str, composite_pod_group: str) -> tuple[Followed, ...]
 
 def group_of(resource: GroupResource) -> Group:
     """Translate a group resource to a Group."""
-    metadata, spec = resource.metadata, resource.spec or GroupSpec()
+    metadata = resource.metadata
+    spec = resource.spec or GroupSpec()
     counted = "minCount" if isinstance(resource, PodGroup) else "minGroupCount"
     gang, minimum, fault = _policy(spec.scheduling_policy or {}, counted)
     key, wrong = _key(spec.scheduling_constraints or {})

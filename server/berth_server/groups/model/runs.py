@@ -190,8 +190,11 @@ def _of_controller(
         part.created = min(member.arrival for member in members)
         part.is_going = any(member.is_live for member in members)
     else:
-        part.jobs, part.size, part.created = [job], job.size, job.created
-        part.is_going, part.last_job_ended = job.ended is None, job.ended
+        part.jobs = [job]
+        part.size = job.size
+        part.created = job.created
+        part.is_going = job.ended is None
+        part.last_job_ended = job.ended
         declarations = [job.declaration] if job.declaration else declarations
     part.minimum = max([minimum, *(declaration.minimum for declaration in declarations)])
     if owner.is_job and any(declaration.wants_all for declaration in declarations) and minimum <= part.size:

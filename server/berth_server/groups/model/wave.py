@@ -127,7 +127,8 @@ def _of_controllers(state: ClusterState, group: Group, live: Sequence[Item], end
     is_new_run = bool(gone) and any(member.is_live and member.owner not in gone for member in members)
     if is_new_run:
         members = [member for member in members if member.owner not in gone]
-        live, succeeded = _owned(live, members), _owned(succeeded, members)
+        live = _owned(live, members)
+        succeeded = _owned(succeeded, members)
 
     if group.source:
         return [_wave(group, _jobs_of(state, group), live, succeeded)]  # a declared group is one run already
@@ -135,7 +136,8 @@ def _of_controllers(state: ClusterState, group: Group, live: Sequence[Item], end
         return [_wave(group, [], live, succeeded, has_record=not is_new_run)]
     waves = []
     for run in _current_runs(state, group, members):
-        own_live, own_succeeded = _owned(live, run.members), _owned(succeeded, run.members)
+        own_live = _owned(live, run.members)
+        own_succeeded = _owned(succeeded, run.members)
         waves.append(_wave(group, run.jobs, own_live, own_succeeded, has_record=_has_record(state, group, run)))
     return waves
 

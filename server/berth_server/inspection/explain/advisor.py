@@ -54,7 +54,8 @@ class Advisor:
         )
 
     async def _facts_of_template(self, item: Item) -> list[str]:
-        census, state = await self._remedies.census_of(item), self._reader.state
+        census = await self._remedies.census_of(item)
+        state = self._reader.state
         if census is None or not census.stored or census.revision_of(item) == census.model(state).target:
             return []
         fact = f"It has an earlier template of its {census.key.kind}"

@@ -124,7 +124,8 @@ class CauseFinder:
 
     def in_full(self, evaluation: Evaluation, *, is_stored: bool) -> WaitCause:
         """Return a cause with all its facts. A manifest, which is not stored, has one only if it cannot fit alone."""
-        item, settled = evaluation.item, _settled(evaluation)
+        item = evaluation.item
+        settled = _settled(evaluation)
         if settled and evaluation.kind.eligibility.settled(item):
             return settled if is_stored else replace(settled, cause=None)
         rejected = self._rejected(evaluation, with_evidence=True)
@@ -134,7 +135,8 @@ class CauseFinder:
         return replace(wait, nearest=rejected.nearest if rejected else None)
 
     def _of_pending(self, evaluation: Evaluation, rejected: WaitCause | None, *, is_stored: bool = True) -> WaitCause:
-        item, kind = evaluation.item, evaluation.kind
+        item = evaluation.item
+        kind = evaluation.kind
         if group := self._groups.get(_run_key(item)):
             wait = self._of_member(evaluation, rejected, group)
             stored = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
@@ -186,7 +188,9 @@ class CauseFinder:
 
     def _rejected(self, evaluation: Evaluation, *, with_evidence: bool = False) -> WaitCause | None:
         """Return why the item fits nowhere by itself, or None if it fits. Raises CustomPluginError."""
-        kind, cycle, verdict = evaluation.kind, evaluation.cycle, evaluation.by_filters()
+        kind = evaluation.kind
+        cycle = evaluation.cycle
+        verdict = evaluation.by_filters()
         if not verdict.is_negative:
             if cycle.profile.custom:
                 _ = evaluation.ranked  # an item that fits waits too if a plugin fails to score it
@@ -210,7 +214,9 @@ class CauseFinder:
 
     def _waiting(self, evaluation: Evaluation) -> WaitCause:
         """Return the cause of an item that fits."""
-        item, kind, unjudged = evaluation.item, evaluation.kind, evaluation.if_unjudged()
+        item = evaluation.item
+        kind = evaluation.kind
+        unjudged = evaluation.if_unjudged()
         why = self._reader.ineligibility(item)
         reason = why.why if isinstance(why, Ineligible) else FitReason.PENDING_EVALUATION
         stalled = stalls.provisioning(item, evaluation.cycle.view) if item.kind == POD else None
@@ -273,7 +279,8 @@ def _settled(evaluation: Evaluation) -> WaitCause | None:
 
 
 def _own_cause(evaluation: Evaluation) -> WaitCause:
-    item, kind = evaluation.item, evaluation.kind
+    item = evaluation.item
+    kind = evaluation.kind
     match kind.eligibility.settled(item):
         case AlreadyAssigned():
             wait = WaitCause((FitReason.ASSIGNED.value,), "already assigned; waiting for images, volumes or start-up")

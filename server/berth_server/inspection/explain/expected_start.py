@@ -39,7 +39,8 @@ async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool
     rows = _short_of_room_only(cycle) if item.group is None and cycle.cycle_state.row_local else None
     if rows is None or not len(rows):
         return None
-    forecast, pause = _Forecast(cycle, rows, now, queued=queued), ShortSteps(reader.clock)
+    forecast = _Forecast(cycle, rows, now, queued=queued)
+    pause = ShortSteps(reader.clock)
     async for other in pause.each(list(reader.state.items.values())):
         if other.pool != item.pool or other.uid == item.uid:
             continue
@@ -53,7 +54,8 @@ async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool
         heappush(openings, opening)
     if not openings:
         return None
-    earliest, latest = openings[0][0], await _spent(forecast.rival_seconds, openings, pause)
+    earliest = openings[0][0]
+    latest = await _spent(forecast.rival_seconds, openings, pause)
     if latest > HORIZON_SECONDS:
         return None
     assumption = f"every {item.kind} runs once, for its declared maximum time, and nothing else changes"
@@ -67,11 +69,14 @@ class _Forecast:
     """
 
     def __init__(self, cycle: Cycle, rows: Rows, now: int, *, queued: bool) -> None:
-        view, columns, item = cycle.view, cycle.view.columns, cycle.item
+        view = cycle.view
+        columns = cycle.view.columns
+        item = cycle.item
         cells = np.ix_(np.array([columns.resources[resource] for resource, _ in item.requests], np.intp), rows)
         free = view.free()
         self.rival_seconds = 0.0
-        self._cycle, self._item = cycle, item
+        self._cycle = cycle
+        self._item = item
         self._class_keys = [(plugin, plugin.class_key(item)) for plugin in cycle.profile.filters]
         self._now = now
         self._turn = _turn(cycle, item) if queued else (_turn(cycle, item)[0], float("inf"), "")
@@ -107,7 +112,8 @@ class _Forecast:
         A slot is free capacity that one rival must occupy to keep the item waiting.
         """
         for uid, ends in self._ends.items():
-            free, before = self._free[uid], 0
+            free = self._free[uid]
+            before = 0
             for end, amounts in sorted(ends):
                 free = [have + more for have, more in zip(free, amounts, strict=True)]
                 if _covers(free, self._needs):
@@ -131,11 +137,13 @@ class _Forecast:
 
 async def _spent(seconds: float, openings: list[tuple[float, int]], pause: ShortSteps) -> float:
     """Return the time by which the slots in `openings` can have run `seconds` of work. Pops from that heap."""
-    at, slots = openings[0][0], 0
+    at = openings[0][0]
+    slots = 0
     while openings and (openings[0][0] - at) * slots <= seconds:
         then, more = heappop(openings)
         seconds -= (then - at) * slots
-        at, slots = then, slots + more
+        at = then
+        slots = slots + more
         await pause()
     return at + seconds / slots
 

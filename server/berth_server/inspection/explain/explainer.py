@@ -72,7 +72,8 @@ class Explainer:
 
     async def explain(self, request: ExplainRequest, causes: CauseFinder) -> tuple[Item, WaitCause, ExplainResult]:
         """Return the item with its cause and its explanation, all from one evaluation. An `Advisor` adds remedies."""
-        read, place = request.read, None
+        read = request.read
+        place = None
         item = await self._reader.locate_for_cycle(request.item, read)
         is_known = isinstance(request.item, ExistingItem)
         if isinstance(request.item, ExistingItem):
@@ -80,19 +81,22 @@ class Explainer:
             place = await self._place(item)
             # The state may have changed during the await, so look the item up again.
             item = self._reader.find(request.item)
-        cycle, kind = self._reader.new_cycle(item, read.profile), self._reader.kind(item)
+        cycle = self._reader.new_cycle(item, read.profile)
+        kind = self._reader.kind(item)
         now = self.now()
         evaluation = Evaluation(self._reader, cycle)
         plan = dry_run(self._reader, self._reservations, evaluation, now=now)
         wait = causes.in_full(evaluation, is_stored=is_known)
         status = ItemStatus(is_unjudged=evaluation.if_unjudged() is not None, queue=self.queue_source)
         if is_known:
-            ineligibility, brake = self._reader.ineligibility(item), self._health.reason_for(item)
+            ineligibility = self._reader.ineligibility(item)
+            brake = self._health.reason_for(item)
             status = replace(status, ineligibility=ineligibility, place=place, brake=brake, wait=self.wait_of(item))
         reason, message = reason_of(kind, item, plan, status)
         group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
         if isinstance(status.ineligibility, Member) and group is not None and group.refusal:
-            reason, message = IneligibleReason.NOT_JUDGED.value, f"{refusal_of(group)}."
+            reason = IneligibleReason.NOT_JUDGED.value
+            message = f"{refusal_of(group)}."
         if wait.cause is None and is_known and (isinstance(plan.result, Fits) or plan.verdict.reason == RESERVED):
             word, predicate = wait_of(item, plan, status)
             wait = replace(wait, cause=Cause(word, f"it {predicate}"))
@@ -145,7 +149,8 @@ class Explainer:
 
     def wait_of(self, item: Item) -> Wait | None:
         """Return what holds the item or its tree back in the queue."""
-        groups, key = self._reader.state.groups, self.queue_key(item)
+        groups = self._reader.state.groups
+        key = self.queue_key(item)
         # The queue knows of a label only after an attempt, and a cluster from files has no driver.
         labelled: list[Item | Group | None] = [
             item,
@@ -161,7 +166,9 @@ class Explainer:
             return None
         if self.queue_source is QueueSource.FILES and item.message and self._queue.wait_of(uid) is None:
             return None  # a real scheduler has tried it, from a queue that the files do not have
-        mine, of, pool_of = None, 0, 0
+        mine = None
+        of = 0
+        pool_of = 0
         pause = ShortSteps(self._reader.clock)
         for listed in self._queue.listed(pause.is_used_up):
             if listed is None:

@@ -115,7 +115,8 @@ class PendingExplainer:
         return Advisor(self._reader, self._finder(request.read), remedies)
 
     async def _items(self, namespace: str, selector: Selector, wants: Callable[[Item], bool] | None) -> list[Item]:
-        pause, items = ShortSteps(self._reader.clock), list(self._reader.state.items.values())
+        pause = ShortSteps(self._reader.clock)
+        items = list(self._reader.state.items.values())
         if namespace or selector != EVERYTHING:
             items = await pause.filtered(
                 items, lambda item: namespace in ("", item.namespace) and selector.matches(item.labels)
@@ -126,7 +127,8 @@ class PendingExplainer:
         self, items: Sequence[Item], wants: Callable[[Item], bool], cause_of: Callable[[Item], Awaitable[WaitCause]]
     ) -> _Found:
         """Return the wanted items with their causes, oldest first. Those that are wanted no longer are left out."""
-        pause, with_causes = ShortSteps(self._reader.clock), []
+        pause = ShortSteps(self._reader.clock)
+        with_causes = []
         for listed in sorted(await pause.filtered(items, wants), key=_oldest_first):
             await pause()
             if (item := self._reader.state.items.get(listed.uid)) is not None and wants(item):
@@ -143,7 +145,8 @@ class PendingExplainer:
                     ExplainRequest(_ref(first), request.read), advisor.causes
                 )
             except CustomPluginError as error:
-                wait, example = cause, self._explainer.failed(first, error)
+                wait = cause
+                example = self._explainer.failed(first, error)
             except PlacementError:
                 if first.uid in self._reader.state.items:
                     raise

@@ -98,7 +98,8 @@ def reason_of(kind: Kind, item: Item, plan: PlanResult, status: ItemStatus) -> t
 
 def wait_of(item: Item, plan: PlanResult, status: ItemStatus) -> tuple[str, str]:
     """Return the reason of an item that fits or is reserved, with a predicate such as `fits on n1, and ...`."""
-    result, brake = plan.result, status.brake
+    result = plan.result
+    brake = status.brake
     assert isinstance(result, Fits | Unschedulable)
     if (held := result.reservation) is not None:
         waits = f", and waits for {held.waiting_for}" if held.waiting_for else ""

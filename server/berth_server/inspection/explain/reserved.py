@@ -49,7 +49,8 @@ def _reserved(reader: Reader, reservations: Reservations, cycle: Cycle) -> Cause
 
 async def in_the_way_of_group(reader: Reader, reservations: Reservations, member: Item, profile: str) -> list[str]:
     """Return a sentence if the member's tree would fit but for reservations that are not being bound."""
-    trees, pause = Trees(reader), ShortSteps(reader.clock)
+    trees = Trees(reader)
+    pause = ShortSteps(reader.clock)
     root = trees.root_of_member(member)
     held = [one for one in reservations if root and one.state.is_unsent and one.group != root.uid]
     if not (root and held):

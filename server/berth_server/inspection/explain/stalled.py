@@ -32,7 +32,8 @@ class AllStalled(NamedTuple):
 
 async def stalled(reader: Reader, request: ExplainPendingRequest, selected: Sequence[Item]) -> AllStalled:
     """Return what the request selects. `selected` has its items."""
-    pause, state = ShortSteps(reader.clock), reader.state
+    pause = ShortSteps(reader.clock)
+    state = reader.state
     lacking = [related for related in state.related.values() if related.missing_replicas is not None]
     controllers = [controller async for controller in pause.each(lacking) if _is_selected(controller, request)]
     # A refusal does not pass by itself, while a queue of suspended Jobs may be long and in order.
@@ -44,13 +45,15 @@ async def stalled(reader: Reader, request: ExplainPendingRequest, selected: Sequ
         top_kind, _, name = top_owner(missing.owners).partition("/")
         counts = missing.wanted - missing.created, missing.wanted
         shown.append(Stalled(controller.namespace, top_kind, name, cause, *counts, lack=missing))
-    total, notes = len(controllers), list[str]()
+    total = len(controllers)
+    notes = list[str]()
     if daemon := _daemon(reader, request):
         notes += stalls.skipped_nodes(daemon, state.view(daemon))
         if not (selected or controllers) and stalls.wants_no_node(daemon, state.view(daemon)):
             cause = Cause(NOT_CREATED, "no Node is eligible", notes)
             shown.append(Stalled(request.namespace, "DaemonSet", request.workload.partition("/")[2], cause))
-            total, notes = 1, []
+            total = 1
+            notes = []
     resizing = await pause.filtered(selected, lambda item: unready.resize_of(item) is not None)
     verdicts = [workload.verdict for workload in shown]
     for item in sorted(resizing, key=lambda item: item.title)[: request.max_names - len(shown)]:

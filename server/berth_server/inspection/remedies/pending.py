@@ -114,7 +114,8 @@ class RemedyFinder:
 
     async def waiting(self, goal: Goal) -> search.Remedies:
         """Return the terminating items to wait for, if that is enough."""
-        item, trial = goal.item, await self._scanned()
+        item = goal.item
+        trial = await self._scanned()
         if not self._terminating:
             return search.Remedies()
         key = item.namespace, item.group or self._fits_with(item) or item.template, goal.is_surplus
@@ -149,7 +150,8 @@ class RemedyFinder:
 
     async def census_of(self, item: Item) -> Census | None:
         """Return the workload of an item, if that is one which rolls out new templates."""
-        key, state = OwnerKey.of_item(item), self._reader.state
+        key = OwnerKey.of_item(item)
+        state = self._reader.state
         if item.admitted is not None or not (item.is_daemon or key.kind in CurrentRollout.KINDS):
             return None
         if key not in self._workloads:
@@ -198,7 +200,9 @@ class RemedyFinder:
         return "" if is_alone or not item.owners else revision_name(item)
 
     async def _request(self, goal: Goal, rollout: CurrentRollout | None) -> _Request | None:
-        reader, item, ref = self._reader, goal.item, goal.ref
+        reader = self._reader
+        item = goal.item
+        ref = goal.ref
         if item.group:
             if not isinstance(ref, ExistingItem):
                 return None
@@ -213,7 +217,8 @@ class RemedyFinder:
 
     def _with_replicas(self, item: Item, revision: str) -> Leaf:
         """Join an item and the other pending ones of a revision. A gang of equal items is fast to evaluate."""
-        eligibility, items = self._reader.kind(item).eligibility, [item]
+        eligibility = self._reader.kind(item).eligibility
+        items = [item]
         for other in self._replicas.get((item.namespace, revision), ()):
             is_held_back = eligibility.settled(other) or other.gates or other.uid in self._reader.state.reserved
             if other.uid != item.uid and not is_held_back:
@@ -227,7 +232,9 @@ class RemedyFinder:
         return afterwards, list(search.waiting(self._terminating, afterwards))
 
     def _proposals(self, domain: tuple[str, str] | None, request: _Request) -> tuple[Cycle, list[Ladder]]:
-        reader, item, rollout = self._reader, request.item, request.rollout
+        reader = self._reader
+        item = request.item
+        rollout = request.rollout
         if rollout:
             item = rollout.successor(reader, item)
         cycle = self._hardest(request.members) if item.group else reader.new_cycle(item, self._read.profile)
@@ -247,12 +254,14 @@ class RemedyFinder:
     async def _prove(
         self, request: _Request, effort: search.Effort, proposal: Proposal, *, is_local: bool
     ) -> Remedy | None:
-        item, rollout = request.item, request.rollout
+        item = request.item
+        rollout = request.rollout
         if proposal.edit and rollout and rollout.is_kept_outdated(item):
             return None  # it would correct a template that can no longer be edited
         if proposal.edit and item.is_daemon and item.admitted is None and not item.group:
             # The Pods of all Nodes share the template that is edited.
-            request, is_local = replace(request, tree=self._with_replicas(item, revision_name(item))), False
+            request = replace(request, tree=self._with_replicas(item, revision_name(item)))
+            is_local = False
         if item.owners and not item.group:
             proposal = replace(proposal, remedy=replace(proposal.remedy, workload=controller_name(item)))
         is_rehearsed = rollout is not None and rollout.acts_on(proposal)
@@ -276,7 +285,8 @@ class RemedyFinder:
         self, request: _Request, effort: search.Effort, proposal: Proposal, *, is_local: bool
     ) -> list[str] | None:
         """Return where the pending items would go after the change, or None if the request would not fit."""
-        state, remedy = self._reader.state, proposal.remedy
+        state = self._reader.state
+        remedy = proposal.remedy
         if not (proposal.candidates or proposal.related or remedy.added):
             effort.spend(len(state.candidates) * (1 if is_local else len(request.members)))
             return await self._placed(self._reader, request, proposal)
@@ -292,7 +302,8 @@ class RemedyFinder:
         self, request: _Request, effort: search.Effort, proposal: Proposal, only: Sequence[str] | None
     ) -> AsyncIterator[Simulation]:
         """Fork the cluster, or `only` some candidates, with the change."""
-        state, remedy = self._reader.state, proposal.remedy
+        state = self._reader.state
+        remedy = proposal.remedy
         copied = len(state.items) + len(state.candidates)
         if only is not None:
             copied = sum(1 + len(list(state.occupancy.ledger.items_on(uid))) for uid in only)
@@ -306,7 +317,8 @@ class RemedyFinder:
             yield simulation
 
     async def _placed(self, reader: Reader, request: _Request, proposal: Proposal) -> list[str] | None:
-        item, tree = request.item, request.tree
+        item = request.item
+        tree = request.tree
         if proposal.related and not item.group:
             # A claim concerns only the replicas that use it. Each replica of a StatefulSet has its own.
             users = tuple(member for member in request.members if member.spec == item.spec)
@@ -335,8 +347,10 @@ def _most_copies(cycle: Cycle) -> float:
     """Return an upper bound on the copies of an item that fit. Counting is much cheaper than placing them."""
     if not cycle.cycle_state.row_local:
         return inf  # one copy may open a candidate for the next
-    rows, index = np.flatnonzero(cycle.filter() == 0), cycle.view.columns.resources
-    free, requests = cycle.view.free()[:, rows], cycle.profile.checked_requests(cycle.item)
+    rows = np.flatnonzero(cycle.filter() == 0)
+    index = cycle.view.columns.resources
+    free = cycle.view.free()[:, rows]
+    requests = cycle.profile.checked_requests(cycle.item)
     copies = [free[index[resource]] // amount for resource, amount in requests if resource in index]
     return float(np.min(copies, axis=0).sum(dtype=np.float64)) if copies else inf
 

@@ -115,7 +115,8 @@ class CurrentRollout:
 
     def successor(self, reader: Reader, item: Item) -> Item:
         """Return a Pod of the current template in place of an outdated one, whose own needs no longer matter."""
-        target, index = self._model.target, self._index_of_outdated(item)
+        target = self._model.target
+        index = self._index_of_outdated(item)
         stored = self._census.stored.get(target)
         if index is None or self.is_kept_outdated(item) or stored is None or not stored.spec.template:
             return item
@@ -152,7 +153,8 @@ class CurrentRollout:
         """Return the remedy with its steps, or None if Pods might still wait. The fork must have the change."""
         survey.never_preempts = True
         await survey.take(self._census.key.namespace)
-        reset, outcomes = survey.checkpoint(), []
+        reset = survey.checkpoint()
+        outcomes = []
         for number in range(self._rehearsals(proposal)):
             effort.spend(self.size * (search.PER_CYCLE + len(survey.fork.candidates)))
             await reset()
@@ -171,9 +173,11 @@ class CurrentRollout:
 
     async def _play(self, rehearsal: Rehearsal, proposal: Proposal) -> _Outcome | None:
         owner = await rehearsal.join(self._census.key)
-        owner.is_asked_about, model = True, owner.model
+        owner.is_asked_about = True
+        model = owner.model
         running = {pod for pod in model.active if pod.node}
-        is_unchanged, is_edit = proposal.remedy.kind is RemedyKind.WAIT, proposal.edit is not None
+        is_unchanged = proposal.remedy.kind is RemedyKind.WAIT
+        is_edit = proposal.edit is not None
         if self._stated:
             model.apply(replace(self._stated, is_paused=False), model.wanted, model.target)
         if proposal.edit is not None:
@@ -185,7 +189,8 @@ class CurrentRollout:
         await rehearsal.settle()
 
         # Do what a user would do next, as long as the rollout is stuck.
-        partition, max_unavailable = None, 0
+        partition = None
+        max_unavailable = 0
         if self._is_ordinal and (is_edit or model.policy.partition is None):
             partition = await _lower_partition(rehearsal, owner)
         deleted = await _delete_outdated(rehearsal, owner)
@@ -229,7 +234,8 @@ class CurrentRollout:
 
 async def _lower_partition(rehearsal: Rehearsal, owner: Participant) -> int | None:
     """Let a StatefulSet give its Pending Pods the current template. Return the partition, if that takes another."""
-    model, policy = owner.model, owner.model.policy
+    model = owner.model
+    policy = owner.model.policy
     stuck = [pod.slot - policy.first_ordinal for pod in model.active if not pod.node and pod.revision != model.target]
     if not stuck or (policy.partition is not None and policy.partition <= max(min(stuck), 0)):
         return None
@@ -261,7 +267,8 @@ def may_create_more(census: Census | None) -> bool:
 
 def with_steps(proposal: Proposal, item: Item, pending: Sequence[Item], rollout: CurrentRollout | None) -> Remedy:
     """Return a remedy that was not rehearsed, with the steps that follow from the kind of the Pod's controller."""
-    remedy, key = proposal.remedy, OwnerKey.of_item(item)
+    remedy = proposal.remedy
+    key = OwnerKey.of_item(item)
     if rollout and remedy.claim and remedy.claim.storage_class and rollout.has_claim_template(item, remedy.claim.name):
         return replace(
             remedy, steps=["The other claims of its StatefulSet need that class too: see volumeClaimTemplates."]

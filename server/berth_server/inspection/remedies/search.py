@@ -97,11 +97,13 @@ async def _lowest(ladder: Ladder, prove: Proof) -> Remedy | None:
         return best
     if (best := await attempt(ladder.parts)) is None:
         return None
-    fails, fits = 1, len(ladder.parts)
+    fails = 1
+    fits = len(ladder.parts)
     while fits - fails > 1:
         middle = (fails + fits) // 2
         if remedy := await attempt(ladder.parts[:middle]):
-            best, fits = remedy, middle
+            best = remedy
+            fits = middle
         else:
             fails = middle
     needed = ladder.parts[:fits]
@@ -109,7 +111,8 @@ async def _lowest(ladder: Ladder, prove: Proof) -> Remedy | None:
         for spare in needed[:-1]:
             fewer = [part for part in needed if part is not spare]
             if remedy := await attempt(fewer):
-                best, needed = remedy, fewer
+                best = remedy
+                needed = fewer
     return best
 
 

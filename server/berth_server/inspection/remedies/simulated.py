@@ -42,7 +42,8 @@ async def simulate_with_remedies(simulator: Simulator, request: SimulateRequest)
                 results[index] = _with_cause(reader, step, shortage)
                 # A remedy must help every step, so the proposals for the first are as good as any.
                 if pool is None:
-                    pool, ladders = shortage.cycle.item.pool, _ladders(reader, request, shortage)
+                    pool = shortage.cycle.item.pool
+                    ladders = _ladders(reader, request, shortage)
         # Each proof copies the cluster, so its size decides how many proofs one request can afford.
         size = len(simulation.fork.items) + len(simulation.fork.candidates) + sum(step.items for step in results)
         size += len(simulation.fork.related) // search.RELATED_PER_OBJECT
@@ -111,7 +112,8 @@ def _with_cause(reader: Reader, step: StepResult, shortage: Shortage) -> StepRes
 
 
 def _ladders(reader: Reader, request: SimulateRequest, shortage: Shortage) -> list[Ladder]:
-    item, terminating = shortage.cycle.item, search.terminating_items(reader.state.items.values())
+    item = shortage.cycle.item
+    terminating = search.terminating_items(reader.state.items.values())
     advice = reader.kind(item).advice
     afterwards = reader.new_cycle(item, request.read.profile, Trial(reader.state, [old.uid for old in terminating]))
     by_waiting = search.waiting(terminating, afterwards) if terminating else ()

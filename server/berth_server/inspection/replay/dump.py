@@ -92,7 +92,8 @@ class Dump(Frozen):
 
     def version_note(self) -> str:
         """Return a warning if another version of Berth wrote the dump; otherwise an empty string."""
-        theirs, ours = self.header.version, version_of("berth-scheduler")
+        theirs = self.header.version
+        ours = version_of("berth-scheduler")
         if (self.format, theirs) == (FORMAT, ours):
             return ""
         is_older = (self.format, _release(theirs)) < (FORMAT, _release(ours))
@@ -175,7 +176,8 @@ def read(data: bytes, registry: Registry) -> Dump:
 
 
 def _decode(raw: dict[str, Any], registry: Registry, written_in: int) -> Dump:
-    header, shared = decode(raw.pop("header"), registry), decode(raw.pop("shared"), registry)
+    header = decode(raw.pop("header"), registry)
+    shared = decode(raw.pop("shared"), registry)
     if unknown := raw.keys() - SECTIONS:
         raise UnknownNameError("section", min(unknown))
     # Popping frees the JSON of each section as soon as it is decoded.

@@ -61,7 +61,8 @@ async def replay(
 
     Raises PlacementError INVALID_FIELD if `service` lacks a profile that was used.
     """
-    restored, steps = Restored(service, dump), sorted(_steps(dump), key=itemgetter(0), reverse=True)
+    restored = Restored(service, dump)
+    steps = sorted(_steps(dump), key=itemgetter(0), reverse=True)
     results: dict[str, Result] = {}
     for done, (generation, decision, placement) in enumerate(steps):
         progress(done, len(steps))
@@ -134,10 +135,8 @@ async def _check_preemption(service: PlacementService, decision: Decision, preem
 
 def _decide_item(service: PlacementService, decision: Decision) -> Result:
     item = service.state.items[decision.uid]
-    kind, cycle = (
-        service.reader.kind(item),
-        service.reader.engine(decision.profile, item.kind).cycle(item, service.state.view(item)),
-    )
+    kind = service.reader.kind(item)
+    cycle = service.reader.engine(decision.profile, item.kind).cycle(item, service.state.view(item))
     codes = cycle.filter()
     diagnosis = summarize(cycle, np.bincount(codes, minlength=1).tolist(), kind)
     return decision_results.of_cycle(cycle, chosen(cycle, cycle.choose(codes)), diagnosis)

@@ -82,7 +82,8 @@ class NamespaceReports:
         """Complete the example of a cause. Its summary must stay true of the other items, which are not read."""
         first = pending.items[0]
         example = await self.of_pod(first, pending.example)
-        summary, cause = pending.summary, example.cause
+        summary = pending.summary
+        cause = example.cause
         if cause and cause.reason == autoscalers.NODE_COMING:
             whom = "" if pending.count == 1 else f" for pod/{first.name}"
             summary = f"a Node is coming{whom} ({summary})"
@@ -95,12 +96,14 @@ class NamespaceReports:
         lack = entry.lack
         titles = lack.owners if lack else [f"{entry.kind}/{entry.name}"]
         owners = [subjects.titled(self._state, entry.namespace, title) for title in reversed(titles)]
-        cause, reports = entry.cause, list[Report]()
+        cause = entry.cause
+        reports = list[Report]()
         # Berth cannot see whether a custom resource is suspended.
         if cause.reason == SUSPENDED or not entry.wanted:
             held = await kueue.held(self._reading, owners, lack.labels if lack else {})
             if held is not None:
-                cause, reports = Cause(SUSPENDED, held.message, held.facts), list(held.reports)
+                cause = Cause(SUSPENDED, held.message, held.facts)
+                reports = list(held.reports)
         for of_owner in await self._reading.events(owners):
             reports += [events.report_of(event, self._now) for event in events.current(of_owner, self._now)]
         refusal = next((report for report in reports if report.reason == REFUSED), None)

@@ -56,7 +56,8 @@ def current(events: Sequence[Event], now: int) -> Iterator[Event]:
     later: set[tuple[str | None, str]] = set()
     has_reached_sandbox = False
     for event in reversed(events):
-        part, topic = _part(event), _topic(event)
+        part = _part(event)
+        topic = _topic(event)
         is_ended = any((reason, part) in later for reason in _ended_by(event))
         is_passed = has_reached_sandbox and event.reason in _BEFORE_CONTAINERS
         is_wanted = event.type == "Warning" or event.reason == _PULLING
@@ -89,7 +90,8 @@ def _topic(event: Event) -> Hashable:
 
 def is_outdated(event: Event, subject: ReportSubject, pod: Item) -> bool:
     """Whether the present state of a Pod, or of its claim or owner, shows that a warning no longer holds."""
-    stored, stall = subject.stored, routing_of(pod).stall
+    stored = subject.stored
+    stall = routing_of(pod).stall
     if event.reason == REFUSED:
         return subject.has_all_pods
     if event.reason in _BEFORE_BINDING:

@@ -178,7 +178,8 @@ class NamespaceReading:
         """Return the unfinished Workloads of the owners. `selector` finds them in a long queue, and may be empty."""
         if self._workloads is None:
             self._workloads = await self.call.first_page(KUEUE_VERSIONS, KueueWorkload, self.namespace)
-        owned, api = _owned(self._workloads, owners), self._workloads.cut_from
+        owned = _owned(self._workloads, owners)
+        api = self._workloads.cut_from
         if api is not None and selector and not owned:
             owned = _owned(await self.call.page(api, KueueWorkload, self.namespace, selector), owners)
         if api is not None and not owned:

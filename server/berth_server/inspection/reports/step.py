@@ -64,7 +64,8 @@ class ReportStep:
         return replace(answer, notes=[*answer.notes, *reading.notes])
 
     async def _completed(self, reading: Reading, answer: ExplainPendingResult) -> ExplainPendingResult:
-        causes, stalled = [*answer.causes, *answer.unready_causes], list(answer.stalled)
+        causes = [*answer.causes, *answer.unready_causes]
+        stalled = list(answer.stalled)
 
         async def complete(namespace: str) -> None:
             reports = self._within(reading, namespace)
@@ -80,7 +81,8 @@ class ReportStep:
         await asyncio.gather(*map(complete, dict.fromkeys(namespaces)))
         shown = {(entry.namespace, report) for entry in stalled for report in entry.reports}
         causes = [_without_reports(cause, shown) for cause in causes]
-        pending, unready = causes[: len(answer.causes)], causes[len(answer.causes) :]
+        pending = causes[: len(answer.causes)]
+        unready = causes[len(answer.causes) :]
         return replace(
             answer, causes=pending, unready_causes=unready, stalled=stalled, verdict=_corrected(answer, stalled)
         )
@@ -125,7 +127,8 @@ class ReportStep:
         if not self._is_for_whole_workload(request):
             return answer
         if watched := {known.lower(): known for known in (*kinds.followed, POD_GROUP)}.get(kind.lower()):
-            kind, subject = watched, titled(self._reader.state, request.namespace, f"{watched}/{name}")
+            kind = watched
+            subject = titled(self._reader.state, request.namespace, f"{watched}/{name}")
             if subject.stored is None or subject.has_all_pods:
                 return answer  # Events outlive their object and its trouble
         unknown = Stalled(request.namespace, kind, name, Cause(NOT_CREATED, "none names it as its owner"))
@@ -136,13 +139,15 @@ class ReportStep:
 
     def reading(self, request: ExplainRequest | ExplainPendingRequest, waited: float = 0) -> Reading:
         """Begin to read with the rights of the request's caller. The time limit, less `waited`, starts now."""
-        clock, deadline = self._reader.clock, request.read.deadline
+        clock = self._reader.clock
+        deadline = request.read.deadline
         left = _SECONDS - waited
         seconds = left if deadline is None else min(left, (deadline - clock.monotonic()) / 2)
         return Reading(self._lookup, request.may_list, seconds, ShortSteps(clock))
 
     def _within(self, reading: Reading, namespace: str) -> NamespaceReports:
-        now, is_stopped = self._stopped_at or self._reader.clock.wall(), self._stopped_at is not None
+        now = self._stopped_at or self._reader.clock.wall()
+        is_stopped = self._stopped_at is not None
         return NamespaceReports(self._reader.state, NamespaceReading(reading, namespace), now, is_stopped=is_stopped)
 
 

@@ -23,12 +23,15 @@ class NamedWorkload:
         self._kind = kind
         self._stored = stored
         self.policy = update_of({"kind": kind, "spec": stored.spec}, "", no_complaint)
-        status, size = stored.status, stored.spec.get("parallelism" if kind == "Job" else "replicas")
+        status = stored.status
+        size = stored.spec.get("parallelism" if kind == "Job" else "replicas")
         self._wanted = size if type(size) is int else 1
-        self._ready, self._updated = status.ready_replicas, status.updated_replicas
+        self._ready = status.ready_replicas
+        self._updated = status.updated_replicas
         if kind == "DaemonSet":
             self._wanted = status.desired_number_scheduled
-            self._ready, self._updated = status.number_ready, status.updated_number_scheduled
+            self._ready = status.number_ready
+            self._updated = status.updated_number_scheduled
 
     def state(self, *, has_cause: bool) -> WorkloadState:
         """Return its counts, and what holds it back. With `has_cause`, the answer says already why it lacks Pods."""
@@ -71,7 +74,8 @@ class NamedWorkload:
         return ready if self._kind in REPLICA_SETS else f"{ready}, {self._updated} updated"
 
     def _facts(self) -> Iterator[str]:
-        stored, policy = self._stored, self.policy
+        stored = self._stored
+        policy = self.policy
         if stored.metadata.deletion_timestamp:
             yield "It is being deleted."
         if self._is_unseen():
@@ -94,7 +98,8 @@ class NamedWorkload:
             yield ": ".join(filter(None, [f"It has {name}={status}", condition.reason, condition.message]))
 
     def _is_unseen(self) -> bool:
-        generation, status = self._stored.metadata.generation or 0, self._stored.status
+        generation = self._stored.metadata.generation or 0
+        status = self._stored.status
         if self._kind == "Job":
             return generation > 0 and not (status.start_time or status.conditions)
         return self._kind != "CronJob" and status.observed_generation < generation

@@ -67,7 +67,8 @@ class Editor:
                 await self._delete_tree(group)
 
     async def _add(self, change: Add) -> None:
-        fork, key = self._fork, change.what
+        fork = self._fork
+        key = change.what
         like = self._resized(self._named(key) if key.name else self._typical(change), change)
         if like.capacity is None:
             raise invalid_field(f"{change.field}.like", f"the capacity of {like.name} can't be read: name another one")
@@ -77,14 +78,16 @@ class Editor:
         unused = (name for name in names if fork.candidate_named(like.pool, name) is None)
         uids: list[str] = []
         self.daemons += [(daemon, uids) for daemon in daemons]
-        model, related = like, dict(fork.related)
+        model = like
+        related = dict(fork.related)
         async for name in self._pause.each(islice(unused, change.count)):
             new, made = self._kinds[key.kind].simulation.replica(model, name, related)
             copies = {thing.key: thing async for thing in self._pause.each(made)}
             if not uids:
                 await self._count_related(copies.values(), change)
                 # The others are copies of the first, so that the cluster's related objects are searched only once.
-                model, related = new, copies
+                model = new
+                related = copies
             uid = f"added:{key.namespace}/{name}"
             fork.set_candidate(replace(new, uid=uid, unavailable=0))
             async for thing in self._pause.each(copies.values()):
@@ -113,7 +116,8 @@ class Editor:
         return [item for item in items if item is not None]
 
     async def _delete_tree(self, top: Group) -> None:
-        fork, left = self._fork, [top]
+        fork = self._fork
+        left = [top]
         while left:
             group = left.pop()
             fork.remove_group(group.uid)
@@ -145,7 +149,8 @@ class Editor:
 
     def _typical(self, change: Add) -> Candidate:
         """Return the first healthy worker with the most common capacity. The steps must use exactly one pool."""
-        key, field = change.what, f"{change.field}.like.name"
+        key = change.what
+        field = f"{change.field}.like.name"
         candidates = self._kinds[key.kind].messages.candidates
         pools = [pool for pool in self._pools if pool[:2] == (key.kind, key.namespace)]
         if not self._pools and not key.namespace:  # a drain needs no steps
@@ -155,7 +160,8 @@ class Editor:
         if pools[0] not in self._fork.pools:
             raise invalid_field(field, f"the pool has no {candidates} to copy")
         every = self._fork.pools[pools[0]].candidates()
-        kind, leaving = self._kinds[key.kind], self._leaving
+        kind = self._kinds[key.kind]
+        leaving = self._leaving
         ranks = [
             max(kind.simulation.replica_rank(candidate), replace(key, name=candidate.name) in leaving)
             for candidate in every

@@ -30,8 +30,10 @@ class Creator:
 
     def checkpoint(self) -> Callable[[], None]:
         """Return a function that forgets all that is created and placed from now on."""
-        limits, reset_quotas = self._limits, self.admission.checkpoint()
-        ordinals, counts = self._ordinals.copy(), (limits.placed, limits.created)
+        limits = self._limits
+        reset_quotas = self.admission.checkpoint()
+        ordinals = self._ordinals.copy()
+        counts = (limits.placed, limits.created)
 
         def reset() -> None:
             reset_quotas()

@@ -30,7 +30,9 @@ async def apply_objects(
 
     `earlier` gets what the pre-upgrade hooks see in place of each object.
     """
-    state, followed, refused = reader.state, reader.kinds.followed, []
+    state = reader.state
+    followed = reader.kinds.followed
+    refused = []
     known = [(f"objects[{index}]", what) for index, what in enumerate(objects) if what.kind in followed]
     # The admission of a claim reads classes, LimitRanges and quotas, wherever they are in the request.
     known.sort(key=lambda pair: pair[1].kind.endswith("Claim"))
@@ -52,7 +54,8 @@ async def create_missing(
     reader: Reader, objects: Sequence[HypotheticalItem], field: str, pause: ShortSteps
 ) -> tuple[Admitted, ...]:
     """Create the objects that do not exist, as a controller would. Return their admission."""
-    state, created = reader.state, []
+    state = reader.state
+    created = []
     async for what in pause.each(objects):
         for admitted, new in _admitted(reader, what, field):
             if new.key not in state.related:

@@ -55,7 +55,8 @@ class Placer:
 
     async def run(self, step: Step, subject: Item) -> StepResult:
         """Place what the step asks for, up to the first copy that does not fit."""
-        fork, kind = self._fork, self._reader.kind(subject)
+        fork = self._fork
+        kind = self._reader.kind(subject)
         if isinstance(step.what, HypotheticalItem):
             item = await self._creator.item(step.what, step.manifest_field, is_copy=step.copies)
         else:
@@ -93,14 +94,13 @@ class Placer:
 
     async def place_daemon(self, daemon: Item, candidates: Sequence[str]) -> None:
         """Put a copy of a DaemonSet's item on each added candidate, with the volumes and devices that it can get."""
-        fork, engine, item = (
-            self._fork,
-            self._engines[daemon.kind],
-            self._reader.kind(daemon).simulation.recreated(daemon),
-        )
+        fork = self._fork
+        engine = self._engines[daemon.kind]
+        item = self._reader.kind(daemon).simulation.recreated(daemon)
         await self._limits.pause()
         await self._reader.warm_up(item)
-        presence, reserves = presence_of(item), bool(engine.cycle(item, fork.view(item)).reservers())
+        presence = presence_of(item)
+        reserves = bool(engine.cycle(item, fork.view(item)).reservers())
         async for uid in self._limits.pause.each(candidate for candidate in candidates if candidate in fork.candidates):
             if reserves:
                 cycle = engine.cycle(item, fork.view(item))
@@ -139,7 +139,8 @@ class Placer:
         self, result: StepResult, item: Item, removed: Item | None, placements: Counter[str]
     ) -> StepResult:
         """If `item` replaces one that was `removed`, it gets that identity, so that later steps find it."""
-        step, verdict = result.step, FITS
+        step = result.step
+        verdict = FITS
         for number in count() if step.fill else range(step.requested):
             if number:
                 item = await self._next_copy(step, item)
@@ -163,7 +164,8 @@ class Placer:
     def _rejected(self, result: StepResult, item: Item, *, has_preempted: bool) -> StepResult:
         """Say why an item fits nowhere."""
         evaluation = self.evaluation(item)
-        kind, cycle = evaluation.kind, evaluation.cycle
+        kind = evaluation.kind
+        cycle = evaluation.cycle
         diagnosis = evaluation.diagnosis()
         # A simulation that preempts has no caveat about preemption. Those of admission are in the result already.
         caveats = evaluation.caveats() if has_preempted else diagnosis.caveats

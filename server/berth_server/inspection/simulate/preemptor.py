@@ -62,7 +62,8 @@ class Preemptor:
         spent = self._spent.copy()
 
         def reset() -> None:
-            self._spent, self._summaries = spent.copy(), {}
+            self._spent = spent.copy()
+            self._summaries = {}
 
         return reset
 
@@ -85,7 +86,8 @@ class Preemptor:
         if not self._is_possible(step, item.priority, plan):
             return None
         assert isinstance(plan, Preemption)
-        cycle, candidate = self._without(plan).cycle(item), plan.placed[0].candidate
+        cycle = self._without(plan).cycle(item)
+        candidate = plan.placed[0].candidate
         placed = Placed(item, candidate, cycle.reserve(cycle.view.columns.row_of_uid[candidate]))
         await self._evict(step, plan)
         return placed

@@ -66,7 +66,8 @@ class Runner:
         self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], editor: Editor
     ) -> SimulateResult:
         """Place everything. With `request.copies` or `fill`, repeat the steps that are not DaemonSets."""
-        existing, each = self._existing, self._limits.pause.each
+        existing = self._existing
+        each = self._limits.pause.each
         await existing.name_workloads([] if request.repeats else [step for step, _ in steps])
         for daemon, candidates in editor.daemons:
             if not (request.update and existing.owns(daemon)):
@@ -81,7 +82,8 @@ class Runner:
         if request.update:
             results = {result.step.field: result for result in forecasts}
             ordered = [results[step.field] for step, _ in steps]
-            fits, copies = all(result.passes for result in ordered), 0
+            fits = all(result.passes for result in ordered)
+            copies = 0
         else:
             last, copies = await self._rounds(request, [pair for pair in steps if not pair[0].per_candidate])
             fits = all(result.fits for result in results.values()) and (
@@ -117,7 +119,8 @@ class Runner:
         self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], editor: Editor
     ) -> list[StepResult]:
         """Drain, and then apply the steps if the request is an update."""
-        existing, release = self._existing, steps if request.update else []
+        existing = self._existing
+        release = steps if request.update else []
         others = [(step, subject) for step, subject in release if not existing.has_rollout(step)]
         for step, _ in others:
             await existing.remove(step)

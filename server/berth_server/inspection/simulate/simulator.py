@@ -114,7 +114,8 @@ class Simulator:
 
     async def _resolved(self, step: Step, read: ReadOptions) -> tuple[Step, Subject]:
         """Look up the subject of a step. For a group member, the subject is its whole tree."""
-        reader, what = self._reader, step.what
+        reader = self._reader
+        what = step.what
         if isinstance(what, InlineGroup):
             return step, what
         if isinstance(what, HypotheticalItem):
@@ -129,7 +130,8 @@ class Simulator:
         return step, await self._trees.find(what, read)
 
     def _of_manifest(self, step: Step, what: HypotheticalItem) -> tuple[Step, Subject]:
-        reader, field = self._reader, step.manifest_field
+        reader = self._reader
+        field = step.manifest_field
         reader.check_kind(what.kind, field)
         item = reader.hypothetical(what, field)
         if not item.group:
@@ -140,7 +142,8 @@ class Simulator:
         return replace(step, count=None, per_candidate=False), inline
 
     async def _target(self, change: Change, read: ReadOptions) -> CandidateKey | Item | Group:
-        reader, what = self._reader, change.what
+        reader = self._reader
+        what = change.what
         if isinstance(what, GroupRef):
             group = await self._trees.find(what, read)
             assert isinstance(group, Group)

@@ -78,7 +78,8 @@ class TreePlacer:
         if step.copies and any(self._fork.groups.get(uid) is not None for uid in ready.objects):
             raise invalid_field(f"{step.field}.count", f"{name.title} exists: give its copies another name")
         pending = [item for leaf in leaves(ready.tree) for item in leaf.pending]
-        pools, items = sorted({item.pool for item in pending}), max(len(pending), len(draft.new_members))
+        pools = sorted({item.pool for item in pending})
+        items = max(len(pending), len(draft.new_members))
         result = StepResult(step, name, pools, items=items * step.requested, caveats=caveats)
         return await self._copies(result, ready, draft)
 
@@ -90,9 +91,14 @@ class TreePlacer:
         return await self._trees.assembled_in_steps(subject, self._limits.pause), Draft(self._fork, subject)
 
     async def _copies(self, result: StepResult, ready: ReadyTree, draft: Draft) -> StepResult:
-        fork, step, limits = self._fork, result.step, self._limits
+        fork = self._fork
+        step = result.step
+        limits = self._limits
         inline = step.what if isinstance(step.what, InlineGroup) else None
-        placed, placements, outcome, verdict = 0, Counter[str](), None, FITS
+        placed = 0
+        placements = Counter[str]()
+        outcome = None
+        verdict = FITS
         try:
             while step.fill or placed < step.requested:
                 await limits.check()
@@ -127,12 +133,14 @@ class TreePlacer:
         in_full = self._described < MAX_MEMBERS and self._domains < MAX_DOMAINS
         self._domains += _domains_in(outcome)
         self._described += sum(draft.state.groups.size(group) for group in ready.objects.values())
-        planner, profile = self._planner, self._read.profile
+        planner = self._planner
+        profile = self._read.profile
         plan = planner.evaluated(ready, outcome, profile, draft.state) if in_full else planner.briefly(ready, outcome)
         return replace(plan, snapshot=self._snapshot)
 
     async def _decide(self, context: PlacementContext, result: StepResult, ready: ReadyTree) -> Outcome:
-        outcome, explain = await evaluate(context, ready.tree, self._planner.explain), self._planner.explain
+        outcome = await evaluate(context, ready.tree, self._planner.explain)
+        explain = self._planner.explain
         return outcome if self._preemptor is None else await self._preemptor.for_tree(result, ready, outcome, explain)
 
     async def _keep(self, ready: ReadyTree, outcome: Outcome, *, as_copy: bool) -> None:

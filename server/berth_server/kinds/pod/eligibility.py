@@ -222,7 +222,8 @@ def _not_ours(item: Item, ownership: Ownership) -> Ineligible | None:
 
 def _awaits_claims(item: Item) -> bool:
     """Whether the controller manager has yet to create a claim. Until then, no condition must alert an autoscaler."""
-    entries, routing = needs_of(item).resource_claims, routing_of(item)
+    entries = needs_of(item).resource_claims
+    routing = routing_of(item)
     if not entries or item.group is not None or not routing.allocates:
         return False
     return any(entry.template and entry.name not in dict(routing.made_claims) for entry in entries)

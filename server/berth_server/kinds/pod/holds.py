@@ -16,8 +16,10 @@ Assumed = Mapping[ClaimKey, Assumption]
 
 def held_domains(view: View, key: str, holds: Iterable[HeldRow]) -> Mask:
     """Return the rows that these holds cover for a topology key: the whole domain, if the owner is Berth's Pod."""
-    domains, size = view.domains(key), len(view.columns)
-    whole, alone = np.zeros(size, np.int64), np.zeros(size, np.bool_)
+    domains = view.domains(key)
+    size = len(view.columns)
+    whole = np.zeros(size, np.int64)
+    alone = np.zeros(size, np.bool_)
     for row, owner in holds:
         (whole if routing_of(owner).is_ours else alone)[row] = 1
     return (domains.around(whole) > 0) | (alone & domains.present)
@@ -30,7 +32,8 @@ def with_held_claims(
 
     `choose` returns that for one owner on its row, beside the assumptions so far.
     """
-    holds, assumed = view.holds, view.assumed(plugin)
+    holds = view.holds
+    assumed = view.assumed(plugin)
     # A reserved item has made its choice already, and the owners of holds must choose around it.
     if not holds or view.is_placed(item.uid):
         return assumed

@@ -96,7 +96,8 @@ def may_block(placed: Item, pending: Item) -> bool:
     """
     if placed.kind != POD or pending.kind != POD:
         return False
-    own, theirs = needs_of(pending), needs_of(placed)
+    own = needs_of(pending)
+    theirs = needs_of(placed)
     if any(term.selector.matches(placed.labels) for term in own.affinities.required):
         return False
     both_use_devices = (own.resource_claims or own.extended) and (theirs.resource_claims or theirs.extended)
@@ -178,7 +179,9 @@ BUDGETS: Final = Followed(
 
 def budget_of(resource: PodDisruptionBudget) -> Related:
     """Translate a budget. An empty selector selects every Pod, and a missing or invalid one selects none."""
-    metadata, status, faults = resource.metadata, resource.status or BudgetStatus(), Faults()
+    metadata = resource.metadata
+    status = resource.status or BudgetStatus()
+    faults = Faults()
     spec = resource.spec or BudgetSpec()
     selector = None if spec.selector is None else compile_selector(spec.selector, "spec.selector", faults)
     # These two rules are the Eviction API's.

@@ -43,7 +43,8 @@ class RunEligibility(KindEligibility):
     @override
     def settled(self, item: Item) -> Settled | None:
         spec = parsed(item)
-        stage, fault = item.stage, spec.fault
+        stage = item.stage
+        fault = spec.fault
         if stage is Stage.ACTIVE or item.holds_capacity:
             return AlreadyAssigned(CandidateRef(item.assigned_name, item.assigned_uid))
         if stage is Stage.TERMINAL:

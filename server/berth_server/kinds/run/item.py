@@ -54,9 +54,11 @@ def stage_of(phase: str) -> Stage:
 
 def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
     """Translate a Run. `before` is the previous version of the item with the same UID, if any."""
-    metadata, status = run.metadata, run.status or RunStatus()
+    metadata = run.metadata
+    status = run.status or RunStatus()
     attempt = 1 if status.attempt is None else status.attempt
-    spec, phase = _spec_of(run, before), status.phase or ""
+    spec = _spec_of(run, before)
+    phase = status.phase or ""
     conditions = b"" if status.conditions is None else bytes(status.conditions)
     stage = stage_of(phase)
     pool = shared_pool(RUN, metadata.namespace, spec.runtime)

@@ -18,7 +18,8 @@ class Workspace(Frozen):
 
 def workspace_of(workspace: PersistentWorkspace) -> Related:
     """Translate a PersistentWorkspace."""
-    metadata, status = workspace.metadata, workspace.status
+    metadata = workspace.metadata
+    status = workspace.status
     value = Workspace(
         name=metadata.name,
         runtime=((workspace.spec.runtime if workspace.spec is not None else None) or ""),

@@ -250,7 +250,8 @@ class Connection:
             FencedError: This process may not write.
             UnavailableError: The outcome is unknown, after a timeout or a lost connection.
         """
-        target, headers = _target(path, params), {"Content-Type": content_type, "Accept": accept}
+        target = _target(path, params)
+        headers = {"Content-Type": content_type, "Accept": accept}
         is_fenced = fenced and method != "GET"
         limits = _limits(seconds, WRITE_CONNECT_SECONDS if is_fenced else None)
         check = partial(self._check_fence, extra_seconds) if is_fenced else _no_check
@@ -262,7 +263,8 @@ class Connection:
         async def write() -> Response:
             check()
             session = self._current
-            pool, every = session.pool(reserved=reserved).connector, self._headers(session, headers)
+            pool = session.pool(reserved=reserved).connector
+            every = self._headers(session, headers)
             assert pool is not None, "the connection is closed"
             session.running += 1
             try:
@@ -271,7 +273,8 @@ class Connection:
                 await self._leave(session)
 
         loop = asyncio.get_running_loop()
-        used, began = self._current, loop.time()
+        used = self._current
+        began = loop.time()
         try:
             answer = await self._authorized(read if method == "GET" else write, lambda response: response.code)
         except (*_OUTAGES, asyncio.CancelledError) as error:
@@ -423,7 +426,8 @@ class Connection:
         elif old.credentials.server != fresh.server:
             raise CredentialsError(f"{self._source} now names another server, {fresh.server}: restart to use it")
         if old is not None and old.credentials.tls == fresh.tls:
-            old.credentials, old.route = fresh, Route(fresh)
+            old.credentials = fresh
+            old.route = Route(fresh)
             return
         try:
             self._session = _session(fresh, fresh.tls.context())

@@ -153,7 +153,8 @@ async def _of_context(context: Context, source: Source) -> Credentials:
     cluster = context.cluster
     authority = None
     if cluster.url.scheme == "https":
-        file, data = cluster.certificate_authority, cluster.certificate_authority_data
+        file = cluster.certificate_authority
+        data = cluster.certificate_authority_data
         authority = read_field("certificate-authority", file, data)
     # Without a scheme, kubectl uses plain HTTP. Nobody asked for that, so no credentials are sent.
     identity = await _identity(context, authority, source) if cluster.has_scheme else _Identity(None, None, None, None)
@@ -173,7 +174,8 @@ async def _of_context(context: Context, source: Source) -> Credentials:
 
 async def _identity(context: Context, authority: bytes | None, source: Source) -> _Identity:
     """As in kubectl, a token or password wins over an auth provider, and any credential over an exec plugin."""
-    user, provider = context.user, context.user.auth_provider
+    user = context.user
+    provider = context.user.auth_provider
     static = _static_identity(user, context.cluster)
     if static.authorization:
         return static
@@ -194,7 +196,9 @@ async def _identity(context: Context, authority: bytes | None, source: Source) -
 
 
 def _static_identity(user: KubeconfigUser, cluster: Cluster) -> _Identity:
-    url, certificate, key = cluster.url, None, None
+    url = cluster.url
+    certificate = None
+    key = None
     if url.scheme == "https":
         certificate = read_field("client-certificate", user.client_certificate, user.client_certificate_data)
         key = read_field("client-key", user.client_key, user.client_key_data)
@@ -208,7 +212,8 @@ def _static_identity(user: KubeconfigUser, cluster: Cluster) -> _Identity:
 def _plugin_identity(status: ExecStatus) -> _Identity:
     certificate = key = aged_at = None
     if status.client_certificate_data and status.client_key_data:
-        certificate, key = status.client_certificate_data.encode(), status.client_key_data.encode()
+        certificate = status.client_certificate_data.encode()
+        key = status.client_key_data.encode()
     if status.expires_at is not None:
         aged_at = max(status.expires_at, datetime.now(UTC)) - EXPIRES_AHEAD  # the earliest times would overflow
     return _Identity(_bearer(status.token) if status.token else None, certificate, key, aged_at)

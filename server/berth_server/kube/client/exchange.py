@@ -39,7 +39,8 @@ class Route:
     """What all writes with the same credentials share. Needs a running event loop."""
 
     def __init__(self, credentials: Credentials) -> None:
-        url, proxy = URL(credentials.server, encoded=True), credentials.proxy
+        url = URL(credentials.server, encoded=True)
+        proxy = credentials.proxy
         self._loop = asyncio.get_running_loop()
         # The connector reads the address and the proxy from this request, and adds the proxy's password to it.
         self._request = request = aiohttp.ClientRequest(

@@ -131,7 +131,8 @@ def _write(file: Path, content: bytes) -> None:
 
 def _replace(file: Path, content: bytes) -> None:
     descriptor, name = tempfile.mkstemp(dir=file.parent, prefix=f".{file.name}.")
-    temporary, status = Path(name), file.stat()
+    temporary = Path(name)
+    status = file.stat()
     try:
         with os.fdopen(descriptor, "wb") as stream:
             if hasattr(os, "fchown"):  # not on Windows

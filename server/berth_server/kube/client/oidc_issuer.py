@@ -71,7 +71,8 @@ class Issuer:
 
     async def refresh(self, endpoint: URL) -> dict[str, str]:
         """Spend the refresh token, and return the settings that replace it: `id-token`, `refresh-token`, or both."""
-        client, secret = self.config["client-id"], self.config.get("client-secret", "")
+        client = self.config["client-id"]
+        secret = self.config.get("client-secret", "")
         form = {"grant_type": "refresh_token", "refresh_token": self.config["refresh-token"]}
         # Some issuers want the client in a header and others in the form, so try both in the order of kubectl.
         header = {"Authorization": basic_authorization(quote_plus(client), quote_plus(secret))}
@@ -94,7 +95,8 @@ class Issuer:
         self, url: URL, form: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None
     ) -> tuple[int, bytes]:
         """Send a GET, or a POST of `form`, and return the status and the body."""
-        origin, proxy = str(url.origin()), proxy_of(str(url), None)
+        origin = str(url.origin())
+        proxy = proxy_of(str(url), None)
         trusted_by, authority = self._authority()
         try:
             async with (

@@ -44,7 +44,8 @@ def _port(parts: SplitResult) -> int | None:
 
 
 def _proxied(target: SplitResult) -> bool:
-    host, address = target.hostname or "", _address(target.hostname or "")
+    host = target.hostname or ""
+    address = _address(target.hostname or "")
     if host in {"", "localhost"} or (address is not None and address.is_loopback):
         return False
     entries = _variable("no_proxy").lower().split(",")
@@ -60,7 +61,8 @@ def _matches(entry: str, host: str, port: int | None, address: IPv4Address | IPv
         return address is not None and address in network
     name, colon, wanted = entry.rpartition(":")
     if not colon:
-        name, wanted = entry, ""
+        name = entry
+        wanted = ""
     name = name.strip("[]").removeprefix("*")
     if not name or (wanted and wanted != str(port)):
         return False

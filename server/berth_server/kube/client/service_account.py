@@ -18,7 +18,8 @@ def is_available() -> bool:
 
 def context() -> Context:
     """Return the Pod's credentials as a context without a name. Raises KubeconfigError."""
-    host, port = os.environ.get(HOST_VARIABLE), os.environ.get(_PORT_VARIABLE)
+    host = os.environ.get(HOST_VARIABLE)
+    port = os.environ.get(_PORT_VARIABLE)
     if not host or not port:
         raise KubeconfigError(f"set both {HOST_VARIABLE} and {_PORT_VARIABLE}, or pass --kubeconfig")
     token = FOLDER / "token"

@@ -55,7 +55,8 @@ def _load_client_certificate(context: ssl.SSLContext, certificate: bytes, key: b
     """Load the client certificate. `ssl` reads only files, so they go into a private temporary folder."""
     try:
         with tempfile.TemporaryDirectory() as folder:  # Windows cannot open a NamedTemporaryFile a second time
-            chain_file, key_file = Path(folder, "chain"), Path(folder, "key")
+            chain_file = Path(folder, "chain")
+            key_file = Path(folder, "key")
             chain_file.write_bytes(certificate)
             key_file.write_bytes(certificate if key is None else key)
             # Without a password, OpenSSL would prompt on the terminal for an encrypted key.

@@ -83,7 +83,8 @@ class Election:
         """Record the current Lease, or None if there is none. `now` is the time of the response, not of the request."""
         self.absent = record is None
         if record is not None and record != self.record:
-            self.record, self._seen_at = record, now
+            self.record = record
+            self._seen_at = now
         if record is None or self.state is LeaderState.LOST:
             return
         if record.holder != self.identity:
@@ -94,7 +95,8 @@ class Election:
         # The Lease may show a renewal whose response was lost. Every renewal counts from when it was sent.
         sent_at, _ = self._sent.get(record.renewed, (-inf, 0.0))
         if sent_at > self._renewed_at:
-            self._renewed_at, self._renewal_seconds = sent_at, now - sent_at
+            self._renewed_at = sent_at
+            self._renewal_seconds = now - sent_at
         if self.state is LeaderState.WAITING and now < self._gives_up_at:
             self.state = LeaderState.LEADING
 
@@ -172,7 +174,8 @@ class Election:
         return self._renewed_at + self.timing.renew
 
     def _wanted_duration(self) -> float:
-        timing, took = self.timing, self._renewal_seconds
+        timing = self.timing
+        took = self._renewal_seconds
         next_confirmed_after = max(timing.retry, took) + took
         if timing.lease_for(next_confirmed_after) <= timing.lease:
             return timing.lease

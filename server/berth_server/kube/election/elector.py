@@ -159,11 +159,13 @@ class Elector:
             # Another replica changed the Lease, or one of our renewals was applied late, so read the Lease again at
             # once. A second failure in a row is logged and retried after a delay, because its cause may be permanent,
             # such as a missing namespace or a webhook.
-            again, self._beaten = self._beaten, True
+            again = self._beaten
+            self._beaten = True
             return self._failed(error) if again else self._look_again()
         except KubeError as error:
             return self._failed(error)
-        self._logged_error, self._beaten = "", False
+        self._logged_error = ""
+        self._beaten = False
         self._log.answered("Lease")
         return election.wait(self._clock.monotonic())
 

@@ -94,7 +94,8 @@ class Reconnect:
 
 def listings_of(page: ListPage, kind: str, decoder: Decoder, *, first: bool) -> Iterator[Listing]:
     """Decode a page and yield it in parts of at most PART objects. `first` marks the first page of a list."""
-    items, rest = page.items or [], page.metadata.continue_
+    items = page.items or []
+    rest = page.metadata.continue_
     starts = range(0, len(items) or 1, PART)
     for start in starts:
         yield Listing(
@@ -191,14 +192,16 @@ class Informer:
         if self._absent:
             await self._poll_while_absent()
             raise GoneError(f"{self._followed.api.resource} can be listed again")
-        version, sure = since, True
+        version = since
+        sure = True
         while True:
             await asyncio.sleep(self._reconnect.wait(self._monotonic()))
             opened = self._monotonic()
             try:
                 if not sure:
                     await self._check(version)
-                before, sure = version, False
+                before = version
+                sure = False
                 spread = random.uniform(5 / 6, 7 / 6)  # noqa: S311 -- jitter, so that watches do not end together
                 async for event in self._stream(version, round(WATCH_SECONDS * spread)):
                     version = max(version, event.version)
@@ -230,7 +233,8 @@ class Informer:
         """Implement `Store.version_to_reach` for this kind."""
         if namespace:
             # One page of metadata usually has the whole namespace, and saves the second that a bookmark takes.
-            path, params = self._api.path(quote(namespace, safe="")), {"limit": str(PAGE), **self._selection()}
+            path = self._api.path(quote(namespace, safe=""))
+            params = {"limit": str(PAGE), **self._selection()}
             page = page_of(await self._connection.request("GET", path, params=params, accept=METADATA_LIST))
             if not page.metadata.continue_:
                 return newest_in(page)
@@ -247,7 +251,8 @@ class Informer:
         """
         if not since:
             return until  # a watch from 0 starts with the current objects, in any order
-        last, probe = since, self._stream(since, PROBE_SECONDS, feeds_view=False)
+        last = since
+        probe = self._stream(since, PROBE_SECONDS, feeds_view=False)
         with suppress(KubeError, TimeoutError):
             async with asyncio.timeout(PROBE_SECONDS), aclosing(probe) as events:
                 async for event in events:
@@ -303,7 +308,8 @@ class Informer:
     # --- list -----------------------------------------------------------------------------------------------------
 
     async def _discover(self) -> None:
-        before, self._older = self._older, await older_api(self._connection, self._followed)
+        before = self._older
+        self._older = await older_api(self._connection, self._followed)
         if self._older != before and self._api != self._followed.api and not self._is_unreadable:
             self._log.info(f"reading {self._api.resource} as {self._api.version}", kind=self._kind)
 
@@ -338,7 +344,9 @@ class Informer:
                 raise read_failure(response.status, await response.read(), response.headers.get("Retry-After"))
             if feeds_view:
                 self._succeed()
-            splitter, pause, looked_at = LineSplitter(), ShortSteps(self._clock), 0.0
+            splitter = LineSplitter()
+            pause = ShortSteps(self._clock)
+            looked_at = 0.0
             while chunk := await response.content.readany():
                 now = self._monotonic()
                 if feeds_view:
@@ -417,14 +425,16 @@ class Informer:
         else:
             said = str(error)
         if said != self._logged or now - self._logged_at >= SAY_AGAIN_SECONDS:
-            self._logged, self._logged_at = said, now
+            self._logged = said
+            self._logged_at = now
             self._log.warning(said, kind=self._kind)
 
     def _log_absence(self, absent: Absence | None) -> None:
         """Log one line when the resource becomes absent, and one when it is available again."""
         if absent is self._absent:
             return
-        self._absent, api = absent, self._followed.api
+        self._absent = absent
+        api = self._followed.api
         if absent is Absence.NOT_SERVED:
             self._log.info(f"{api.resource} {api.version} is not served: it counts as empty", kind=self._kind)
         elif absent is Absence.FORBIDDEN:

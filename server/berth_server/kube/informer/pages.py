@@ -60,7 +60,9 @@ async def pages_of(fetch: Callable[[str], Awaitable[ListPage]]) -> AsyncGenerato
     `fetch` returns the page for a continue token, which is empty for the first page. The API server needs about as long
     to encode a page as Berth needs to apply it, so the next page is requested before this one is yielded.
     """
-    page, given, empty = await fetch(""), set[str](), 0
+    page = await fetch("")
+    given = set[str]()
+    empty = 0
     while token := page.metadata.continue_:
         empty = 0 if page.items else empty + 1
         if token in given or empty > MAX_EMPTY_PAGES:

@@ -55,10 +55,12 @@ class LineSplitter:
         start = 0
         # `find` searches with memchr, which is several times as fast as `split` on lines of kilobytes.
         while (end := chunk.find(b"\n", start)) >= 0:
-            line, start = chunk[start:end], end + 1
+            line = chunk[start:end]
+            start = end + 1
             if self._parts:
                 line = b"".join((*self._parts, line))
-                self._parts, self._size = [], 0
+                self._parts = []
+                self._size = 0
             if line:
                 yield line
         if rest := chunk[start:]:

@@ -87,7 +87,8 @@ def _own_types(text: str) -> set[tuple[str, str]]:
     # kubectl prints the kind of a list after its items. If it is there, no item is cut off.
     if outer["kind"] == ["List"] and inner and text.rfind("List") > text.rfind("apiVersion"):
         outer = inner[0]
-    versions, kinds = outer["apiVersion"], outer["kind"]
+    versions = outer["apiVersion"]
+    kinds = outer["kind"]
     if len(versions) < len(kinds):
         versions.append("")
     return set(product(set(versions), set(kinds)))

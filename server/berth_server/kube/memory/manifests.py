@@ -150,7 +150,8 @@ def _merged(files: Iterable[list[ManifestObject]], scheme: Scheme, reporter: Loa
             if not _are_alike(one, other, scheme):
                 differing[key] = None
     if differing:
-        kept, more = merged[next(iter(differing))], len(differing) - 1
+        kept = merged[next(iter(differing))]
+        more = len(differing) - 1
         others = f" (and {more:,} more like it)" if more else ""
         reporter.note(f"{kept.title} is given in different versions{others}; using that of {kept.place}")
     return list(merged.values())
@@ -214,9 +215,11 @@ def _uid(one: ManifestObject) -> str:
 def _completed(one: ManifestObject, as_of: str) -> JSON | Verbatim:
     if one.uid and one.created:
         return one.raw
-    uid, created = _uid(one), one.created or as_of
+    uid = _uid(one)
+    created = one.created or as_of
     if isinstance(one.raw, Verbatim):
-        one.raw.uid, one.raw.created = uid, created
+        one.raw.uid = uid
+        one.raw.created = created
         return one.raw
     return {**one.raw, "metadata": {**one.raw["metadata"], "uid": uid, "creationTimestamp": created}}
 

@@ -151,10 +151,12 @@ class EmbeddedStore(Store):
     @override
     async def list(self, kind: str) -> AsyncIterator[Listing]:
         """Objects are sorted by namespace and name."""
-        version, every = self._version, [stored for _, stored in sorted(self._objects.get(kind, {}).items())]
+        version = self._version
+        every = [stored for _, stored in sorted(self._objects.get(kind, {}).items())]
         for start in range(0, len(every) or 1, PAGE):
             is_last = start + PAGE >= len(every)
-            page, decoder = every[start : start + PAGE], self._scheme.decoder
+            page = every[start : start + PAGE]
+            decoder = self._scheme.decoder
             resources, undecodable = decoder.decode_all(
                 kind, (stored.resource(decoder) if isinstance(stored, Verbatim) else stored.json for stored in page)
             )
@@ -210,7 +212,8 @@ class EmbeddedStore(Store):
             raise ConflictError(f"{_named(ref)} has the uid {stored.uid}, not {ref.uid}")
         _check_version(ref, stored, str(version))
         old = _json(stored)
-        spec, metadata = old.get("spec") or {}, old["metadata"]
+        spec = old.get("spec") or {}
+        metadata = old["metadata"]
         if spec.get("nodeName") or spec.get("schedulingGates") or metadata.get("deletionTimestamp"):
             raise ConflictError(f"{_named(ref)} is already assigned, gated or terminating")
         status = {key: value for key, value in (old.get("status") or {}).items() if key != "nominatedNodeName"}
@@ -273,7 +276,8 @@ class EmbeddedStore(Store):
         Returns the stored object. Raises NotFoundError, or ConflictError if the resourceVersion or UID does not match.
         Without a resourceVersion, the update is unconditional.
         """
-        ref, metadata = self._ref_of(raw), raw["metadata"]
+        ref = self._ref_of(raw)
+        metadata = raw["metadata"]
         stored = self._find(ref)
         _check_version(ref, stored, metadata.get("resourceVersion"))
         if metadata.get("uid", stored.uid) != stored.uid:

@@ -115,7 +115,8 @@ class Unpacker:
                 known = ", ".join((followed.api.version, *followed.older_versions))
                 return f"Berth cannot read {value['apiVersion']}; export the object in one of the versions {known}"
             return ""
-        kind, group = value["kind"].strip().lower(), (value.get("apiVersion") or "").rpartition("/")[0]
+        kind = value["kind"].strip().lower()
+        group = (value.get("apiVersion") or "").rpartition("/")[0]
         for api in (followed.api for followed in self.scheme.followed.values()):
             if kind in (api.name.lower(), api.plural):
                 if group in ("", api.group):
@@ -157,7 +158,8 @@ class Unpacker:
                     raise
                 self._skip(str(error))
             return
-        items, of_items = value.get("items"), self._item_type(value, implied)
+        items = value.get("items")
+        of_items = self._item_type(value, implied)
         if not isinstance(items, list | None):
             raise ManifestError(f"{where}: {kind}: items must be a list, not {_type(items)}")
         for index, item in enumerate(items or ()):
@@ -174,14 +176,16 @@ class Unpacker:
         except (ValueError, msgspec.DecodeError, RecursionError):
             return None
         metadata = resource.metadata
-        created, version = metadata.creation_timestamp or "", metadata.resource_version
+        created = metadata.creation_timestamp or ""
+        version = metadata.resource_version
         if not metadata.name or (metadata.namespace and not is_namespaced):
             return None
         # An API server has checked an object that has a version.
         if not version and ((created and not parse_time(created)) or _LARGE_FLOAT.search(source)):
             return None
         namespace = metadata.namespace or (_DEFAULT_NAMESPACE if is_namespaced else "")
-        name, uid = metadata.name, metadata.uid
+        name = metadata.name
+        uid = metadata.uid
         heartbeat = is_read and self.scheme.followed[kind].heartbeat(resource)
         verbatim = Verbatim(kind, type_meta, source, namespace, name, uid, created, resource if is_read else None)
         return ManifestObject(where, kind, namespace, name, uid, created, version, verbatim, heartbeat or "")
@@ -210,7 +214,8 @@ def _parsed(where: str, source: msgspec.Raw) -> Any:
 
 
 def _checked(where: str, kind: str, value: JSON, unpacker: Unpacker) -> ManifestObject:
-    metadata, scheme = value.get("metadata"), unpacker.scheme
+    metadata = value.get("metadata")
+    scheme = unpacker.scheme
     name = _text(metadata, "name", f"{where}: {kind}: metadata") if isinstance(metadata, dict) else ""
     if not name or not isinstance(metadata, dict):
         raise ManifestError(f"{where}: {kind}: metadata.name is missing")

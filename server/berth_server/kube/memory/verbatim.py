@@ -52,7 +52,8 @@ class Verbatim(msgspec.Struct, gc=False):
 
     def resource(self, decoder: Decoder) -> Resource:
         """Return the object as a struct that no other caller has."""
-        resource, self.decoded = self.decoded or decoder.decode(self.kind, self.source), None
+        resource = self.decoded or decoder.decode(self.kind, self.source)
+        self.decoded = None
         metadata = resource.metadata
         force_setattr(metadata, "namespace", self.namespace)
         force_setattr(metadata, "uid", self.uid)

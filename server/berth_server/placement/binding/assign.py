@@ -26,7 +26,8 @@ async def assign(
     Raises OutcomeUnknownError if the write may have been applied. Any other KubeError means that the item was
     definitely not assigned to the candidate.
     """
-    write, resends = kind.writes.assignment(reservation.candidate), _RESENDS if reservation.is_callers else 0
+    write = kind.writes.assignment(reservation.candidate)
+    resends = _RESENDS if reservation.is_callers else 0
     while True:
         try:
             return await dispatcher.send(change_item(item, write), Lane.BIND, stalled)
@@ -44,7 +45,8 @@ async def assign(
             newer = _if_placed_alike(kind, item, stored) if resends else None
             if newer is None:
                 raise
-            item, resends = newer, resends - 1
+            item = newer
+            resends = resends - 1
 
 
 async def assigned_at(dispatcher: Dispatcher, kind: Kind, reservation: Reservation) -> int:

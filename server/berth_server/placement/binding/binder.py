@@ -88,13 +88,16 @@ class Binder:
         if target.state is State.PRE_BINDING:
             if attempt is not None:
                 raise waiting_for_claims(target.item.title)
-            outcome, result = results.BindOutcome.BOUND, await asyncio.shield(self._pre_binds[target.id])
+            outcome = results.BindOutcome.BOUND
+            result = await asyncio.shield(self._pre_binds[target.id])
         elif target.state is State.BINDING:
             # Shield the task, because the write's outcome must be recorded even if the caller disconnects.
-            outcome, result = results.BindOutcome.BOUND, await asyncio.shield(self._writes[target.id])
+            outcome = results.BindOutcome.BOUND
+            result = await asyncio.shield(self._writes[target.id])
         else:
             result = CycleResult(Done.BOUND, target.version) if target.state is State.BOUND else _unconfirmed(target)
-            outcome, result = results.BindOutcome.ALREADY_BOUND, self._attempts.record(target.attempt_id, result)
+            outcome = results.BindOutcome.ALREADY_BOUND
+            result = self._attempts.record(target.attempt_id, result)
         return results.BindResult(outcome, target.candidate.ref, result.unwrap())
 
     # --- the reservation ------------------------------------------------------------------------------------------
@@ -123,7 +126,8 @@ class Binder:
         return held
 
     def _start_pre_bind(self, reservation: Reservation) -> None:
-        work, name = self._pre_bind(reservation), f"pre-bind {reservation.item.uid}"
+        work = self._pre_bind(reservation)
+        name = f"pre-bind {reservation.item.uid}"
         task = self._pre_binds[reservation.id] = self._pre_binder.start(
             [reservation], work, reservation.attempt_id, name
         )
@@ -182,7 +186,8 @@ class Binder:
 
     async def _write(self, reservation: Reservation, item: Item) -> CycleResult[int]:
         """Write the assignment. On success, the result's answer is the item's new version."""
-        clock, tracer = self._reader.clock, self._telemetry.tracer
+        clock = self._reader.clock
+        tracer = self._telemetry.tracer
         began = clock.monotonic()
         attempt = self._attempts.find(reservation.attempt_id)
         ids = {"run_uid": item.uid, "decision_id": reservation.decision_id}
@@ -230,7 +235,8 @@ class Binder:
         return result
 
     def _stalled(self, reservation: Reservation) -> None:
-        item, is_open = reservation.item, self._reservations.get(reservation.id) is not None
+        item = reservation.item
+        is_open = self._reservations.get(reservation.id) is not None
         if is_open and self._health.stalled(item):
             self._telemetry.log.warning("binds have stalled", reason=self._health.reason_for(item))
         if reservation.group:
@@ -247,7 +253,8 @@ class Binder:
         self._telemetry.metrics.sync["scheduled"].inc()
         waited = (self._reader.clock.wall() - reservation.item.arrival) / SECOND
         self._telemetry.metrics.run_queue_duration.observe(max(waited, 0.0))
-        item, candidate = reservation.item, reservation.candidate
+        item = reservation.item
+        candidate = reservation.candidate
         note = self._reader.kind(item).messages.scheduled
         self._telemetry.recorder.record(
             ref_of(item),
@@ -276,7 +283,8 @@ class Binder:
 
     def _refused(self, reservation: Reservation, error: KubeError) -> CycleResult[int]:
         """Record a write that definitely failed, and return its result."""
-        item, answer = reservation.item, _refusal(reservation.item, error)
+        item = reservation.item
+        answer = _refusal(reservation.item, error)
         if isinstance(error, ConflictError):
             self._telemetry.metrics.reservation_conflicts["bind"].inc()
             return CycleResult(CONFLICT, answer, stale_version=reservation.version)

@@ -34,7 +34,8 @@ class Changes:
 
     async def wait(self, keys: Iterable[str], seconds: float) -> None:
         """Wait until one of `keys` is notified, or for `seconds`."""
-        waiter, wanted = asyncio.get_running_loop().create_future(), set(keys)
+        waiter = asyncio.get_running_loop().create_future()
+        wanted = set(keys)
         for key in wanted:
             self._waiting.setdefault(key, set()).add(waiter)
         timer = self._clock.call_at(self._clock.monotonic() + seconds, partial(ring, waiter))

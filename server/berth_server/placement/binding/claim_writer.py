@@ -150,7 +150,8 @@ class ClaimWriter:
             return await self._once(write)
         except OutcomeUnknownError as error:
             self._log.warning("outcome of a write is unknown; retrying", object=write.title, reason=str(error))
-        failures, rewinds = 0, self._rewinds
+        failures = 0
+        rewinds = self._rewinds
         while rewinds == self._rewinds and not self._has_moved(write):
             # A failure of this copy does not show whether the first one was applied.
             with contextlib.suppress(KubeError):

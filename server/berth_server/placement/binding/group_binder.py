@@ -172,7 +172,8 @@ class GroupBinder:
 
     async def _all(self, held: Sequence[Reservation]) -> BindGroupResult:
         results: dict[str, MemberBound] = {}
-        left, pause = iter(held), self._attempts.steps(held[0].attempt_id)
+        left = iter(held)
+        pause = self._attempts.steps(held[0].attempt_id)
         await asyncio.gather(*(self._some(left, results, pause) for _ in range(min(AT_ONCE, len(held)))))
         return BindGroupResult([results[reservation.id] for reservation in held])
 

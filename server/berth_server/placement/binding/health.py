@@ -129,7 +129,8 @@ class BindHealth:
 
     def refused(self, reservation: Reservation, cause: BindFailure) -> bool:
         """Record a failure that is likely to be repeated. Return whether it engages the brake of the tenant."""
-        item, failures = reservation.item, self.failed(reservation)
+        item = reservation.item
+        failures = self.failed(reservation)
         self.places.refused(item, reservation.candidate.uid)
         workload = workload_of(item)
         if failures.refused_as != workload:
@@ -291,7 +292,8 @@ class BindHealth:
 
     def _open(self, workload: Workload, line: _Line, most: int) -> int:
         """Activate the keys of a workload, or one as a probe. Return how many have left its line."""
-        tenant, now = self._record(workload.tenant), self._clock.monotonic()
+        tenant = self._record(workload.tenant)
+        now = self._clock.monotonic()
         limit = max(most, 0) if line.has_stalled else None
         is_due = tenant.probe_at <= now and (self._probe_at <= now or tenant.cause == self._cured)
         if tenant.cause is None:

@@ -31,8 +31,12 @@ class BindingParts:
         done: Callable[[str], Awaitable[None]],
     ) -> None:
         self._context = context
-        reader, ingest, telemetry = context.reader, context.ingest, context.telemetry
-        reservations, attempts, jitter = context.reservations, context.attempts, context.given.jitter
+        reader = context.reader
+        ingest = context.ingest
+        telemetry = context.telemetry
+        reservations = context.reservations
+        attempts = context.attempts
+        jitter = context.given.jitter
         self.health = BindHealth(reader, ingest, context.queue, context.timers)
 
         changes = Changes(reader.clock)

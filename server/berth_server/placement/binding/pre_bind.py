@@ -69,7 +69,8 @@ class PreBinder:
 
         The attempt lasts until the task ends, even if its driver calls Done earlier.
         """
-        clock, loop = self._reader.clock, asyncio.get_running_loop()
+        clock = self._reader.clock
+        loop = asyncio.get_running_loop()
         for reservation in held:
             self._reservations.pre_bind(reservation, clock.monotonic() + TIMEOUT_SECONDS)
 
@@ -150,7 +151,8 @@ class PreBinder:
 
     async def _until_ready(self, reservation: Reservation) -> Fail | None:
         """Return None when all plugins are done or the reservation has ended, otherwise the failure."""
-        clock, last = self._reader.clock, None
+        clock = self._reader.clock
+        last = None
         while self._is_open(reservation):
             steps = [step for step in self._steps(reservation, reservation.pre_bound) if step is not None]
             if not steps:
@@ -188,7 +190,8 @@ class PreBinder:
 
     def _steps(self, reservation: Reservation, assumed: Assumptions) -> Iterator[PreBindStep]:
         item = self._item(reservation)
-        view, wall = self._reader.state.view(item), self._reader.clock.wall()
+        view = self._reader.state.view(item)
+        wall = self._reader.clock.wall()
         if write := self._writer.undoing(assumed):
             yield Await(f"{write.title} to be freed", [write.uid])
         for plugin, own in self._plugins(reservation, assumed):
@@ -211,7 +214,8 @@ class PreBinder:
         ]
 
     def _refused(self, refusal: WriteRefusal) -> str:
-        write, error = refusal.write, refusal.error
+        write = refusal.write
+        error = refusal.error
         if isinstance(error, RefusedError) and error.code == _FORBIDDEN and not isinstance(write, ItemStatusWrite):
             resource = self._reader.kinds.followed[write.kind].api.resource
             part = f"/{write.subresource}" if isinstance(write, PatchObject) and write.subresource else ""

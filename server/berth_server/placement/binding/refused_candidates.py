@@ -71,19 +71,22 @@ class RefusedCandidates:
                 self._forget((tenant, name))
             elif record.binds and not record.is_retested and record.place.concerns(item, {revision_name(item)}):
                 # The cause may have been one that has ended on all candidates. One more refusal shows that it was not.
-                record.binds, record.is_retested = min(record.binds, IN_A_ROW - 1), True
+                record.binds = min(record.binds, IN_A_ROW - 1)
+                record.is_retested = True
                 self._withdraw(tenant, name)
 
     def unusable(self, item: Item, candidate_uid: str, devices: Sequence[DeviceName] = ()) -> None:
         """Record that an item's claims did not become ready on a candidate, or that the candidate did not start it."""
-        name, claims = f"{candidate_uid} {revision_name(item)}", item.claim_names
+        name = f"{candidate_uid} {revision_name(item)}"
+        claims = item.claim_names
         record = self._renewed(tenant_of(item), name, candidate_uid)
         subjects = _latest(record.place.subjects, [*claims, revision_name(item)])
         record.place = replace(record.place, subjects=subjects, devices=_latest(record.place.devices, devices))
         self._publish(tenant_of(item), name, record)
 
     def _updated(self, change: Update) -> None:
-        before, after = change.before, change.after
+        before = change.before
+        after = change.after
         if before is None or after is None or before.stage is after.stage:
             return
         if is_rejected_by_kubelet(before, after):
@@ -115,7 +118,8 @@ class RefusedCandidates:
         self._withdraw(tenant, name)
 
     def _publish(self, tenant: Tenant, name: str, record: _Record) -> None:
-        near, version = PoolKey(tenant.kind, "", ""), next(self._serial)
+        near = PoolKey(tenant.kind, "", "")
+        version = next(self._serial)
         self._reader.state.put_related(Related(near, REFUSAL, tenant.namespace, name, "", version, record.place))
 
     def _withdraw(self, tenant: Tenant, name: str) -> None:

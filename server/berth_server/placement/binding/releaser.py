@@ -32,7 +32,8 @@ class ClaimReleaser(PostFilter):
     @override
     async def run(self, request: PostFilterRequest) -> PostFilterResult:
         """The writes are not awaited, because their watch events wake the key."""
-        subject, suffix = request.preemptor, ""
+        subject = request.preemptor
+        suffix = ""
         items: Iterable[Item] = (
             [subject] if isinstance(subject, Item) else (item for leaf in leaves(subject.tree) for item in leaf.pending)
         )

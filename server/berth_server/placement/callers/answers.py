@@ -33,7 +33,8 @@ class CallerAnswers:
     def unless_lost(self, request: BindGroupRequest, result: BindGroupResult) -> BindGroupResult:
         """A group that runs at its minimum looks bound, although the hold of its further members may have ended."""
         root = "" if request.attempt_id else self._root_of(request.what)
-        state, outcomes = self._reader.state, (getattr(member.result, "outcome", None) for member in result.members)
+        state = self._reader.state
+        outcomes = (getattr(member.result, "outcome", None) for member in result.members)
         if self._losses.was_lost(root, request.owner) and set(outcomes) == {results.BindOutcome.ALREADY_BOUND}:
             group = state.groups.get(root)
             if group and any(

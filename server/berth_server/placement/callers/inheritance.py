@@ -33,14 +33,17 @@ class Inheritance:
     """Takes over from the last leader. Afterwards each record has a reservation, or is being removed from its Pod."""
 
     def __init__(self, context: ContextParts, records: ReservationRecords, losses: Losses) -> None:
-        self._reader, self._ingest, self._reservations = context.reader, context.ingest, context.reservations
+        self._reader = context.reader
+        self._ingest = context.ingest
+        self._reservations = context.reservations
         self._log = context.telemetry.log
         self._records = records
         self._losses = losses
 
     def restore(self) -> None:
         """Restore all holds before any is checked, because one may be the affinity target of another."""
-        reader, reservations = self._reader, self._reservations
+        reader = self._reader
+        reservations = self._reservations
         holds = [held for root, members in self._recorded() if (held := self._inherit(root, members))]
         # The strongest goes first, because it also chooses its devices first.
         holds.sort(key=lambda held: strength(reader, reservations, held), reverse=True)
@@ -52,7 +55,8 @@ class Inheritance:
 
     def _recorded(self) -> list[tuple[str, _Members]]:
         """Return each hold with the UID of its root, or "". Of two with one ID or tree, only the first is restored."""
-        state, trees = self._reader.state, Trees(self._reader)
+        state = self._reader.state
+        trees = Trees(self._reader)
         holds: defaultdict[tuple[str, str, str, int], list[tuple[Item, StoredReservation]]] = defaultdict(list)
         for item in [state.items[uid] for uid in sorted(state.holds.nominees())]:
             if record := self._record_of(item):

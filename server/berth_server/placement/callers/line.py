@@ -40,8 +40,10 @@ class Line:
     def __init__(
         self, context: ContextParts, quota: Quota, holds: GroupHolds, work: WorkQueue, preemption: PreemptionParts
     ) -> None:
-        self._reader, self._reservations = context.reader, context.reservations
-        self._ingest, self._queue = context.ingest, context.queue
+        self._reader = context.reader
+        self._reservations = context.reservations
+        self._ingest = context.ingest
+        self._queue = context.queue
         self._waiters = context.reader.waiters
         self._trees = Trees(context.reader)
         self._quota = quota

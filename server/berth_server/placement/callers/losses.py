@@ -69,7 +69,8 @@ class Losses:
 
     def ended(self, reservation_id: str, root: str, owner: str, end: End) -> None:
         """Remember an end. The bind of one member does not hide the loss of the others."""
-        ending, earlier = _Ending(LOSSES[end], root), self._ends.get((root, owner))
+        ending = _Ending(LOSSES[end], root)
+        earlier = self._ends.get((root, owner))
         if earlier and earlier.loss is not _BOUND and end is End.ITEM_CHANGED:
             ending = earlier  # that loss has left the group below its minimum
         self._ends[reservation_id, owner] = ending

@@ -53,7 +53,8 @@ class ReservationRecords:
     """Writes and removes records. The reservation of a single Pod that is bound within a second costs no write."""
 
     def __init__(self, context: ContextParts, reporter: Reporter) -> None:
-        self._reader, self._reservations = context.reader, context.reservations
+        self._reader = context.reader
+        self._reservations = context.reservations
         self._log = context.telemetry.log
         self._reporter = reporter
         self._due = context.timers.deadlines(self._record)
@@ -84,7 +85,8 @@ class ReservationRecords:
         self._reporter.withdraw(item.uid, f"its reservation has ended: {loss.clause}", "ReservationEnded")
 
     def _record(self, key: str) -> None:
-        state, held = self._reader.state, self._reservations.of_key(key)
+        state = self._reader.state
+        held = self._reservations.of_key(key)
         if not all(one.item.kind == POD and one.is_callers and one.state.is_unsent for one in held):
             return
         placed = placed_members(state, key)

@@ -30,7 +30,8 @@ class Renewer:
     """
 
     def __init__(self, context: ContextParts, holds: GroupHolds, losses: Losses) -> None:
-        self._reader, self._reservations = context.reader, context.reservations
+        self._reader = context.reader
+        self._reservations = context.reservations
         self._holds = holds
         self._losses = losses
         self._next_turn = -inf
@@ -73,7 +74,9 @@ class Renewer:
         self, request: RenewBatchRequest, errors: dict[str, PlacementError], pause: ShortSteps
     ) -> dict[Reservation, str]:
         """Return the least recently checked member of each hold, with the ID by which the request names that hold."""
-        renewed, allowed, clock = {}, set[str](), self._reader.clock
+        renewed = {}
+        allowed = set[str]()
+        clock = self._reader.clock
         for renewal in request.renewals:
             for reservation_id in renewal.reservation_ids:
                 try:
@@ -115,14 +118,16 @@ class Renewer:
         return members if members and members[0].state is State.HELD and members[0].owner == held.owner else ()
 
     def _extend(self, held: Reservation, term: float) -> Sequence[Reservation]:
-        members, now = self._hold_of(held), self._reader.clock.monotonic()
+        members = self._hold_of(held)
+        now = self._reader.clock.monotonic()
         for member in members:
             self._reservations.start_term(member, term, now)
         return members
 
     async def _check(self, held: Reservation) -> None:
         """End the hold if it could not be bound now."""
-        state, members = self._reader.state, self._hold_of(held)
+        state = self._reader.state
+        members = self._hold_of(held)
         if not members:
             return
         # Clear the marks first, so that one which is set during the check stays. The current generation would skip it.

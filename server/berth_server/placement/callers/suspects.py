@@ -38,7 +38,9 @@ class Suspects:
 
     def __init__(self, context: ContextParts, item_changed: Callable[[Reservation], None]) -> None:
         """`item_changed` is called with a reservation that has a new fingerprint."""
-        self._reader, self._state, self._reservations = context.reader, context.state, context.reservations
+        self._reader = context.reader
+        self._state = context.state
+        self._reservations = context.reservations
         self._trees = Trees(context.reader)
         self._item_changed = item_changed
         self._all: dict[Reservation, set[_Source]] = {}

@@ -34,7 +34,8 @@ class Transfers:
     """Implements TransferReservation. A call that fails changes nothing, and a repeated call has the same result."""
 
     def __init__(self, context: ContextParts, quota: Quota, losses: Losses, records: ReservationRecords) -> None:
-        self._reader, self._reservations = context.reader, context.reservations
+        self._reader = context.reader
+        self._reservations = context.reservations
         self._quota = quota
         self._losses = losses
         self._records = records
@@ -100,7 +101,8 @@ class Transfers:
 
     def _fit(self, old: Reservation, item: Item) -> Assumptions:
         """Run the filters for the item without the old one, and choose its claims. Raises PlacementError."""
-        reader, profile = self._reader, self._profile(old, item)
+        reader = self._reader
+        profile = self._profile(old, item)
         trial = Trial(reader.state, without=[old.item.uid])
         cycle = reader.new_cycle(item, profile, trial)
         if why := reader.ineligibility(item) or unjudged(reader.kind(item), item, cycle.view, cycle.profile):

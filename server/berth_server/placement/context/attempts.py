@@ -71,7 +71,8 @@ class Attempts:
         """
         attempt = self.of(attempt_id, uid)
         if attempt is not None:
-            attempt.trace, now = trace, self._clock.monotonic()
+            attempt.trace = trace
+            now = self._clock.monotonic()
             if attempt.result.code in _UNDECIDED and self._queue.is_outranked(attempt.number, now):
                 attempt.result = _POSTPONED
                 raise _postponed()

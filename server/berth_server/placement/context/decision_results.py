@@ -11,7 +11,8 @@ def of_cycle(cycle: Cycle, row: int, diagnosis: Diagnosis) -> Result:
     """Return the result for an item placed on the candidate at index `row`. A negative index means unschedulable."""
     if row < 0:
         return Result((), diagnosis)
-    item, columns = cycle.item, cycle.view.columns
+    item = cycle.item
+    columns = cycle.view.columns
     return Result((Placement(item.kind, item.name, item.uid, columns.names[row], columns.uids[row]),), diagnosis)
 
 

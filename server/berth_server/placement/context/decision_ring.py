@@ -94,9 +94,11 @@ class DecisionRing:
         prefix, seen = _parse(request.since_id) if request.since_id else (self._prefix, evicted)
         gap = None
         if prefix != self._prefix or seen > self._newest:
-            gap, seen = Gap(0, self._id(evicted)), evicted
+            gap = Gap(0, self._id(evicted))
+            seen = evicted
         elif seen < evicted:
-            gap, seen = Gap(evicted - seen, self._id(evicted)), evicted
+            gap = Gap(evicted - seen, self._id(evicted))
+            seen = evicted
         decisions = [
             decision
             for decision in islice(self._kept, seen - evicted, None)

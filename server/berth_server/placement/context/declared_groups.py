@@ -126,7 +126,8 @@ class DeclaredGroups:
         """Handle an added, updated or deleted item."""
         self._count(after, 1)
         self._count(before, -1)
-        was, now = membership_of(before), membership_of(after)
+        was = membership_of(before)
+        now = membership_of(after)
         if was == now:
             return
         changed: dict[Named, None] = {}
@@ -220,7 +221,8 @@ class DeclaredGroups:
 
     def _job_changed(self, name: Named, gangs: set[str]) -> None:
         """Wake the groups of a Job, also those of the Workload API: what it owes decides whether they are complete."""
-        before, after = self._jobs.pop(name, None), progress_of(self._state.related.get((BasePod.kind, JOB, *name)))
+        before = self._jobs.pop(name, None)
+        after = progress_of(self._state.related.get((BasePod.kind, JOB, *name)))
         if after is not None:
             self._jobs[name] = after
         if before == after:
@@ -236,8 +238,10 @@ class DeclaredGroups:
 
     def _controller_changed(self, resource: str, name: Named, gangs: set[str]) -> None:
         """Wake the groups of a controller that has come, gone or been adopted. That decides whether its Pods count."""
-        key, (namespace, _) = (BasePod.kind, resource, *name), name
-        before, stored = self._controllers.pop(key, None), self._state.related.get(key)
+        key = (BasePod.kind, resource, *name)
+        (namespace, _) = name
+        before = self._controllers.pop(key, None)
+        stored = self._state.related.get(key)
         if stored is not None and gangs:
             self._controllers[key] = stored.uid, stored.parent
         if stored is None or self._controllers.get(key) != before:
@@ -252,7 +256,8 @@ class DeclaredGroups:
 
     def _derive(self, name: Named, *, only_changed: bool = False) -> None:
         """Bring a gang's groups up to date. With `only_changed`, only members and Jobs have changed."""
-        members, (namespace, gang) = self._members.get(name), name
+        members = self._members.get(name)
+        (namespace, gang) = name
         if members is None:
             return
         if self.is_deferring:

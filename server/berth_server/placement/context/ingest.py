@@ -179,7 +179,8 @@ class Ingest(Timed):
 
         Waiting alone might never end, because a healthy watch with no events looks the same as a watch that lags.
         """
-        view, absent_lists = self.views[kind], self.views[kind].absent_lists
+        view = self.views[kind]
+        absent_lists = self.views[kind].absent_lists
         while not await self.wait_for(kind, version, self._clock.monotonic() + patience):
             if view.absent_lists > absent_lists:
                 return  # the API has gone since, so the view will never reach that version
@@ -208,7 +209,8 @@ class Ingest(Timed):
         return await _all_within(seconds, (self._confirm(kind, namespace) for kind in unsure))
 
     async def _confirm(self, kind: str, namespace: str = "") -> bool:
-        view, began = self.views[kind], self._clock.monotonic()
+        view = self.views[kind]
+        began = self._clock.monotonic()
         try:
             async with self._confirmations:
                 version = await self._store.version_to_reach(kind, view.version, namespace)
@@ -244,7 +246,8 @@ class Ingest(Timed):
     async def _follow(self, kind: str, first_list: Awaitable[object] | None = None) -> None:
         if first_list is not None:
             await first_list
-        gone, older = False, 0
+        gone = False
+        older = 0
         while True:
             try:
                 if gone and not await self.relist(kind):
@@ -254,7 +257,8 @@ class Ingest(Timed):
                         self._rewind(kind)
                     await asyncio.sleep(RELIST_PAUSE_SECONDS)
                     continue
-                gone, older = False, 0
+                gone = False
+                older = 0
                 await self._watch(kind)
             except (GoneError, TimeoutError):
                 gone = True
@@ -383,7 +387,8 @@ class Ingest(Timed):
         """Record why a resource is treated as empty, and whether the cluster is too old to serve it as declared."""
         view = self.views[page.kind]
         if (view.listed_absent, view.older) != (page.absent, page.older):
-            view.listed_absent, view.older = page.absent, page.older
+            view.listed_absent = page.absent
+            view.older = page.older
             self._mark_absence(page.kind)
 
     def _mark_absence(self, resource: str) -> None:
@@ -418,7 +423,8 @@ class Ingest(Timed):
             self._publish(None, None)
 
     def _take(self, kind: str, resource: Resource | Undecodable) -> None:
-        view, metadata = self.views[kind], resource.metadata
+        view = self.views[kind]
+        metadata = resource.metadata
         fault = resource.fault if isinstance(resource, Undecodable) else ""
         if metadata is None:
             view.nameless += 1

@@ -96,7 +96,8 @@ class Reader:
 
     async def warm_up(self, item: Item, *, indexes_only: bool = False) -> bool:
         """Run the warm-ups of the item's plugins in short steps. Return whether other tasks ran meanwhile."""
-        pause, has_yielded = ShortSteps(self.clock), False
+        pause = ShortSteps(self.clock)
+        has_yielded = False
         for _ in self.profile_of(item).warm_up(item, self.state, indexes_only=indexes_only):
             has_yielded |= await pause()
         return has_yielded
@@ -149,7 +150,8 @@ class Reader:
         stored = self.state.items.get(item.uid)
         # Access was checked only for the manifest's namespace, so drop a UID that belongs to an item elsewhere.
         if is_copy or (stored is not None and stored.namespace != item.namespace):
-            item, stored = replace(item, uid=""), None
+            item = replace(item, uid="")
+            stored = None
         scheduler = kind.eligibility.next_scheduler(item)
         if scheduler != item.scheduler and stored is None and not item.assigned:
             admitted = replace(admitted, manifest=routed_manifest(admitted.manifest, scheduler))

@@ -16,7 +16,8 @@ class RelatedObjects:
     """The part of Ingest that stores related objects. The caller publishes the events, and runs `deadlines`."""
 
     def __init__(self, state: ClusterState, clock: Clock, schedule_wakeup: ScheduleWakeup) -> None:
-        self._state, self._clock = state, clock
+        self._state = state
+        self._clock = clock
         self._lapsed: dict[RelatedKey, Related] = {}
         """What replaces an object at its deadline. One that has no replacement is removed."""
         self.deadlines: Deadlines[RelatedKey] = Deadlines(self._lapse, schedule_wakeup)

@@ -45,7 +45,8 @@ class Admission:
             charges.setdefault(_limit(charge), charge)
             asked[_limit(charge)] = asked.get(_limit(charge), 0) + charge.amount
         for charge in charges.values():
-            total, estimated = self._usage(charge) + asked[_limit(charge)], self._estimated.get(_limit(charge))
+            total = self._usage(charge) + asked[_limit(charge)]
+            estimated = self._estimated.get(_limit(charge))
             self.is_in_doubt |= estimated is not None and total + estimated > charge.hard
             if total > charge.hard:
                 return self._exceeded(charge, asked[_limit(charge)])

@@ -23,7 +23,8 @@ def reservation_info(clock: Clock, reservation: Reservation) -> results.Reservat
     if reservation.state is State.HELD:
         left = reservation.held_until - clock.monotonic()
         held_until = instant(clock.wall() + round(left * SECOND))
-    item, candidate = reservation.item, reservation.candidate
+    item = reservation.item
+    candidate = reservation.candidate
     return results.ReservationInfo(
         id=reservation.id,
         kind=item.kind,

@@ -24,13 +24,17 @@ def dry_run(
     reader: Reader, reservations: Reservations, evaluation: Evaluation, *, now: int | None = None
 ) -> results.PlanResult:
     """Return the plan that an evaluation amounts to. See `diagnose` for `now`."""
-    cycle, item, kind, verdict = evaluation.cycle, evaluation.item, evaluation.kind, evaluation.verdict()
+    cycle = evaluation.cycle
+    item = evaluation.item
+    kind = evaluation.kind
+    verdict = evaluation.verdict()
     why = kind.eligibility.settled(item) or kind.eligibility.delayed(
         item, wall=reader.clock.wall(), monotonic=reader.clock.monotonic()
     )
     if why is not None:
         return answered(reader, cycle, EMPTY_DIAGNOSIS, why, verdict)
-    held, row = reservations.of_item(item.uid), evaluation.row
+    held = reservations.of_item(item.uid)
+    row = evaluation.row
     reservation = None if held is None else reservation_info(reader.clock, held)
     group = item.group or ""
     result: results.PlanOutcome = (

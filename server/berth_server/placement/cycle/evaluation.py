@@ -79,7 +79,8 @@ class Evaluation:
 
     def obstacle(self) -> Verdict | None:
         """Return the verdict if it does not depend on the candidates, or else None."""
-        item, reader = self.item, self._reader
+        item = self.item
+        reader = self._reader
         if (settled := self.kind.eligibility.settled(item)) is not None:
             return verdict_of_settled(item, settled)
         if item.admitted is not None:

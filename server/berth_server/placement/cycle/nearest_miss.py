@@ -18,7 +18,8 @@ from berth_server.state.view import Rows, View
 
 def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int | None) -> ReasonCount:
     """Describe the rows that were rejected with `code`, and their nearest miss. See `diagnose` for `now`."""
-    (plugin, reason), view = cycle.profile.reasons[code - 1], cycle.view
+    (plugin, reason) = cycle.profile.reasons[code - 1]
+    view = cycle.view
     if now is not None and reason in kind.messages.unavailable and (silent := _longest_silent(view, rows)):
         text = "no heartbeat yet" if silent.stamp is None else f"oldest {max(now - silent.stamp, 0) // SECOND} s"
         return ReasonCount(plugin, reason, len(rows), text, silent.ref)
@@ -54,9 +55,11 @@ def group_miss_text(
 
 def _ruled_out(kind: Kind, rejected: ReasonCount, *, follows_others: bool) -> str:
     """Return a clause such as `2 other Nodes are cordoned`."""
-    noun, verb = kind.messages.candidates.title(), "are"
+    noun = kind.messages.candidates.title()
+    verb = "are"
     if rejected.count == 1:
-        noun, verb = noun.removesuffix("s"), "is"
+        noun = noun.removesuffix("s")
+        verb = "is"
     phrase = kind.messages.phrases.get(rejected.reason) or in_words(rejected.reason)
     predicate = kind.advice.ruled_out(rejected.reason, rejected.count) or f"{verb} ruled out ({phrase})"
     return f"{rejected.count} {'other ' if follows_others else ''}{noun} {predicate}"
@@ -93,7 +96,8 @@ def _ties(cycle: Cycle, rows: Rows, lacks: Sequence[Lack]) -> int:
 def _longest_silent(view: View, rows: Rows) -> Candidate | None:
     """If the rows are unavailable because of stale heartbeats, return the candidate with the oldest heartbeat."""
     candidates = [candidate for row in rows if (candidate := view.candidate_named(view.columns.names[row]))]
-    first, code = candidates[0], view.columns.availability[rows[0]]
+    first = candidates[0]
+    code = view.columns.availability[rows[0]]
     if first.silent is None or code != first.silent[0] or code == first.unavailable:
         return None
     return min(candidates, key=lambda candidate: candidate.stamp or 0)

@@ -11,7 +11,8 @@ class CycleParts:
     """What runs before and after the plugins."""
 
     def __init__(self, context: ContextParts) -> None:
-        reader, telemetry = context.reader, context.telemetry
+        reader = context.reader
+        telemetry = context.telemetry
         self.warm_ups = WarmUps(reader, context.queue, telemetry.log)
         self.rivals = Rivals(reader, context.ingest)
         self.quota = Quota(reader, context.reservations, context.given.reservations)

@@ -100,7 +100,8 @@ class Planner:
 
     async def _dry_run(self, request: PlanRequest, batch: _Batch | None) -> results.PlanResult:
         """Account for the earlier dry runs of the batch, and add this item to them."""
-        reader, (trial, admission) = self._reader, batch or (None, None)
+        reader = self._reader
+        (trial, admission) = batch or (None, None)
         item = await reader.locate_for_cycle(request.item, request.read)
         cycle = reader.new_cycle(item, request.read.profile, trial)
         plan = dry_run(reader, self._reservations, Evaluation(reader, cycle, admission=admission))
@@ -210,7 +211,8 @@ class Planner:
 
     def _filter_and_score(self, cycle: Cycle, profile: str) -> tuple[int, results.Diagnosis]:
         """Return the chosen candidate's index (-1 if none is feasible) and a diagnosis that counts the rejections."""
-        reader, metrics = self._reader, self._telemetry.metrics
+        reader = self._reader
+        metrics = self._telemetry.metrics
         evaluation = Evaluation(reader, cycle, engine=reader.engine(profile, cycle.item.kind))
         began = reader.clock.monotonic()
         row = evaluation.row
@@ -221,7 +223,8 @@ class Planner:
         return row, diagnosis
 
     def _unschedulable(self, cycle: Cycle, diagnosis: results.Diagnosis, owner: str) -> _Result:
-        item, recorded = cycle.item, decision_results.of_cycle(cycle, -1, diagnosis)
+        item = cycle.item
+        recorded = decision_results.of_cycle(cycle, -1, diagnosis)
         decision_id = self._decisions.record(item, recorded, owner, cycle.profile.name)
         reasons = tuple(reason.reason for reason in diagnosis.reasons) or (self._reader.kind(item).messages.none,)
         verdict = unschedulable(self._reader.kind(item), diagnosis)

@@ -65,13 +65,15 @@ class Quota(Frozen):
 
     def _excess(self, holds: Sequence[Sequence[Item]], items: Sequence[Item]) -> str:
         """Describe the limit that `items` would exceed, or return ""."""
-        most, percent = self._limits.max_per_caller, self._limits.max_percent_of_pool
+        most = self._limits.max_per_caller
+        percent = self._limits.max_percent_of_pool
         if len(holds) >= most:
             return f"holds {len(holds)} reservations, and {most} is the limit (reservations.maxPerCaller)"
         if percent == 100:
             return ""  # so that a caller can wait for more than the pool has until an autoscaler adds it
         held = [item for hold in holds for item in hold]
-        pools, before = {item.pool for item in held}, _requested(held)
+        pools = {item.pool for item in held}
+        before = _requested(held)
         for (pool, resource), asked in _requested(item for item in items if item.pool in pools).items():
             capacity = _capacity(self._reader.state.view(next(item for item in items if item.pool == pool)), resource)
             together = asked + before[pool, resource]

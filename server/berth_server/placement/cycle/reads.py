@@ -16,10 +16,12 @@ async def filter_candidates(reader: Reader, request: FilterRequest) -> results.F
     item = await reader.locate_for_cycle(request.item, request.read)
     cycle = reader.new_cycle(item, request.read.profile)
     evaluation = Evaluation(reader, cycle)
-    snapshot, verdict = reader.snapshot(cycle), evaluation.verdict()
+    snapshot = reader.snapshot(cycle)
+    verdict = evaluation.verdict()
     if fault := evaluation.kind.eligibility.unevaluable(item):
         return results.FilterResult(snapshot, item.pool, invalid_spec_diagnosis(*fault), (), verdict=verdict)
-    codes, columns = evaluation.codes, cycle.view.columns
+    codes = evaluation.codes
+    columns = cycle.view.columns
     page, token = paging.page(columns.names, request.page_size, request.page_token, str(columns.epoch))
     rows = [filter_row(cycle, codes, row, all_plugins=request.all_plugins) for row in page]
     return results.FilterResult(snapshot, item.pool, evaluation.diagnosis(), rows, token, verdict)
@@ -30,10 +32,14 @@ async def score_candidates(reader: Reader, request: ScoreRequest) -> results.Sco
     item = await reader.locate_for_cycle(request.item, request.read)
     cycle = reader.new_cycle(item, request.read.profile)
     evaluation = Evaluation(reader, cycle)
-    snapshot, verdict, names = reader.snapshot(cycle), evaluation.verdict(), list(dict.fromkeys(request.candidates))
+    snapshot = reader.snapshot(cycle)
+    verdict = evaluation.verdict()
+    names = list(dict.fromkeys(request.candidates))
     if fault := evaluation.kind.eligibility.unevaluable(item):
         return results.ScoreResult(snapshot, item.pool, invalid_spec_diagnosis(*fault), None, (), names, verdict)
-    codes, ranked, known = evaluation.codes, evaluation.ranked, cycle.view.columns.row_of_name
+    codes = evaluation.codes
+    ranked = evaluation.ranked
+    known = cycle.view.columns.row_of_name
     if names:
         rows = named_rows(cycle, codes, ranked, [name for name in names if name in known])
     else:

@@ -86,7 +86,8 @@ class Reserver:
 
         `diagnosis` comes from the cycle that chose the row. It is None if the caller named the candidate.
         """
-        item, clock = cycle.item, self._reader.clock
+        item = cycle.item
+        clock = self._reader.clock
         if code := cycle.filter_one(row):
             self._telemetry.metrics.reservation_conflicts["reserve"].inc()
             error = conflict(item, cycle.view.columns.names[row], rejection_at(cycle, row, code))
@@ -134,7 +135,8 @@ class Reserver:
 
 def row_of(cycle: Cycle, candidate: CandidateRef, kind: Kind) -> int:
     """Return the row of the named candidate. Raises PlacementError UNKNOWN_CANDIDATE or STALE_TARGET."""
-    columns, item = cycle.view.columns, cycle.item
+    columns = cycle.view.columns
+    item = cycle.item
     row = columns.row_of_name.get(candidate.name)
     if row is None:
         raise PlacementError(

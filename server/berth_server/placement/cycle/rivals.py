@@ -124,8 +124,10 @@ class Rivals:
 
     def _race(self, placed: Sequence[Placed], profile: str) -> bool:
         """Whether the rivals that fit on these members' candidates leave too little for the members."""
-        reader, trial = self._reader, Trial(self._reader.state)
-        candidates, taken = {member.candidate for member in placed}, set[str]()
+        reader = self._reader
+        trial = Trial(self._reader.state)
+        candidates = {member.candidate for member in placed}
+        taken = set[str]()
         # Counting saves a cycle for nearly every rival in a full cluster.
         may_fit = cache(lambda requests: any(self._has_capacity(candidate, requests) for candidate in candidates))
         templates = [alike for alike in self.pending(placed[0].item.pool) if may_fit(next(iter(alike)).requests)]
@@ -146,7 +148,8 @@ class Rivals:
 
     def _has_capacity(self, uid: str, requests: Requests) -> bool:
         state = self._reader.state
-        capacity, use = state.candidates[uid].capacity or {}, state.occupancy.ledger.use(uid)
+        capacity = state.candidates[uid].capacity or {}
+        use = state.occupancy.ledger.use(uid)
         return all(use.get(name, 0) + amount <= capacity.get(name, inf) for name, amount in requests)
 
 
@@ -155,7 +158,8 @@ class Sharing:
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
-        self._own, self._foreign = set[tuple[str, str]](), set[tuple[str, str]]()
+        self._own = set[tuple[str, str]]()
+        self._foreign = set[tuple[str, str]]()
 
     def add(self, item: Item) -> None:
         """Note an item's candidate. An item from before routing counts as Berth's, because it is bound already."""

@@ -117,7 +117,8 @@ def has_changed(reservation: Reservation, item: Item) -> bool:
 
 def misfit(reader: Reader, reservation: Reservation, trial: Trial | None = None) -> Invalidity | None:
     """Return why a reservation is not valid beside all the others, or None. Changes nothing."""
-    item, candidate = reader.state.items.get(reservation.item.uid), reservation.candidate
+    item = reader.state.items.get(reservation.item.uid)
+    candidate = reservation.candidate
     if item is None or item.attempt != reservation.item.attempt:
         return Invalidity(End.ITEM_CHANGED, stale_item(reservation.item))
     why = reader.member_ineligibility(item) if reservation.group else reader.ineligibility(item)

@@ -84,7 +84,8 @@ class WarmUps:
         self._tasks.cancel()
 
     async def _work_off(self, namespace: str) -> None:
-        deferred, clock = self._deferred[namespace], self._reader.clock
+        deferred = self._deferred[namespace]
+        clock = self._reader.clock
         while deferred:
             for uid, steps in list(islice(deferred.items(), _SIDE_BY_SIDE)):
                 await asyncio.sleep(0)

@@ -43,7 +43,8 @@ class ExtenderBinder:
     async def bind(self, named: ExistingItem, node: str) -> BindOutcome:
         """Check, reserve and bind in one step. Repeating a call is safe."""
         clock = self._reader.clock
-        deadline, stale = clock.monotonic() + WAIT_SECONDS, -1
+        deadline = clock.monotonic() + WAIT_SECONDS
+        stale = -1
         while True:
             self._begin()
             is_last = clock.monotonic() >= deadline

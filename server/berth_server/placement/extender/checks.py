@@ -36,14 +36,16 @@ class Checks(Frozen):
 
         Raises PlacementError INTERNAL if a plugin fails.
         """
-        state, custom = self._reader.state, self._custom
+        state = self._reader.state
+        custom = self._custom
         if not (custom.filters or state.reserved or state.holds):
             return {}
         view = Trial(state, without=gone).view(item) if gone else state.view(item)
         holds = self._guard.holds(view)
         if not (custom.filters or holds):
             return {}  # the state has only the other scheduler's own binds and nominations
-        rows, known = _rows(view, names), view.columns.names
+        rows = _rows(view, names)
+        known = view.columns.names
         rejected: dict[str, str] = {}
         with _naming_plugin(item):
             for reason, guarded in self._guard.rejections(item, view, rows, holds, gone):

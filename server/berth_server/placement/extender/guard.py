@@ -52,7 +52,8 @@ class HoldGuard:
         """Yield each reason with the rows that it applies to. `view` lacks the items with the UIDs `gone`."""
         if not holds:
             return
-        filters, is_held = self._filters, np.zeros(len(view.columns), np.bool_)
+        filters = self._filters
+        is_held = np.zeros(len(view.columns), np.bool_)
         is_held[[row for row, _ in holds]] = True
         yield CONFLICTS, self._only_by_holds(filters.conflicts, item, view, rows, holds, gone)
 
@@ -70,7 +71,8 @@ class HoldGuard:
 
     def holds(self, view: View) -> list[HeldRow]:
         """Return the holds that count against the view's item. The other scheduler knows those of its own items."""
-        reader, row_of = self._reader, view.columns.row_of_uid
+        reader = self._reader
+        row_of = view.columns.row_of_uid
         holds = [(row, owner) for row, owner in view.holds if reader.kind(owner).eligibility.is_ours(owner)]
         for reservation in self._reservations:
             if reservation.owner != EXTENDER and reservation.item.kind == self._kind:

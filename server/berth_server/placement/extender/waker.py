@@ -125,8 +125,12 @@ class Waker:
                 self._wake(item)
 
     def _affected(self) -> Iterator[tuple[_Waiting, frozenset[str]]]:
-        changed, departures, everywhere = self._changed, self._has_departures, self._has_changed_everywhere
-        self._changed, self._has_departures, self._has_changed_everywhere = set(), False, False
+        changed = self._changed
+        departures = self._has_departures
+        everywhere = self._has_changed_everywhere
+        self._changed = set()
+        self._has_departures = False
+        self._has_changed_everywhere = False
         for waiting in list(self._waiting.values()):
             names = waiting.names if everywhere or (waiting.is_held_afar and departures) else waiting.names & changed
             if names:

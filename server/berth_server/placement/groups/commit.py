@@ -56,9 +56,11 @@ class GroupCommitter:
 
     def record(self, decision: GroupDecision) -> str:
         """Add a decision to the history, and return its id."""
-        request, ready = decision.request, decision.ready
+        request = decision.request
+        ready = decision.ready
         basis = Basis.INTERLEAVED if self._reader.state.journal.changed_since(decision.generation) else Basis.SNAPSHOT
-        root, result = ready.objects[ready.tree.uid], decision_results.of_group(self._reader.state, decision.outcome)
+        root = ready.objects[ready.tree.uid]
+        result = decision_results.of_group(self._reader.state, decision.outcome)
         members = (item for leaf in leaves(ready.tree) for item in leaf.pending)
         profiles = {self._reader.profile_of(item, request.read.profile).name for item in members}
         profile = profiles.pop() if len(profiles) == 1 else request.read.profile
@@ -95,9 +97,12 @@ class GroupCommitter:
         return None
 
     async def _take(self, decision: GroupDecision, held: list[Reservation]) -> bool:
-        ready, outcome, request = decision.ready, decision.outcome, decision.request
+        ready = decision.ready
+        outcome = decision.outcome
+        request = decision.request
         state = self._reader.state
-        pause, profile = ShortSteps(self._reader.clock), request.read.profile
+        pause = ShortSteps(self._reader.clock)
+        profile = request.read.profile
         terms = Terms(
             ready.tree.uid,
             request.owner,
@@ -151,6 +156,7 @@ class GroupCommitter:
         assignments = []
         for _, member in members:
             part_id = "" if attempt is None else self._attempts.part(attempt, member.item.uid).id
-            item, candidate = self._reader.state.items[member.item.uid], self._reader.state.candidates[member.candidate]
+            item = self._reader.state.items[member.item.uid]
+            candidate = self._reader.state.candidates[member.candidate]
             assignments.append(MemberAssignment(item, candidate, part_id, member.assumed))
         return assignments

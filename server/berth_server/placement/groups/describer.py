@@ -73,7 +73,8 @@ class GroupDescriber:
 
     def _group(self, tree: Tree, outcome: Outcome | None) -> GroupResult:
         """Describe one group. `outcome` is None if the evaluation did not reach it."""
-        group, below = self._ready.objects[tree.uid], list(leaves(tree))
+        group = self._ready.objects[tree.uid]
+        below = list(leaves(tree))
         counts = Counts(
             minimum=tree.minimum,
             scheduled=sum(len(leaf.seats) for leaf in below),

@@ -76,7 +76,8 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
     fields: dict[_Name, str] = {}  # for each group, the first manifest that defines or names it
     new_groups: list[Admitted] = []
     foreign: dict[str, Declaration] = {}  # the PodGroups of other projects, by name
-    pause, now = ShortSteps(reader.clock), reader.clock.wall()
+    pause = ShortSteps(reader.clock)
+    now = reader.clock.wall()
     jobs = await pods_of_jobs(reader.state, inline, pause)
     generated: dict[str, str] = {}  # for each existing Job, the real name of its PodGroup
     created = 0
@@ -155,7 +156,8 @@ def _group(reader: Reader, given: InlineObject) -> tuple[Group, list[Admitted]]:
     if kind not in reader.kinds.followed:
         raise not_watched(given.field, kind, f"this server does not watch {kind}s: see `groups` in its configuration")
     reader.decode(given.what, given.field)  # admission relies on the shape that decoding checks
-    manifest, admissions = given.what.manifest, []
+    manifest = given.what.manifest
+    admissions = []
     for item_kind in reader.kinds:
         admissions.append(reader.admit(item_kind, replace(given.what, manifest=manifest), given.field))
         manifest = admissions[-1].manifest
@@ -210,7 +212,8 @@ def _with_retained_claims(reader: Reader, given: InlineObject, index: int) -> It
     """Return one replica of a StatefulSet if all its claims exist and it does not run. Else it gets new claims."""
     if given.what.numbered is None or not given.what.has_claims:
         return None
-    state, (pod, *claims) = reader.state, given.what.numbered(index)
+    state = reader.state
+    (pod, *claims) = given.what.numbered(index)
     keys = (
         (pod.kind, claim.kind, claim.namespace, reader.decode(claim, given.field).metadata.name) for claim in claims
     )
@@ -230,7 +233,8 @@ def _add(into: dict[_Name, T], thing: T, name: str, now: int, field: str) -> Non
 
 def _groups(real: Groups, namespace: str, given: Mapping[_Name, Group], names: list[_Name]) -> Groups:
     """Collect the named groups and the rest of their trees, from the manifests and from the cluster."""
-    groups, priority = Groups(), 0
+    groups = Groups()
+    priority = 0
     while names:
         kind, name = names.pop()
         there = real.named(kind, namespace, name)
@@ -238,7 +242,8 @@ def _groups(real: Groups, namespace: str, given: Mapping[_Name, Group], names: l
         if group is None or groups.named(kind, namespace, name) is not None:
             continue
         if there is not None:
-            group, priority = replace(group, uid=there.uid, arrival=there.arrival), there.priority
+            group = replace(group, uid=there.uid, arrival=there.arrival)
+            priority = there.priority
         groups.put(group)
         names += [(COMPOSITE_POD_GROUP, group.parent), *((child.kind, child.name) for child in real.children(group))]
     # Admission fills in spec.priority on real groups. If a manifest omits it, use the priority of the existing tree, so

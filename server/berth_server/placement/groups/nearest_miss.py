@@ -44,7 +44,8 @@ def refusal_of(kind: Kind, cycle: Cycle, rows: Rows, codes: Codes, *, first: boo
         return MemberRefusal(diagnosis, {})
     # Count only candidates that were too full. The group cannot use free capacity on cordoned or tainted ones.
     full = rows[np.isin(codes, [cycle.profile.reasons.index((reason.plugin, reason.reason)) + 1 for reason in short])]
-    view, left = cycle.view, {}
+    view = cycle.view
+    left = {}
     room = view.free()[:, full]
     for resource in {lack.resource for reason in short for lack in reason.lacks}:
         index = view.columns.resources.get(resource)
@@ -86,7 +87,8 @@ class NearestMisses:
         if isinstance(group, Leaf):
             miss = self._of_leaf(group, tried.placed, tried.first)
         else:
-            miss, where = self._of_children(tried.children), f"{where},"
+            miss = self._of_children(tried.children)
+            where = f"{where},"
         return miss and replace(miss, domain=value, message=f"{where} {miss.message}")
 
     def _of_children(self, children: Sequence[Outcome]) -> NearestMiss | None:
@@ -106,7 +108,8 @@ class NearestMisses:
             for name, left in sorted(refusal.left.items())
         ]
         totals = [(lack, dict(first.item.requests).get(lack.resource, 0)) for lack in amounts]
-        others, members = [reason for reason in refusal.diagnosis.reasons if not reason.lacks], needed - placed
+        others = [reason for reason in refusal.diagnosis.reasons if not reason.lacks]
+        members = needed - placed
         # The evaluation stops once the minimum is unreachable. Untried members with a different spec might have fitted,
         # and the count is then only an upper bound.
         message = group_miss_text(kind, members, totals, others, exact=before >= self._last_shape(leaf))

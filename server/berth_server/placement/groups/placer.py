@@ -75,10 +75,13 @@ class GroupPlacer:
     """One lock per root UID, so that a second call on a tree sees either the first call's whole hold or none."""
 
     def __post_init__(self, context: ContextParts, cycle: CycleParts) -> None:
-        self._reader, self._reservations, self._attempts = context.reader, context.reservations, context.attempts
+        self._reader = context.reader
+        self._reservations = context.reservations
+        self._attempts = context.attempts
         self._context = context
         self._tracer = context.telemetry.tracer
-        self._warm_ups, self._rivals = cycle.warm_ups, cycle.rivals
+        self._warm_ups = cycle.warm_ups
+        self._rivals = cycle.rivals
         self._trees = Trees(self._reader)
         self._committer = GroupCommitter(
             self._reader, self._reservations, self._attempts, context.decisions, self._trees, cycle.quota
@@ -133,8 +136,10 @@ class GroupPlacer:
 
     async def _cycle(self, top: Group | IncompleteTree, request: ReserveGroupRequest, member: str) -> _Result:
         """Place the run of the `member` with this UID, or else any run of the tree."""
-        reader, pause = self._reader, self._attempts.steps(request.attempt_id)
-        began, generation = (reader.clock.wall(), reader.clock.monotonic()), reader.state.generation
+        reader = self._reader
+        pause = self._attempts.steps(request.attempt_id)
+        began = (reader.clock.wall(), reader.clock.monotonic())
+        generation = reader.state.generation
 
         # 1. Renew the hold, if the tree has one.
         root = self._trees.root(top)
@@ -156,7 +161,9 @@ class GroupPlacer:
             return left
 
         # 3. Filter and Score the members, on a trial.
-        profile, planner, members = request.read.profile, self._planner, _pending(ready)
+        profile = request.read.profile
+        planner = self._planner
+        members = _pending(ready)
         context = self._trees.context(profile, pause)
         await context.warm_up(members, indexes_only=True)
         if attempt and members and (postponed := self._warm_ups.postponed(attempt.uid, members[0].namespace, members)):
@@ -197,8 +204,10 @@ class GroupPlacer:
 
     async def _for_caller(self, decision: GroupDecision, plan: PlanGroupResult, pause: Pause) -> _Result | None:
         """End an attempt whose tree fits, unless the tree is the driver's. A caller can come or go at every pause."""
-        ready, request = decision.ready, decision.request
-        root, present = ready.objects[ready.tree.uid], self._reader.waiters.present
+        ready = decision.ready
+        request = decision.request
+        root = ready.objects[ready.tree.uid]
+        present = self._reader.waiters.present
         waiter = present.get(root.uid)
         if waiter is None:
             return self._left_alone(ready) or kept_for_expected(self._context, root.uid, decision.outcome.placed)
@@ -243,7 +252,8 @@ class GroupPlacer:
         await self._holds.confirm(root, held, "reserve")
         for reservation in held:
             self._reservations.start_term(reservation, request.hold, self._reader.clock.monotonic())
-        snapshot, message = self._reader.snapshot_of_all(), f"{root.title} is reserved"
+        snapshot = self._reader.snapshot_of_all()
+        message = f"{root.title} is reserved"
         plan = PlanGroupResult(snapshot, GroupOutcome.FITS, message=message, verdict=PLACED)
         return CycleResult(Done.NOTHING, replace(self._held_by(plan, held, request), renewed=True))
 
@@ -266,12 +276,16 @@ class GroupPlacer:
     async def _failed(
         self, decision: GroupDecision, plan: PlanGroupResult, rejections: Rejections, attempt: Attempt | None
     ) -> _Result:
-        ready, outcome, decision_id = decision.ready, decision.outcome, ""
+        ready = decision.ready
+        outcome = decision.outcome
+        decision_id = ""
         if plan.outcome is not GroupOutcome.SCHEDULED:
             decision_id = self._committer.record(decision)
-        wait, post_filter = _wait_after(ready, outcome, rejections), PostFilterResult()
+        wait = _wait_after(ready, outcome, rejections)
+        post_filter = PostFilterResult()
         if wait.reason is WaitReason.UNSCHEDULABLE and attempt is not None:
-            request, pause = decision.request, self._attempts.steps(attempt.id)
+            request = decision.request
+            pause = self._attempts.steps(attempt.id)
             post_filter = await self._post_filter.run(
                 PostFilterRequest(ready, wait.message, request.owner, request.read.profile, pause)
             )

@@ -39,7 +39,8 @@ class GroupPlanner:
         """Return where each member of a group tree would go, or why it does not fit."""
         read = request.read
         self._reader.engines_of(read.profile)
-        what, pause = request.what, ShortSteps(self._reader.clock)
+        what = request.what
+        pause = ShortSteps(self._reader.clock)
         ready, draft = await self._trees.resolved(what, read, pause)
         refusal = Admission(self._reader).refusal(draft.new_members, draft.new_groups)
         if not isinstance(ready, ReadyTree):

@@ -80,7 +80,8 @@ class Trees:
         Members that are added meanwhile are left out, and the returned members may be outdated. See Roster for
         `member`.
         """
-        state, root = self._reader.state, self._root_now(found)
+        state = self._reader.state
+        root = self._root_now(found)
         roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated, member=member)
         if not isinstance(root, Group):
             return root
@@ -165,7 +166,8 @@ class Trees:
         return group
 
     def _takes_part(self, item: Item) -> bool:
-        kind, clock = self._reader.kind(item), self._reader.clock
+        kind = self._reader.kind(item)
+        clock = self._reader.clock
         return kind.eligibility.settled(item) is None and not kind.eligibility.delayed(
             item, wall=clock.wall(), monotonic=clock.monotonic()
         )

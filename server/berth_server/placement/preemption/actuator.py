@@ -68,7 +68,8 @@ def eviction_of(
     reader: Reader, unit: Unit, preemptor: Item | ReadyTree, plan: Preemption, cause: EvictionCause
 ) -> Eviction:
     """Return the eviction of one of a plan's victims."""
-    kind, is_unit = reader.kind(unit.items[0]), len(unit.items) > 1
+    kind = reader.kind(unit.items[0])
+    is_unit = len(unit.items) > 1
     member = next((member.item for member in plan.placed if member.item.kind == kind.name), None)
     mark = mark_of(unit.items, reader.clock.wall()) if is_unit else ""
     counts = Counter(key for keys in unit.budgets for key in keys)
@@ -137,8 +138,11 @@ class Actuator:
     """Those in flight. Their preemptions hold capacity already, but no other may evict or lose its place for that."""
 
     def __post_init__(self, context: ContextParts) -> None:
-        self._reader, self._ingest, self._telemetry = context.reader, context.ingest, context.telemetry
-        self._reservations, self._queue = context.reservations, context.queue
+        self._reader = context.reader
+        self._ingest = context.ingest
+        self._telemetry = context.telemetry
+        self._reservations = context.reservations
+        self._queue = context.queue
         self._departures = self._validator.departures
         self._timers = context.timers.deadlines(self._retry_or_end)
         """When each preemption retries its writes, or else stops holding capacity."""
@@ -151,7 +155,8 @@ class Actuator:
         self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, message: str, cause: EvictionCause
     ) -> Ongoing:
         """Hold the capacity and condemn the victims at once, and start the writes. `message` is for the members."""
-        state, pending = self._reader.state, pending_of(preemptor)
+        state = self._reader.state
+        pending = pending_of(preemptor)
         names = {member.item.uid: state.candidates[member.candidate].name for member in plan.placed}
         has_victims = bool(plan.victims)
         # The members of a tree's own earlier preemption may all be reserved by now, and so not among the pending ones.
@@ -355,13 +360,15 @@ class Actuator:
         return own is not None and any(heir is not None and own.order < heir.order for heir in heirs)
 
     def _conclude(self, ongoing: Ongoing) -> None:
-        evictions, ongoing.evictions = ongoing.evictions, []
+        evictions = ongoing.evictions
+        ongoing.evictions = []
         self._limits.give_back(sum(map(self._evictor.conclude, evictions)))
         ongoing.is_writing = False
 
     def _displace(self, ongoing: Ongoing) -> None:
         """Take the preemptor's candidates from nominees of lower priority that no longer fit beside it."""
-        state, placed = self._reader.state, ongoing.plan.placed
+        state = self._reader.state
+        placed = ongoing.plan.placed
         lower = [
             nominee for nominee in self._nominees(placed) if state.groups.priority_of(nominee) < ongoing.plan.priority
         ]
@@ -387,7 +394,8 @@ class Actuator:
     async def _review(self) -> None:
         """End each preemption whose members will not fit where they are nominated, so that they plan again."""
         clock = self._reader.clock
-        began, pause = clock.monotonic(), ShortSteps(clock)
+        began = clock.monotonic()
+        pause = ShortSteps(clock)
         # If two no longer fit together, the end of the first makes the other fit again. So start with the lowest
         # priority, and among equals with one that has evicted nobody, and then with the newest.
         newest_first = reversed(self.ongoing.values())
@@ -404,7 +412,8 @@ class Actuator:
 
     async def pause_lost_places(self, ongoing: Ongoing, pause: Pause) -> None:
         """Pause preemption on each candidate on which the members would still fit, but for the intruders."""
-        clock, seconds = self._reader.clock, self._limits.config.repeat_pause
+        clock = self._reader.clock
+        seconds = self._limits.config.repeat_pause
         for uid, intruders in list(ongoing.intruders.items()):
             members = tuple(member for member in ongoing.plan.placed if member.candidate == uid)
             plan = replace(ongoing.plan, placed=members)
@@ -419,7 +428,8 @@ class Actuator:
 
     def updated(self, change: Update) -> None:
         """Follow the members, groups and candidates of the ongoing preemptions."""
-        before, after = change.before, change.after
+        before = change.before
+        after = change.after
         if before is not None and not is_waiting(after):
             self._stopped_waiting(before.uid, after)
         if self.ongoing and after and not (before and before.assigned) and is_foreign(self._reader, after):

@@ -64,10 +64,12 @@ class Contest:
         if self._is_paused(plan):
             return True
         replaced = [victim for victim in plan.items if self._is_replaced(victim)]
-        pending, binding = self._pending(plan), self._binding(plan)
+        pending = self._pending(plan)
+        binding = self._binding(plan)
         if not (replaced or pending or binding):
             return False
-        trial, candidates = Trial(self._reader.state), {member.candidate for member in plan.placed}
+        trial = Trial(self._reader.state)
+        candidates = {member.candidate for member in plan.placed}
         held = self._held_for_others() - candidates
         for items in chunks([*plan.items, *plan.awaited]):
             await self._pause()
@@ -96,7 +98,8 @@ class Contest:
 
     async def _replace(self, trial: Trial, plan: Preemption, victims: list[Item], feared: set[str]) -> list[Placed]:
         """Place the victims' replacements in a trial without the victims. Each victim stands for its replacement."""
-        reader, landed = self._reader, list[Placed]()
+        reader = self._reader
+        landed = list[Placed]()
         # A terminating item uses its resources, but no longer counts in the spreading of its workload.
         terminating = [*plan.items, *plan.awaited] if victims else []
         for item in terminating:
@@ -121,7 +124,8 @@ class Contest:
 
     async def _intruders(self, trial: Trial, plan: Preemption, landed: Sequence[Placed]) -> list[Placed]:
         """Return the rivals of a trial that are on the plan's candidates, if they displace a member."""
-        invaded, mark = {rival.candidate for rival in landed}, trial.mark()
+        invaded = {rival.candidate for rival in landed}
+        mark = trial.mark()
         members = [member for member in plan.placed if member.candidate in invaded]
         for member, is_displaced in zip(members, displaced(self._reader, trial, members, self._profile), strict=True):
             if is_displaced:
@@ -136,7 +140,8 @@ class Contest:
 
         kube-scheduler nominates an item while it writes its claims. A nominee that waits for victims is filtered again.
         """
-        reader, state = self._reader, self._reader.state
+        reader = self._reader
+        state = self._reader.state
         if has_extender(state, plan.placed[0].item.kind):
             return []
         binding = []
@@ -149,14 +154,16 @@ class Contest:
 
     def _held_for_others(self) -> set[str]:
         """Return the candidates to which items of Berth are nominated."""
-        reader, state = self._reader, self._reader.state
+        reader = self._reader
+        state = self._reader.state
         nominated = filter(None, map(state.candidate_uids.get, state.holds.where(state.items.keys())))
         nominees = ((uid, item) for uid in nominated for item in state.holds.nominees_on(state.candidates[uid]))
         return {uid for uid, item in nominees if reader.kind(item).eligibility.is_ours(item)}
 
     def _pending(self, plan: Preemption) -> list[list[Item]]:
         """Return the pending rivals that no guard would keep away, by template."""
-        state, pools = self._reader.state, {member.item.pool: None for member in plan.placed}
+        state = self._reader.state
+        pools = {member.item.pool: None for member in plan.placed}
         templates = (alike for pool in pools for alike in self._rivals.pending(pool))
         unguarded = (alike for alike in templates if self._is_unguarded(next(iter(alike))))
         # A simulation may have removed some. The order must not depend on when this process saw them.

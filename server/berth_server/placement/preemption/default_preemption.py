@@ -84,7 +84,8 @@ class DefaultPreemption(PostFilter):
         self._tainter = tainter
         self._lock = asyncio.Lock()
         """Held from planning until the victims are condemned, so that each plan sees the earlier ones."""
-        self._dispatcher, tasks = dispatcher, dispatcher.tasks
+        self._dispatcher = dispatcher
+        tasks = dispatcher.tasks
         self._bind_check = BindCheck(reader, dispatcher, health, context.queue)
         self._limits = limits = EvictionLimits(config)
         self._departures = departures = Departures(reader, config.termination_timeout, timers, self._victim_left)
@@ -192,7 +193,8 @@ class DefaultPreemption(PostFilter):
 
     def _inherited(self, preemptor: Item | ReadyTree) -> Preemption | None:
         """Reconstruct a preemption of an earlier leader from nominations on candidates that items are leaving."""
-        state, priority = self._reader.state, subject_of(preemptor).priority
+        state = self._reader.state
+        priority = subject_of(preemptor).priority
         members = (state.items.get(item.uid) for item in pending_of(preemptor))
         placed = tuple(
             Placed(item, candidate.uid)
@@ -214,7 +216,8 @@ class DefaultPreemption(PostFilter):
 
     def _has_lower_priority(self, request: PostFilterRequest) -> bool:
         """Whether a victim may exist at all. Most failed attempts end here, without a search and without a message."""
-        state, priority = self._reader.state, subject_of(request.preemptor).priority
+        state = self._reader.state
+        priority = subject_of(request.preemptor).priority
         kinds = {item.kind for item in pending_of(request.preemptor)}
         kinds = {name for name in kinds if self._config.runs or not self._reader.kinds[name].writes.can_unassign}
         if any(kind in kinds and other < priority for kind, other in state.occupancy.priorities):
@@ -225,14 +228,16 @@ class DefaultPreemption(PostFilter):
         """Whether an item cannot be evicted: that was refused before, or it may be in an `all` unit that is unknown."""
         if self._evictor.is_protected(item.uid):
             return True
-        kind, name = POD_GROUP, item.group
+        kind = POD_GROUP
+        name = item.group
         for _ in range(MAX_DEPTH if name else 0):
             group = self._reader.state.groups.named(kind, item.namespace, name or "")
             if group is None:
                 return kind not in self._ingest.views or self._ingest.views[kind].absent is not None
             if is_unreadable(self._reader.state.related, group.source) and not group.all_together:
                 return True
-            kind, name = COMPOSITE_POD_GROUP, group.parent
+            kind = COMPOSITE_POD_GROUP
+            name = group.parent
             if not name:
                 break
         return False
@@ -242,7 +247,10 @@ class DefaultPreemption(PostFilter):
     async def _preempt(self, request: PostFilterRequest) -> _Ending | None:
         if not self._has_lower_priority(request):
             return None
-        preemptor, planner, profile, pause = request.preemptor, self._planner, request.profile, request.pause
+        preemptor = request.preemptor
+        planner = self._planner
+        profile = request.profile
+        pause = request.pause
         if self._reader.view_age() > MAX_VIEW_AGE_SECONDS:
             return _Ending("the view of the cluster is too old", WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS)
         if not all(map(planner.knows_budgets, {item.kind for item in pending_of(preemptor)})):
@@ -285,7 +293,8 @@ class DefaultPreemption(PostFilter):
         if plan.is_paused:
             self._telemetry.metrics.preemptions_limited["lost_place"].inc()
             return _Ending(plan.message, WaitReason.PREEMPTION_CONTESTED, RECHECK_SECONDS)
-        state, priority = self._reader.state, subject_of(request.preemptor).priority
+        state = self._reader.state
+        priority = subject_of(request.preemptor).priority
         may_change = self._config.hard_budgets or self._config.min_run_time or plan.reason is Obstacle.CONTESTED
         lacks_a_list = any(view.overdue for view in self._ingest.views.values())
         seconds = RECHECK_SECONDS if may_change or lacks_a_list else LATER_SECONDS
@@ -297,7 +306,8 @@ class DefaultPreemption(PostFilter):
         return _Ending(f"No preemption victims found for incoming {what}: {plan.message}", reason, seconds)
 
     def _limited(self, request: PostFilterRequest) -> _Ending | None:
-        uid, now = subject_of(request.preemptor).uid, self._reader.clock.monotonic()
+        uid = subject_of(request.preemptor).uid
+        now = self._reader.clock.monotonic()
         if uid in self.actuator.giving_way:
             text = "a higher priority has taken over its victims, and plans first"
             return _Ending(text, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, own=True)
@@ -312,13 +322,17 @@ class DefaultPreemption(PostFilter):
         return None
 
     def _start(self, request: PostFilterRequest, plan: Preemption, *, is_exact: bool) -> _Ending:
-        subject, state = subject_of(request.preemptor), self._reader.state
-        what, victims = subject.kind.lower(), f"preempting {len(plan.items)} victims"
+        subject = subject_of(request.preemptor)
+        state = self._reader.state
+        what = subject.kind.lower()
+        victims = f"preempting {len(plan.items)} victims"
         if isinstance(subject, Item):
-            place, related = state.candidates[plan.placed[0].candidate].name, None
+            place = state.candidates[plan.placed[0].candidate].name
+            related = None
             text = f"found a potential placement for {what} on node {place}, {victims}"
         else:
-            place, related = "cluster", ObjectRef(subject.kind, subject.namespace, subject.name, subject.uid)
+            place = "cluster"
+            related = ObjectRef(subject.kind, subject.namespace, subject.name, subject.uid)
             text = f"found a placement for podgroup, {victims}"
         message = request.message + _suffix(request, text)
         result = Result((), Diagnosis(0, 0, (), message), self._described(request, plan))

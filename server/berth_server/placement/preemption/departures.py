@@ -67,7 +67,8 @@ class Departures:
 
     def updated(self, change: Update) -> None:
         """Follow the items that start to terminate or free their capacity."""
-        before, after = change.before, change.after
+        before = change.before
+        after = change.after
         if after is not None and after.terminating and after.holds_capacity:
             if before is None or not before.terminating or before.gone_by != after.gone_by:
                 self.evicting.discard(after.uid)
@@ -108,7 +109,8 @@ class Departures:
 
     def spent(self) -> Mapping[tuple[str, int], int]:
         """Return the evictions that a budget's status may not show yet, by the budget's UID and current version."""
-        now, spent = self._reader.clock.monotonic(), Counter[tuple[str, int]]()
+        now = self._reader.clock.monotonic()
+        spent = Counter[tuple[str, int]]()
         self._charges = {charge: None for charge in self._charges if now < charge.evicted_at + BUDGET_MEMORY_SECONDS}
         for charge in self._charges:
             for key, (version, count) in charge.budgets.items():

@@ -126,7 +126,8 @@ class Evictor:
             cause = EvictionCause("Preempted with the other members of its group")
             eviction = Eviction({item.uid: item for item in unit.items}, writes, cause, BudgetCharge({}), is_unit=True)
             eviction.announced = {item.uid for item in unit.items if item.eviction_mark}
-            eviction.touched, eviction.is_committed = set(eviction.announced), unit.is_split
+            eviction.touched = set(eviction.announced)
+            eviction.is_committed = unit.is_split
             self._telemetry.log.warning(
                 "found an interrupted eviction of a group",
                 item=unit.items[0].title,

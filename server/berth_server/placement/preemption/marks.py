@@ -49,7 +49,8 @@ def interrupted(state: ClusterState, wall: int) -> Iterator[Interrupted]:
             by_group["" if group is None else group.uid].append(item)
     for uid, marked in by_group.items():
         mark = max(item.eviction_mark for item in marked)
-        group, (seconds, _, digest) = state.groups.get(uid), mark.partition("-")
+        group = state.groups.get(uid)
+        (seconds, _, digest) = mark.partition("-")
         if group is None or abs(wall // SECOND - int(seconds)) > LIFETIME_SECONDS:
             yield Interrupted(marked, mark, is_split=False)
             continue

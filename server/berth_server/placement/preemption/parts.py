@@ -41,5 +41,6 @@ class PreemptionParts:
             self.post_filter.actuator.end(ongoing, why, result)
 
     def _in_flight(self) -> InFlight:
-        flight, reservations = self.post_filter.in_flight() if self.post_filter else InFlight(), self._reservations
+        flight = self.post_filter.in_flight() if self.post_filter else InFlight()
+        reservations = self._reservations
         return replace(flight, pre_binding=reservations.pre_binding(), revocable=reservations.of_callers())

@@ -241,7 +241,8 @@ class PreemptionPlanner:
 
     async def _context(self, request: _Request, departed: Departed) -> PlacementContext:
         """Return a context whose trial has the members that need no preemption."""
-        reader, trial = self.reader, Trial(self.reader.state, departed=departed)
+        reader = self.reader
+        trial = Trial(self.reader.state, departed=departed)
         for members in chunks(request.fitting):
             await request.pause()
             for member in members:
@@ -268,8 +269,12 @@ class PreemptionPlanner:
         return max(map(self._seconds_to_go, items), default=0)
 
     def _rules(self, request: _Request, limits: _Limits) -> VictimRules:
-        kinds, config, flight = self.reader.kinds, self.config, self.in_flight()
-        state, now, priority = self.reader.state, self._now(), request.priority
+        kinds = self.reader.kinds
+        config = self.config
+        flight = self.in_flight()
+        state = self.reader.state
+        now = self._now()
+        priority = request.priority
         # A kubelet grants a resize without regard to reservations.
         revocable = flight.revocable if request.resizing is None else {}
         yielding = {uid for uid in flight.pre_binding if state.groups.priority_of(state.items[uid]) < priority}

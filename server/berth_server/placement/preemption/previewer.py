@@ -68,8 +68,10 @@ class Previewer:
         return _with_caveats(await self._of_tree(ready, title), draft.caveats())
 
     async def _of_item(self, item: Item) -> PreviewResult:
-        reader, profile = self._reader, self._read.profile
-        result, item = self._result(item.title, item.priority), replace(item, uid=item.uid or _NEW)
+        reader = self._reader
+        profile = self._read.profile
+        result = self._result(item.title, item.priority)
+        item = replace(item, uid=item.uid or _NEW)
         evaluation = Evaluation(reader, reader.new_cycle(item, profile), engine=reader.engine(profile, item.kind))
         if obstacle := evaluation.obstacle():
             return _unevaluated(result, obstacle)
@@ -93,7 +95,8 @@ class Previewer:
             return _unevaluated(result, Verdict(VerdictCode.PLACED, ASSIGNED, f"{title} is already scheduled."))
         if verdict.is_negative and verdict.code is not VerdictCode.UNSCHEDULABLE:
             return _unevaluated(result, verdict)
-        members, plan = [item for leaf in leaves(ready.tree) for item in leaf.pending], None
+        members = [item for leaf in leaves(ready.tree) for item in leaf.pending]
+        plan = None
         if len(outcome.placed) < len(members):
             plan = await self._planner.for_tree(ready, profile=self._read.profile, pause=self._steps, after=outcome)
         if verdict.is_negative and isinstance(plan, Preemption):
@@ -111,7 +114,8 @@ class Previewer:
         plan: Preemption | NoPreemption | None,
     ) -> PreviewResult:
         """Describe the members that fit now, together with the preemption for the others."""
-        reader, summary = self._reader, EvictionSummary()
+        reader = self._reader
+        summary = EvictionSummary()
         placed = [*fitting, *(plan.placed if isinstance(plan, Preemption) else ())]
         placements = [
             PreemptorPlacement(member.item.kind, member.item.namespace, member.item.name, candidate.name)

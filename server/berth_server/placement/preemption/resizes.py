@@ -50,7 +50,8 @@ class Resizes:
 
     def updated(self, change: Update) -> None:
         """Follow the items whose resize is deferred."""
-        before, after = change.before, change.after
+        before = change.before
+        after = change.after
         if after is not None and after.resizing_from is not None:
             if after.uid not in self._due and self._reader.kind(after).eligibility.is_ours(after):
                 self._due.set(after.uid, self._reader.clock.monotonic())

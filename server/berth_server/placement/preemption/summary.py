@@ -50,7 +50,8 @@ class EvictionSummary:
             for use in self._budgets.values()
             if use.broken
         )
-        victims, awaited = sorted(self._victims, key=_by_name), sorted(self._awaited, key=_by_name)
+        victims = sorted(self._victims, key=_by_name)
+        awaited = sorted(self._awaited, key=_by_name)
         evictions = Evictions(victims, len(victims), awaited, len(awaited), broken, len(broken), self._violations)
         waits = awaited or self._awaits_release
         outcome = PreviewOutcome.EVICTS if victims else PreviewOutcome.WAITS if waits else result.outcome
@@ -78,7 +79,8 @@ class EvictionSummary:
 
 
 def _victim(state: ClusterState, item: Item, unit: str) -> Victim:
-    priority, owner = state.groups.priority_of(item), controller_name(item) if item.owners else ""
+    priority = state.groups.priority_of(item)
+    owner = controller_name(item) if item.owners else ""
     return Victim(item.namespace, item.name, item.kind, item.uid, item.assigned_name, priority, unit, owner)
 
 

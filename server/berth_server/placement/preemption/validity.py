@@ -122,7 +122,8 @@ class Validator(Frozen):
         waiting = [
             member for member in plan.placed if seat_of(state, state.items.get(member.item.uid, member.item)) is None
         ]
-        gone, victims = self.gone(preemptor, plan), {item.uid for item in plan.items}
+        gone = self.gone(preemptor, plan)
+        victims = {item.uid for item in plan.items}
         victims.update(held.item.uid for held in self.revoked(plan))
         if (
             victims
@@ -155,7 +156,8 @@ class Validator(Frozen):
 
         The members are checked together, because the first ones may fit while the last one still waits.
         """
-        waiting, gone = self._still_waiting(plan), self.gone(preemptor, plan) - self.departures.stuck
+        waiting = self._still_waiting(plan)
+        gone = self.gone(preemptor, plan) - self.departures.stuck
         if not await misfit(self.reader, profile, waiting, gone, pause):
             return False
         return not await misfit(self.reader, profile, waiting, gone, pause, is_patient=True)

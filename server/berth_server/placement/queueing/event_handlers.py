@@ -66,7 +66,8 @@ class EventHandlers:
 
     def updated(self, change: Update) -> None:
         """Apply an update of the state to the reservations and the queue."""
-        before, after = change.before, change.after
+        before = change.before
+        after = change.after
         one = after or before
         held = None if one is None else self._reader.state.reserved.get(one.uid)
         if after is not None:

@@ -116,7 +116,8 @@ class GroupKeys:
                 self._time_delay(item, waits=waits)
         if before is not None and after is not None and after.group:
             self._note_release(before, after)
-        was, now = self._relevant_fields(before, held), self._relevant_fields(after, None)
+        was = self._relevant_fields(before, held)
+        now = self._relevant_fields(after, None)
         if was != now or was_delayed:
             for item in (before, after):
                 if item is not None and item.group:
@@ -135,7 +136,8 @@ class GroupKeys:
     def group_changed(self, uid: str, *, by_job: bool = False) -> list[Item]:
         """Handle an added, updated or deleted group. Return the members that now belong under a different key."""
         groups = self._reader.state.groups
-        before, after = self._seen.pop(uid, None), groups.get(uid)
+        before = self._seen.pop(uid, None)
+        after = groups.get(uid)
         if after is not None:
             self._seen[uid] = after
         else:
@@ -230,7 +232,8 @@ class GroupKeys:
                 self._touch(leaf)
 
     def _leaving_now(self, uid: str) -> frozenset[str]:
-        state, top = self._reader.state, self._reader.state.groups.get(uid)
+        state = self._reader.state
+        top = self._reader.state.groups.get(uid)
         uids: list[str] = []
         if top is None:
             return frozenset()
@@ -241,7 +244,8 @@ class GroupKeys:
         return frozenset(uids)
 
     def _update_keys(self, now: float) -> None:
-        changed, self._changed = self._changed, {}
+        changed = self._changed
+        self._changed = {}
         tops: dict[str, None] = {}
         for uid in changed:
             tops[self._top.pop(uid, "")] = None
@@ -270,7 +274,8 @@ class GroupKeys:
 
     def key(self, uid: str) -> QueueKey | None:
         """Return the current queue key of a tree, or None if it has no member to place now."""
-        top, waiting = self._reader.state.groups.get(uid), self.waiting(uid)
+        top = self._reader.state.groups.get(uid)
+        waiting = self.waiting(uid)
         waiting = [item for item in waiting if item.uid not in self._delays]
         if top is None or not waiting:
             return None
@@ -288,7 +293,8 @@ class GroupKeys:
 
         Trees with equal signatures get the same verdict, so the queue tries one on behalf of all. Raises PluginError.
         """
-        top, waiting = self._reader.state.groups.get(uid), self.waiting(uid)
+        top = self._reader.state.groups.get(uid)
+        waiting = self.waiting(uid)
         if top is None or fault_of(self._reader.state, top) or any(item.uid in self._delays for item in waiting):
             return None
         is_left = caller_wait(self._reader, [*below(self._reader.state, top), *waiting])
@@ -312,8 +318,10 @@ class GroupKeys:
                 return
 
     def _update_key(self, uid: str, now: float) -> None:
-        queue, top = self._queue, self._reader.state.groups.get(uid)
-        why, key = None if top is None else self._held(top), self._incomplete.pop(uid, None)
+        queue = self._queue
+        top = self._reader.state.groups.get(uid)
+        why = None if top is None else self._held(top)
+        key = self._incomplete.pop(uid, None)
         self.report_later(uid)
         self._leaving.pop(uid, None)
         if top is None:

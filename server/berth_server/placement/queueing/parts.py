@@ -25,8 +25,11 @@ class QueueingParts:
 
     def __init__(self, context: ContextParts, dispatcher: Dispatcher, reporter: Reporter, health: BindHealth) -> None:
         self._reader = reader = context.reader
-        reservations, attempts, queue = context.reservations, context.attempts, context.queue
-        ingest, telemetry = context.ingest, context.telemetry
+        reservations = context.reservations
+        attempts = context.attempts
+        queue = context.queue
+        ingest = context.ingest
+        telemetry = context.telemetry
 
         def report(uid: str, reason: str, message: str) -> None:
             reporter.group_waits(uid, message, reason=reason)

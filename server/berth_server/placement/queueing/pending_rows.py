@@ -13,9 +13,11 @@ from berth_server.queue.wait import WaitReason
 
 def shown_row(reader: Reader, row: PendingRow) -> results.PendingItem:
     """Return a queue row as a PendingItem, with its remaining backoff as of now."""
-    uid, clock = row.key.uid, reader.clock
+    uid = row.key.uid
+    clock = reader.clock
     item = reader.state.groups.by_uid(uid) if row.key.is_group else reader.state.items[uid]
-    now, wall = clock.monotonic(), clock.wall()
+    now = clock.monotonic()
+    wall = clock.wall()
 
     def moment(at: float | None) -> datetime | None:
         return None if at is None else instant(wall + round(max(at - now, 0.0) * SECOND))

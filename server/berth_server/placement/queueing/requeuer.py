@@ -96,7 +96,8 @@ class Requeuer:
         if key is not None:
             # The tree's rank depends on which members are bound.
             self._queue.rekey(key, self._reader.clock.monotonic())
-        outcome, members = attempt.result.outcome, attempt.parts.values()
+        outcome = attempt.result.outcome
+        members = attempt.parts.values()
         if isinstance(outcome, Wait):
             has_nothing_left = key is None and outcome.reason is WaitReason.RESERVED_FOR_OTHER
             return None if has_nothing_left else outcome
@@ -179,7 +180,8 @@ class Requeuer:
 
     def _report(self, attempt: Attempt, wait: Wait) -> None:
         """Report in the items' status why they are pending."""
-        result, item = attempt.result, self._reader.state.items.get(attempt.uid)
+        result = attempt.result
+        item = self._reader.state.items.get(attempt.uid)
         if is_left_to_caller(wait):
             # Its status has the result of the caller's Plan. But no attempt would end a nomination that it still has.
             for left in [item] if item else self._groups.waiting(attempt.uid):

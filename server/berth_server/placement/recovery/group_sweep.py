@@ -38,7 +38,8 @@ class GroupSweeper:
             self._left = sorted(
                 (group for group in self._reader.state.groups if waits(group.uid)), key=lambda group: group.arrival
             )
-        looked, self._left = self._left[:TREES_A_SWEEP], self._left[TREES_A_SWEEP:]
+        looked = self._left[:TREES_A_SWEEP]
+        self._left = self._left[TREES_A_SWEEP:]
         rescued = 0
         for root in looked:
             await asyncio.sleep(0)

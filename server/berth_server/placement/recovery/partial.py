@@ -58,7 +58,8 @@ class PartialGroups:
         """Update the set of partly bound groups, and unassign at most one that has exceeded the timeout."""
         now = self._reader.clock.monotonic()
         self._groups.flush()  # brings `news` up to date
-        looked, self._groups.news = {*self._since, *self._groups.news}, set()
+        looked = {*self._since, *self._groups.news}
+        self._groups.news = set()
         below = [uid for uid in looked if self._rank(uid) is not Rank.FRESH]
         self._since = {uid: self._since.get(uid, now) for uid in below}
         unstarted = [uid for uid in below if self._rank(uid) is Rank.PARTLY_BOUND]
@@ -84,7 +85,8 @@ class PartialGroups:
             message = f"{group.title} was below its minimum for {self._timeout:.0f} s"
             returned = 0
             while left and self._rank(group.uid) is Rank.PARTLY_BOUND:
-                some, left = left[:AT_ONCE], left[AT_ONCE:]
+                some = left[:AT_ONCE]
+                left = left[AT_ONCE:]
                 returned += sum(await asyncio.gather(*(self._unassign(item, message) for item in some)))
             if returned:
                 note = f"unassigned {returned} members that had not started"

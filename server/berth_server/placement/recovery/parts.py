@@ -18,7 +18,8 @@ class RecoveryParts:
     def __init__(
         self, context: ContextParts, writes: WriteParts, cycle: CycleParts, groups: GroupParts, keys: GroupKeys
     ) -> None:
-        reader, telemetry = context.reader, context.telemetry
+        reader = context.reader
+        telemetry = context.telemetry
         self.sweeper = Sweeper(reader, context.queue, telemetry, cycle.warm_ups)
         self.group_sweeper = GroupSweeper(reader, context.queue, telemetry, keys, groups.placer.would_fit)
         self.conflicts = ConflictReporter(reader, telemetry)

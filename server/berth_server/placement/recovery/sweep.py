@@ -39,7 +39,8 @@ class Sweeper:
         """Check the next batch of keys, activate those that would fit, and return their number."""
         if not self._left:
             self._left = self._queue.unschedulable()
-        looked, self._left = self._left[: self._keys], self._left[self._keys :]
+        looked = self._left[: self._keys]
+        self._left = self._left[self._keys :]
         rescued = 0
         async for uid in ShortSteps(self._reader.clock).each(looked):
             item = self._reader.state.items.get(uid)

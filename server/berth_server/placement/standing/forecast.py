@@ -82,7 +82,8 @@ class Forecast:
         gone: list[str] = []
         for key, ends in self._pools.items():
             await pause()
-            left, ended = ends.used.T.copy(), ends.seconds <= seconds
+            left = ends.used.T.copy()
+            ended = ends.seconds <= seconds
             if key in blockers:
                 gone += [ends.items[position].uid for position in blockers[key][ended[blockers[key]]].tolist()]
                 ended[blockers[key]] = False  # their removal frees their capacity
@@ -95,9 +96,14 @@ class Forecast:
         return trial
 
     async def _read(self, columns: Columns, now: int, pause: Pause) -> _Ends:
-        ledger, items, used = self._state.occupancy.ledger, self._state.items, columns.used.copy()
+        ledger = self._state.occupancy.ledger
+        items = self._state.items
+        used = columns.used.copy()
         shapes: dict[Requests, int] = {}
-        ending, rows, of_item, seconds = [], [], [], []
+        ending = []
+        rows = []
+        of_item = []
+        seconds = []
         for row, candidate in enumerate(columns.uids):
             await pause()
             used[:, row] = columns.used[:, row]
@@ -171,13 +177,17 @@ async def prospect(
     The share is that of the scarcest resource. `blocks` is given if the owner waits for more than capacity. Then the
     start is unknown, and each blocker on those candidates adds to the share. Raises OutdatedError.
     """
-    ledger, wait, needed, missing = state.occupancy.ledger, 0.0, Counter[str](), Counter[str]()
+    ledger = state.occupancy.ledger
+    wait = 0.0
+    needed = Counter[str]()
+    missing = Counter[str]()
     blockers = 0
     for uid, requests in kept.items():
         await pause()
         if uid not in state.candidates:
             raise OutdatedError
-        capacity, use = state.candidates[uid].capacity or {}, ledger.use(uid)
+        capacity = state.candidates[uid].capacity or {}
+        use = ledger.use(uid)
         lack = {name: amount - capacity.get(name, 0) + use.get(name, 0) for name, amount in requests}
         needed.update(dict(requests))
         missing.update({name: min(max(lack[name], 0), amount) for name, amount in requests})
@@ -187,7 +197,8 @@ async def prospect(
         for seconds, other in sorted((declared_end(item, now), item.uid) for item in placed):
             if max(lack.values(), default=0) <= 0:
                 break
-            wait, freed = max(wait, seconds), dict(ledger.own(uid, other))
+            wait = max(wait, seconds)
+            freed = dict(ledger.own(uid, other))
             lack = {name: amount - freed.get(name, 0) for name, amount in lack.items()}
         if max(lack.values(), default=0) > 0:
             wait = inf

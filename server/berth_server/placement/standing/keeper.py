@@ -112,8 +112,12 @@ class StandingKeeper:
 
     def __init__(self, context: ContextParts, health: BindHealth) -> None:
         self._health = health
-        self._reader, self._state, self._trees = context.reader, context.state, Trees(context.reader)
-        self._queue, self._ingest, self._telemetry = context.queue, context.ingest, context.telemetry
+        self._reader = context.reader
+        self._state = context.state
+        self._trees = Trees(context.reader)
+        self._queue = context.queue
+        self._ingest = context.ingest
+        self._telemetry = context.telemetry
         self._progress: dict[str, _Progress] = {}
         self._hopeless: dict[str, float] = {}
         """The keys that are passed over, with the time until which they are."""
@@ -159,7 +163,8 @@ class StandingKeeper:
 
     def _forget_past(self, config: QueueConfig) -> None:
         """Account for the reservations that the state has ended, and drop what has expired."""
-        state, now = self._state, self._reader.clock.monotonic()
+        state = self._state
+        now = self._reader.clock.monotonic()
         for uid in [uid for uid in self._progress if state.holds.standing(uid) is None]:
             progress = self._progress.pop(uid)
             members = filter(None, (state.items.get(member.item.uid) for _, member in progress.plan.placed))
@@ -174,7 +179,8 @@ class StandingKeeper:
 
     async def _maintain(self, standing: Standing, check: _Check) -> bool:
         """Update or end a reservation. Return whether it was given up."""
-        progress, now = self._progress[standing.uid], self._reader.clock.monotonic()
+        progress = self._progress[standing.uid]
+        now = self._reader.clock.monotonic()
         if not check.autoscaled.isdisjoint(standing.kept):
             self._end(standing, "ended")
             return False
@@ -198,8 +204,10 @@ class StandingKeeper:
 
     def _time_in_vain(self, standing: Standing, wait: float, missing: float) -> float:
         """Note a reservation's progress. Return the longest that one of its candidates has been kept without any."""
-        progress, now = self._progress[standing.uid], self._reader.clock.monotonic()
-        since, progress.counted_until = progress.counted_until, now
+        progress = self._progress[standing.uid]
+        now = self._reader.clock.monotonic()
+        since = progress.counted_until
+        progress.counted_until = now
         progress.promised = min(progress.promised, now + wait)
         if missing < progress.least_missing or since < progress.promised < inf:
             self._patience.renew(standing.kept, standing.priority)
@@ -209,7 +217,8 @@ class StandingKeeper:
 
     async def _review(self, standing: Standing, check: _Check) -> Standing | None:
         """Return the reservation, moved if another place is better or it is no longer valid; None if it must end."""
-        progress, key = self._progress[standing.uid], self._queue.key(standing.uid)
+        progress = self._progress[standing.uid]
+        key = self._queue.key(standing.uid)
         owner = None if key is None else await self._owner(self._in_turn(key), check.pause)
         if owner is None:
             return None
@@ -223,7 +232,8 @@ class StandingKeeper:
         if valid and not _is_better(there, await self._prospect(standing, valid, check)):
             return replace(standing, members=new.members, order=new.order)
         if self._state.holds.standing(standing.uid) is not None:
-            progress.plan, progress.promised = plan, inf
+            progress.plan = plan
+            progress.promised = inf
             progress.counted_until = self._reader.clock.monotonic()
             self._count("moved")
             self._publish(new, *there)  # at once, so that the state never differs from the plan
@@ -304,7 +314,8 @@ class StandingKeeper:
 
     async def _soonest(self, owner: _Owner, check: _Check) -> _Plan | None:
         """Return the placement that the forecast allows first, or None if the owner never fits on open candidates."""
-        forecast, pause = check.forecast, check.pause
+        forecast = check.forecast
+        pause = check.pause
         await forecast.add({item.pool for item in owner.members}, self._reader.clock.wall(), pause)
         closed = self._patience.closed(owner.key.priority, check.config.give_up_after) | check.autoscaled
         blocks = await self._blocks(owner, pause)
@@ -315,7 +326,8 @@ class StandingKeeper:
         if not best.placed:
             return None
         times = [-1.0, *forecast.times()]
-        low, high = 0, len(times) - 1
+        low = 0
+        high = len(times) - 1
         for _ in range(_BISECTIONS):
             if low == high:
                 break
@@ -366,7 +378,8 @@ class StandingKeeper:
 
     def _publish(self, standing: Standing, wait: float, missing: float) -> None:
         """Store a reservation with the expected start that follows from its `prospect`."""
-        now, wall = self._reader.clock.monotonic(), self._reader.clock.wall()
+        now = self._reader.clock.monotonic()
+        wall = self._reader.clock.wall()
         start, window = (None, 0.0) if wait == inf else (wall + round(wait * SECOND), max(wait - PERIOD_SECONDS, 0.0))
         standing = replace(standing, expected_start=start, window=window)
         if standing != self._state.holds.standing(standing.uid):
@@ -404,8 +417,10 @@ def _standing(owner: _Owner, plan: _Plan, created_at: int) -> Standing:
     for _, placed in plan.placed:
         sums.setdefault(placed.candidate, Counter()).update(dict(placed.item.requests))
     kept = {uid: tuple(sorted(amounts.items())) for uid, amounts in sums.items()}
-    key, subject = owner.key, owner.subject
-    pools, members = sorted({item.pool for item in owner.members}), frozenset(item.uid for item in owner.members)
+    key = owner.key
+    subject = owner.subject
+    pools = sorted({item.pool for item in owner.members})
+    members = frozenset(item.uid for item in owner.members)
     return Standing(
         key.uid,
         subject.kind,

@@ -87,7 +87,8 @@ class GroupReporter:
         for item in (change.before, change.after):
             if item is not None and item.group:
                 self._look_above(groups.named(POD_GROUP, item.namespace, item.group))
-        before, after = change.before, change.after
+        before = change.before
+        after = change.after
         if before is not None and before.group and has_succeeded(before) and (after is None or after.terminating):
             self._remember(before)
 

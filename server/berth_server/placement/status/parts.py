@@ -14,7 +14,9 @@ class StatusParts:
     """They decide what is written, and the reconciler sends it."""
 
     def __init__(self, context: ContextParts, reconciler: Reconciler, members: Callable[[str], Iterable[Item]]) -> None:
-        reader, ingest, telemetry = context.reader, context.ingest, context.telemetry
+        reader = context.reader
+        ingest = context.ingest
+        telemetry = context.telemetry
         self.reporter = Reporter(
             reader, ingest, context.reservations, context.queue, reconciler, telemetry, members=members
         )

@@ -247,7 +247,8 @@ class Reporter:
         self._reconciler.reconcile((_WHAT, item.uid), partial(self._desired, item.uid), lane, delay)
 
     def _desired(self, uid: str) -> WriteRequest[int | None] | None:
-        item, waiting = self._reader.state.items.get(uid), self._wanted.get(uid)
+        item = self._reader.state.items.get(uid)
+        waiting = self._wanted.get(uid)
         if item is None or waiting is None or not self._is_true(item, waiting) or not self._is_news(item, waiting):
             return None
         if not waiting.is_owed:  # the message that follows a nomination must not wait for it

@@ -46,17 +46,20 @@ class VolcanoPhases:
 
     def check(self) -> None:
         """Start the writes that are due."""
-        followed, now = self._reader.kinds.followed.get(VolcanoGroup.kind), self._reader.clock.monotonic()
+        followed = self._reader.kinds.followed.get(VolcanoGroup.kind)
+        now = self._reader.clock.monotonic()
         if followed is None or not followed.writes or not self._reader.replica.leader:
             return
-        related, names = self._reader.state.related, self._ingest.views[followed.kind].held
+        related = self._reader.state.related
+        names = self._ingest.views[followed.kind].held
         groups = [group for name in names if (group := stored_group(related, VOLCANO, *name))]
         pending = [group for group in groups if group.value.phase in ("", "Pending")]
         self._since = {group.uid: self._since.get(group.uid, now) for group in pending}
         self._decided &= {group.uid for group in groups}
         undecided = [group for group in pending if group.uid not in self._decided]
         if undecided and self._has_scheduler():
-            self._since, undecided = {}, []
+            self._since = {}
+            undecided = []
         due = [group for group in undecided if self._is_ours(group)]
         if len(due) < len(undecided) and not self._has_traces(groups):
             old = [group for group in undecided if now >= self._since[group.uid] + UNCLAIMED_SECONDS]

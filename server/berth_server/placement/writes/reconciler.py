@@ -89,7 +89,8 @@ class Reconciler(Timed):
             self._work.pop(key).desired = _nothing  # its task will find nothing to do
         while (work := self._work.setdefault(key, _Work(desired, Lane.EVICT))).sending is not None:
             await asyncio.wait([work.sending])
-        work.desired, work.due = desired, inf
+        work.desired = desired
+        work.due = inf
         self._leave_line(key)
         work.sending = self._start(key, work, Lane.EVICT)
         return await work.sending
@@ -101,7 +102,8 @@ class Reconciler(Timed):
     def forget(self, key: Key) -> None:
         """Stop reconciling a key. A write in flight goes on."""
         if work := self._work.get(key):
-            work.desired, work.due = _nothing, inf
+            work.desired = _nothing
+            work.due = inf
             self._line_up(key, work)
 
     def stop(self) -> None:
@@ -147,7 +149,8 @@ class Reconciler(Timed):
             return
         now = self._clock.monotonic()
         if now >= self._second_ends:
-            self._second_ends, self._messages = now + 1, 0
+            self._second_ends = now + 1
+            self._messages = 0
         self._messages += 1
 
     def _line_up(self, key: Key, work: _Work) -> None:
@@ -190,10 +193,12 @@ class Reconciler(Timed):
             self._back_off(work, error)
             return False
         else:
-            work.failures, work.backoff_until = 0, -inf
+            work.failures = 0
+            work.backoff_until = -inf
             return True
         finally:
-            work.sending, work.awaits_slot = None, False
+            work.sending = None
+            work.awaits_slot = False
             self._line_up(key, work)
 
     def _back_off(self, work: _Work, error: KubeError) -> None:

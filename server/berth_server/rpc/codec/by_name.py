@@ -50,7 +50,8 @@ class MessageEncoder:
 
         A text that the value shares among thousands of parts is copied for each, so the size is checked on the way.
         """
-        message, size = message_type(), 0
+        message = message_type()
+        size = 0
         for part in self._fill(message, value):
             size += part.ByteSize()
             if size > MAX_RESPONSE_BYTES:
@@ -88,7 +89,8 @@ class MessageEncoder:
         return attrgetter(source) if isinstance(source, str) else source
 
     def _writer(self, field: FieldDescriptor) -> _Writer:
-        name, inner = field.name, field.message_type
+        name = field.name
+        inner = field.message_type
         if inner is None:
             convert = _converter(field)
             if field.is_repeated:

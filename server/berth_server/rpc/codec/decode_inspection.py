@@ -21,7 +21,8 @@ ListRequest = (
 )
 _FIELD: Final = "label_selector"
 _MAX_LENGTH: Final = 1024
-_KEY, _VALUE = r"[\w./-]++", r"\s*+[\w.-]*+\s*+"
+_KEY = r"[\w./-]++"
+_VALUE = r"\s*+[\w.-]*+\s*+"
 _REQUIREMENT: Final = re.compile(
     rf"!\s*(?P<absent>{_KEY})|(?P<key>{_KEY})"
     rf"(?:\s*(?P<sign>==?|!=)(?P<value>{_VALUE})|\s+(?P<word>in|notin)\s*\((?P<values>{_VALUE}(?:,{_VALUE})*)\))?",

@@ -79,7 +79,8 @@ def bind_response(answer: results.BindResult) -> placement_pb.BindResponse:
 
 def put_bind(response: placement_pb.BindResponse, answer: results.BindResult) -> None:
     """Fill a BindResponse."""
-    response.outcome, response.resource_version = _OUTCOME[answer.outcome.name], str(answer.version)
+    response.outcome = _OUTCOME[answer.outcome.name]
+    response.resource_version = str(answer.version)
     put_candidate(response.candidate, answer.candidate)
 
 
@@ -146,7 +147,8 @@ def put_verdict(into: pb.Verdict, verdict: Verdict) -> None:
     """Fill a verdict."""
     into.code = _VERDICT[verdict.code.name]
     if verdict.reason:
-        into.reason, into.message = verdict.reason, verdict.message
+        into.reason = verdict.reason
+        into.message = verdict.message
     for invalid in verdict.invalid_fields:
         into.invalid_fields.add(item=invalid.item, field=invalid.field, problem=invalid.problem)
 
@@ -201,7 +203,9 @@ def _add_scored(add: Callable[..., pb.ScoredCandidate], rows: Iterable[results.S
 
 def put_rejection(into: pb.Rejection, rejection: results.Rejection) -> None:
     """Fill one filter's rejection of one candidate."""
-    into.plugin, into.reason, into.detail = rejection.plugin, rejection.reason, rejection.detail
+    into.plugin = rejection.plugin
+    into.reason = rejection.reason
+    into.detail = rejection.detail
     for lack in rejection.lacks:
         into.lacks.add(resource=lack.resource, needs=lack.needs, free=lack.free)
 

@@ -42,9 +42,14 @@ def decisions_responses(answer: DecisionsResult) -> Iterator[pb.WatchDecisionsRe
 
 
 def _put_decision(into: pb.Decision, decision: Decision, namespace: str) -> None:
-    into.id, into.generation, into.kind = decision.id, decision.generation, decision.kind
-    into.key.namespace, into.key.name, into.key.uid = decision.namespace, decision.name, decision.uid
-    into.owner, into.profile = decision.owner, decision.profile
+    into.id = decision.id
+    into.generation = decision.generation
+    into.kind = decision.kind
+    into.key.namespace = decision.namespace
+    into.key.name = decision.name
+    into.key.uid = decision.uid
+    into.owner = decision.owner
+    into.profile = decision.profile
     put_instant(into.decided_at, instant(decision.wall))
     result = decision.result
     into.outcome = pb.DECISION_OUTCOME_RESERVED if result.placements else pb.DECISION_OUTCOME_UNSCHEDULABLE
@@ -52,7 +57,8 @@ def _put_decision(into: pb.Decision, decision: Decision, namespace: str) -> None
     for placement in result.placements:
         _put_placement(into.placements.add(), placement)
     if (preemption := result.preemption) is not None:
-        into.outcome, into.victim_count = pb.DECISION_OUTCOME_PREEMPTING, len(preemption.victims)
+        into.outcome = pb.DECISION_OUTCOME_PREEMPTING
+        into.victim_count = len(preemption.victims)
         for placement in preemption.nominations:
             _put_placement(into.nominations.add(), placement)
         for victim in preemption.victims:
@@ -67,5 +73,8 @@ def _put_decision(into: pb.Decision, decision: Decision, namespace: str) -> None
 
 
 def _put_placement(into: pb.DecidedPlacement, placement: Placement) -> None:
-    into.kind, into.name, into.uid = placement.kind, placement.name, placement.uid
-    into.candidate.name, into.candidate.uid = placement.candidate, placement.candidate_uid
+    into.kind = placement.kind
+    into.name = placement.name
+    into.uid = placement.uid
+    into.candidate.name = placement.candidate
+    into.candidate.uid = placement.candidate_uid

@@ -82,7 +82,8 @@ def _objects(given: pb.InlineObject, path: str, check: Violations) -> list[Inlin
 def of_template(owner: JSON, count: int, field: str, check: Violations) -> list[InlineObject]:
     """Return the Pods that a controller would create. For a Job with `spec.scheduling`, also return its PodGroup."""
     *to_spec, _ = TEMPLATES[owner["kind"]][1]
-    spec, path = at(owner, *to_spec), ".".join((field, *to_spec))
+    spec = at(owner, *to_spec)
+    path = ".".join((field, *to_spec))
     if owner["kind"] not in _JOBS:
         copies = count or _number(spec, "replicas", 1, path, check)
         return [InlineObject(field, as_item(owner, field, check), copies)]

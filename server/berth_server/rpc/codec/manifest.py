@@ -120,7 +120,8 @@ class _Converter:
     def members(self, struct: Struct, path: _Path) -> dict[str, Any]:
         fields = struct.fields
         self._count(len(fields), path)
-        members, long_members = {}, []
+        members = {}
+        long_members = []
         for key in fields:
             value = fields[key]
             text = value.string_value  # most values are strings, and asking for the kind first would double their cost

@@ -73,4 +73,6 @@ def _put_item(into: pb.PoppedItem, item: ExistingItem, *, is_group: bool) -> Non
         key = into.pod_group if item.kind == POD_GROUP else into.composite_pod_group
     else:
         key = into.item.pod if item.kind == POD else into.item.run
-    key.namespace, key.name, key.uid = item.namespace, item.name, item.uid
+    key.namespace = item.namespace
+    key.name = item.name
+    key.uid = item.uid

@@ -23,7 +23,8 @@ MAX_SHARED: Final = 64
 
 async def related_objects(given: Sequence[Struct], check: Violations, pause: ShortSteps) -> list[HypotheticalItem]:
     """Decode the objects. Raises PlacementError INVALID_FIELD at the first one that is past a limit."""
-    objects, affinities = [], set[bytes]()
+    objects = []
+    affinities = set[bytes]()
     devices = shared = 0
     async for index, manifest in pause.each(enumerate(given)):
         field = f"objects[{index}]"

@@ -98,9 +98,11 @@ def _check_counts(request: pb.SimulateRequest, check: Violations) -> None:
 async def _step(step: pb.SimulationStep, field: str, check: Violations, pause: ShortSteps, *, updates: bool) -> Step:
     if not 0 <= step.count <= MAX_PLACED or (step.count and step.fill):
         check.add(f"{field}.count", f"must be 0 to {MAX_PLACED}, and 0 with fill")
-    which, replicas = step.WhichOneof("what") or "item", None
+    which = step.WhichOneof("what") or "item"
+    replicas = None
     what: ItemRef | GroupRef | InlineGroup
-    update, autoscaled = None, step.autoscaled
+    update = None
+    autoscaled = step.autoscaled
     if which in _GROUPS:
         what = parts.group_ref(_GROUPS[which], getattr(step, which), f"{field}.{which}", check)
     elif which == "inline_group":

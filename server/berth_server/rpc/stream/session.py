@@ -89,7 +89,8 @@ class StreamSession:
                 await self._news.wait()
                 self._news.clear()
                 if self._ready:
-                    calls, self._ready = self._ready, []
+                    calls = self._ready
+                    self._ready = []
                     yield await self._encode(calls)
                     self._in_progress -= len(calls)
                     self._room.set()
@@ -126,14 +127,16 @@ class StreamSession:
         self._rules.pace.charge(self._identity, message.ByteSize(), paid=count * PACE_SHARE)
 
     async def _decode(self, messages: Sequence[pb.DriveCall]) -> list[Call]:
-        calls, pause = self._arrived(messages), ShortSteps(self._clock)
+        calls = self._arrived(messages)
+        pause = ShortSteps(self._clock)
         for call in calls:
             await pause()
             call.decode(self._verbs)
         return calls
 
     def _arrived(self, messages: Sequence[pb.DriveCall]) -> list[Call]:
-        now, timeout = self._clock.monotonic(), self._rules.deadlines.default
+        now = self._clock.monotonic()
+        timeout = self._rules.deadlines.default
         return [Call(message, now, timeout) for message in messages]
 
     def _refuse(self, messages: Sequence[pb.DriveCall]) -> None:
@@ -202,7 +205,8 @@ class StreamSession:
         self._news.set()
 
     async def _encode(self, calls: Sequence[Call]) -> pb.DriveResponse:
-        response, pause = pb.DriveResponse(), ShortSteps(self._clock)
+        response = pb.DriveResponse()
+        pause = ShortSteps(self._clock)
         for call in calls:
             await pause()
             code = call.encode(self._verbs, response.answers.add())

@@ -59,7 +59,8 @@ def of_controller(rehearsal: Rehearsal, owner: Participant) -> StepForecast:
 
 def of_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
     """Explain why a Pod is not available."""
-    title, owner = _title(pod), rehearsal.owners[pod]
+    title = _title(pod)
+    owner = rehearsal.owners[pod]
     if pod.node in rehearsal.dead:
         message = f"{title} cannot {'stop' if pod.is_terminating else 'run'}, because its Node does not respond"
         return _stuck("NodeUnreachable", message, "bring that Node back, or delete it once it is shut down")
@@ -82,7 +83,8 @@ def of_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
 
 def _of_unschedulable(rehearsal: Rehearsal, pod: OwnedPod, verdict: Verdict) -> StepForecast:
     """Advise a new Node only if the Pod would fit on it."""
-    survey, owner = rehearsal.survey, rehearsal.owners[pod]
+    survey = rehearsal.survey
+    owner = rehearsal.owners[pod]
     if pod.item.kind != POD:
         return StepForecast(Completion.STUCK, verdict, "add a Runtime Pod that it fits on, or lower its requests")
     if owner.row_of(pod) is not None:
@@ -110,7 +112,9 @@ def of_first_hook(result: StepResult) -> StepResult:
 
 def with_rejection(rehearsal: Rehearsal, result: StepResult, pending: Sequence[OwnedPod]) -> StepResult:
     """Add to a result why Pods of one workload fit nowhere."""
-    owner, item = rehearsal.owners[pending[0]], replace(pending[0].item, admitted=None)  # the quotas have it already
+    # The quotas have it already.
+    owner = rehearsal.owners[pending[0]]
+    item = replace(pending[0].item, admitted=None)
     rows = [row for row in map(owner.row_of, pending) if row is not None and row >= 0]
     return rehearsal.survey.placer.explained(result, item, rows, has_preempted=rehearsal.scheduler.preempts(item))
 

@@ -52,7 +52,8 @@ class DrainRehearsal:
 
     async def prepare(self, items: Sequence[Item]) -> None:
         """Find the workloads and the budgets of the items on the drained candidates."""
-        dead, overdue = self._rehearsal.dead, self._survey.overdue
+        dead = self._rehearsal.dead
+        overdue = self._survey.overdue
         leaving = [item for item in items if not item.terminating or item.assigned_name in dead or item.uid in overdue]
         leaving.sort(key=lambda item: (-item.priority, item.arrival, item.namespace, item.name))
         uids = {item.uid for item in leaving}
@@ -61,7 +62,8 @@ class DrainRehearsal:
             pods = [pod for pod in owner.model.pods if pod.item.uid in uids]
             kind, _, name = controller_name(pods[0].item).partition("/")
             owner.result = replace(owner.result, name=StepName(kind, key.namespace, name), pools=[pods[0].item.pool])
-            owner.is_asked_about, owner.evicted = True, [pod.item for pod in pods]
+            owner.is_asked_about = True
+            owner.evicted = [pod.item for pod in pods]
             bound = {pod for pod in owner.model.active if pod.node and (pod.node not in dead or pod in pods)}
             move = _Move(owner, pods, bound, sum(pod.is_available for pod in bound), self._fails_job(pods))
             self._moves.append(move)
@@ -109,7 +111,8 @@ class DrainRehearsal:
 
     async def _budget(self, key: RelatedKey) -> BudgetModel:
         if key not in self._budgets:
-            budget, models = self._survey.fork.related[key], []
+            budget = self._survey.fork.related[key]
+            models = []
             async for census in self._survey.limits.pause.each(self._survey.by_namespace[budget.namespace]):
                 if any(item.kind == key[0] and budget.value.selector.matches(item.labels) for item in census.live):
                     owner = await self._rehearsal.join(census.key)
@@ -118,7 +121,8 @@ class DrainRehearsal:
         return self._budgets[key]
 
     def _forecast(self, move: _Move) -> StepForecast:
-        rehearsal, model = self._rehearsal, move.owner.model
+        rehearsal = self._rehearsal
+        model = move.owner.model
         for pod in move.pods:
             if pod.item.kind == POD and not pod.item.owners:
                 return blockers.of_bare_pod(pod)
@@ -145,7 +149,9 @@ class DrainRehearsal:
         return max(min(len(move.bound), move.owner.model.wanted) - len(self._elsewhere(move)), 0)
 
     async def _result(self, move: _Move, failure: Verdict | None) -> StepResult:
-        owner, count, old = move.owner, len(move.pods), move.pods[0].item
+        owner = move.owner
+        count = len(move.pods)
+        old = move.pods[0].item
         new = self._survey.reader.kind(old).simulation.recreated(old)
         placed = 0 if move.fails_job else max(count - self._missing(move), 0)
         nodes = [pod.node for pod in self._elsewhere(move) if pod not in move.bound]
@@ -179,7 +185,8 @@ class DrainRehearsal:
 
 def _merged(one: StepResult, other: StepResult) -> StepResult:
     """Add up two results. The explanation is that of the first failure."""
-    items, placed = one.items + other.items, one.placed + other.placed
+    items = one.items + other.items
+    placed = one.placed + other.placed
     return replace(
         other if one.fits else one,
         step=replace(one.step, count=items),

@@ -19,7 +19,9 @@ from berth_server.kinds.pod.controllers.refusals import ALL_AT_ONCE
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.updates import IntOrPercent, Strategy, UpdatePolicy
 
-_FEWEST, _USUAL, _MOST = 4, 20, 100
+_FEWEST = 4
+_USUAL = 20
+_MOST = 100
 """The numbers of rehearsals. The most are for a change that has always completed, but not without a wait."""
 _MAX_CYCLES: Final = 4000
 """Bounds the rehearsals of a large change by their work, so that the answer does not depend on the machine."""
@@ -113,13 +115,15 @@ class Forecaster:
         return fixes
 
     async def _rehearse(self, number: int, steps: Sequence[Step], *, in_full: bool = False) -> Ending:
-        survey, others = self._survey, list[StepResult]()
+        survey = self._survey
+        others = list[StepResult]()
         started = survey.limits.clock.monotonic()
         await self._reset()
         rehearsal = Rehearsal(survey, _chance(number))
         for key in survey.restless:
             await rehearsal.join(key)
-        drain, upgrade = DrainRehearsal(rehearsal, self._drained), UpgradeRehearsal(rehearsal)
+        drain = DrainRehearsal(rehearsal, self._drained)
+        upgrade = UpgradeRehearsal(rehearsal)
         await drain.prepare(self._evicted)
         failure = await _failure_of(drain.play())
         moved = await drain.results(failure)
@@ -156,7 +160,8 @@ def _chance(number: int) -> Chance:
 
 
 def _wanted(endings: Sequence[Ending]) -> int:
-    first, cycles = endings[0], max(ending.cycles for ending in endings)
+    first = endings[0]
+    cycles = max(ending.cycles for ending in endings)
     if first.is_broken_off or not (cycles or first.chance.assumed or first.was_tight):
         return 1
     is_risky = any(ending.was_tight for ending in endings) and not any(ending.failed for ending in endings)
@@ -188,18 +193,21 @@ def _uncertain(good: StepResult, bad: StepResult, cause: str) -> StepResult:
 
 
 def _more_unavailable(stuck: StepResult) -> tuple[UpdatePolicy, str] | None:
-    policy, rollout = stuck.step.update, stuck.rollout
+    policy = stuck.step.update
+    rollout = stuck.rollout
     if policy is None or rollout is None or not rollout.replaces_pods or not rollout.max_surge:
         return None
     count = rollout.max_unavailable + 1
-    policy, advice = replace(policy, max_unavailable=IntOrPercent(count)), f"set maxUnavailable to {count}"
+    policy = replace(policy, max_unavailable=IntOrPercent(count))
+    advice = f"set maxUnavailable to {count}"
     if stuck.step.per_candidate:
         return replace(policy, max_surge=IntOrPercent(0)), f"{advice} and maxSurge to 0"
     return (policy, advice) if count < stuck.items else None  # otherwise the advice must name the outage
 
 
 def _all_at_once(stuck: StepResult) -> tuple[UpdatePolicy, str] | None:
-    policy, what = stuck.step.update, stuck.step.what
+    policy = stuck.step.update
+    what = stuck.step.what
     is_deployment = isinstance(what, HypotheticalItem) and what.source.startswith("Deployment/")
     if policy is None or not is_deployment or stuck.rollout is None or not stuck.rollout.replaces_pods:
         return None

@@ -18,14 +18,17 @@ from berth_server.state.fork import Fork
 
 def zones_for_new_node(survey: Survey, pod: Item) -> set[str]:
     """Return the zones in which a new Node like one of the cluster's would take the Pod. A zone may be ""."""
-    fork, simulation = survey.fork, survey.reader.kind(pod).simulation
-    added, related = [], []
+    fork = survey.fork
+    simulation = survey.reader.kind(pod).simulation
+    added = []
+    related = []
     for model in _one_of_each_sort(fork, pod):
         copy, its_objects = simulation.replica(model, f"{model.name}-tried", fork.related)
         added.append(replace(copy, uid=f"tried:{model.uid}", unavailable=0, capacity=_beside_daemons(fork, model)))
         related += list(its_objects)
     with fork.with_candidates(added, related):
-        codes, rows = survey.placer.evaluation(pod).codes, fork.view(pod).columns.row_of_uid
+        codes = survey.placer.evaluation(pod).codes
+        rows = fork.view(pod).columns.row_of_uid
         return {_zone(node) for node in added if not codes[rows[node.uid]]}
 
 

@@ -165,12 +165,15 @@ class Rehearsal:
     # --- controllers ----------------------------------------------------------------------------------------------
 
     async def _sync(self, owner: Participant) -> None:
-        step, each = owner.model.sync(self.chance), self.survey.limits.pause.each
-        owner.refusal, refused = None, set()
+        step = owner.model.sync(self.chance)
+        each = self.survey.limits.pause.each
+        owner.refusal = None
+        refused = set()
         async for new in each(step.create):
             if new.revision not in refused and (refusal := await self._create(owner, new)):
                 refused.add(new.revision)
-                owner.refusal, self._refused[owner] = refusal, None
+                owner.refusal = refusal
+                self._refused[owner] = None
                 self.was_tight |= owner.is_asked_about
         async for pod in each(step.delete):
             await self._delete(pod)
@@ -190,7 +193,8 @@ class Rehearsal:
         self.survey.creator.admission.charge([item])
         owner.created += 1
         pod = OwnedPod(item, *new)
-        self.owners[pod], self._to_schedule[pod] = owner, None
+        self.owners[pod] = owner
+        self._to_schedule[pod] = None
         self._changed(pod)
         return None
 
@@ -206,7 +210,8 @@ class Rehearsal:
         if not pod.node:
             await self._remove(pod)
             return
-        pod.is_terminating, self._to_stop[pod] = True, None
+        pod.is_terminating = True
+        self._to_stop[pod] = None
         self._fork.terminate(self._uids[pod])
         self._changed(pod)
         await self._retry()
@@ -220,7 +225,8 @@ class Rehearsal:
     async def _schedule(self, pod: OwnedPod) -> None:
         if pod.is_terminating:
             return
-        owner, item = self.owners[pod], pod.item
+        owner = self.owners[pod]
+        item = pod.item
         likeness = item.template, item.nominated, owner.row_of(pod)
         placed = None if likeness in self._unschedulable else await self._place(owner, pod)
         if placed is None:
@@ -272,7 +278,8 @@ class Rehearsal:
         self._changed(pod)
 
     def _identify(self, pod: OwnedPod, uid: str) -> None:
-        self._uids[pod], self._by_uid[uid] = uid, pod
+        self._uids[pod] = uid
+        self._by_uid[uid] = pod
 
     async def _retry(self, freed: str = "") -> None:
         """Queue the Pods that a change may help. A busy cluster has many that wait, so each gets a cheap check."""
@@ -290,7 +297,8 @@ class Rehearsal:
 
     def _attach(self, pod: OwnedPod) -> bool:
         """Attach the Pod's volumes to its Node, or else let it wait. Return whether it has them."""
-        items, volumes = self._fork.items, list(kubelet.exclusive_volumes(pod.item, self._fork.view(pod.item)))
+        items = self._fork.items
+        volumes = list(kubelet.exclusive_volumes(pod.item, self._fork.view(pod.item)))
         for use in volumes:
             users = self._mounted.setdefault(use, set(self.survey.mounted.get(use, ())))
             users.discard(self._uids[pod])  # that was the Pod which it replaces
@@ -306,7 +314,8 @@ class Rehearsal:
 
     def _strays(self, pod: OwnedPod, use: kubelet.VolumeUse) -> bool:
         """A new claim ties its Pods to one Node only until it is bound, which never happens on a fork."""
-        view, needs = self._fork.view(pod.item), needs_of(pod.item)
+        view = self._fork.view(pod.item)
+        needs = needs_of(pod.item)
         if not kubelet.is_unbound(use, view) or needs.affinities.required or selected(view, needs).sum() <= 1:
             return False
         return not self.chance.assumes("whether the Pods that share a new volume go to the same Node")
@@ -314,7 +323,8 @@ class Rehearsal:
     async def _start(self, pod: OwnedPod) -> None:
         if pod.is_terminating:
             return
-        pod.has_started, pod.is_ready = True, self._gets_ready(pod)
+        pod.is_ready = self._gets_ready(pod)
+        pod.has_started = True
         self._changed(pod)
         self._to_evict |= dict.fromkeys(self.chance.ranked(self._protected))
         self._protected.clear()

@@ -55,7 +55,8 @@ class Survey:
 
     async def take(self, namespace: str = "") -> None:
         """Read the fork, or one of its namespaces."""
-        each, worst = self.limits.pause.each, Chance(distrust=1.0)
+        each = self.limits.pause.each
+        worst = Chance(distrust=1.0)
         async for _ in each(take_census(self.fork, self.workloads, namespace)):
             pass
         self.unwell = {node.name: node async for node in each(self.fork.candidates.values()) if is_dead(node, worst)}
@@ -82,7 +83,8 @@ class Survey:
     async def before_release(self) -> AsyncIterator[None]:
         """Take the release's claims, classes and quotas off the fork for the block."""
         applied = {key: self.fork.related.get(key) for key in self.earlier}
-        admitted, self.admitted = self.admitted, {}
+        admitted = self.admitted
+        self.admitted = {}
         await self._put_related(self.earlier)
         try:
             yield

@@ -56,7 +56,8 @@ class PodFactory:
 
     def admitted(self, what: HypotheticalItem, field: str) -> Item:
         """Return a Pod of the manifest without its claims."""
-        key, cache = (what.manifest, field, -1), self._survey.admitted
+        key = (what.manifest, field, -1)
+        cache = self._survey.admitted
         return cache.get(key) or cache.setdefault(key, self._survey.creator.copy(what, field))
 
     async def make(self, new: NewPod, index: int) -> Item:
@@ -64,7 +65,8 @@ class PodFactory:
         if new.revision in self._derived:
             earlier, edit = self._derived[new.revision]
             return edit(await self.make(new._replace(revision=earlier), index))
-        original, source = self._original(new), self._source(new.revision)
+        original = self._original(new)
+        source = self._source(new.revision)
         if original is not None and (source is None or self._is_better_copied(original, self.admitted(*source))):
             return self._copy(original)
         if source is None:
@@ -75,7 +77,8 @@ class PodFactory:
         what, field = source
         if what.numbered is None:
             return self.admitted(what, field)
-        key, cache = (what.manifest, field, index), self._with_claims if what.has_claims else self._survey.admitted
+        key = (what.manifest, field, index)
+        cache = self._with_claims if what.has_claims else self._survey.admitted
         return cache.get(key) or cache.setdefault(key, await self._survey.creator.replica(what, field, index))
 
     def release(self, pod: OwnedPod) -> None:
@@ -104,7 +107,8 @@ class PodFactory:
 
     def _is_better_copied(self, pod: Item, made: Item) -> bool:
         """Whether a Pod differs from its template in a way that its replacement will too."""
-        had, gets = needs_of(pod), needs_of(made)
+        had = needs_of(pod)
+        gets = needs_of(made)
         if pod.group or pod.declaration or pod.annotations or len(had.images) > len(gets.images):
             return True
         has_same_size = pod.requests == made.requests or _has_changed(pod)
@@ -138,7 +142,8 @@ class PodFactory:
 
 def resembles(pod: Item, made: Item) -> bool:
     """Whether a Pod may come from the same template as a new one. A webhook may have added containers to it."""
-    had, gets = needs_of(pod), needs_of(made)
+    had = needs_of(pod)
+    gets = needs_of(made)
     has_same_size = pod.requests == made.requests or _has_changed(pod) or len(had.images) > len(gets.images)
     return has_same_size and set(gets.images) <= set(had.images) and set(gets.selector) <= set(had.selector)
 

@@ -68,7 +68,8 @@ class UpgradeRehearsal:
             owner = await self._rehearsal.join(key._replace(name=step.field) if key in taken else key)
             taken.add(key)
             template = owner.factory.admitted(step.what, step.manifest_field)
-            owner.result, owner.is_asked_about = StepResult(step, StepName.of(template), [template.pool]), True
+            owner.result = StepResult(step, StepName.of(template), [template.pool])
+            owner.is_asked_about = True
             wanted = max(step.requested, owner.model.wanted) if step.autoscaled else step.requested
             if step.update.phase is ReleasePhase.NEVER:
                 wanted = 0
@@ -79,7 +80,8 @@ class UpgradeRehearsal:
 
     async def play(self, place_others: Callable[[], Awaitable[None]], *, in_full: bool) -> None:
         """Apply the release. `in_full` also finds out whether the result of a stuck rollout would fit."""
-        rehearsal, each = self._rehearsal, self._survey.limits.pause.each
+        rehearsal = self._rehearsal
+        each = self._survey.limits.pause.each
         await self._run_first_hooks()
         # A DaemonSet has no other Node to go to, so it gets the free capacity first, unless the timing varies.
         rollouts = sorted(self._of_phase(ReleasePhase.ROLLOUT), key=lambda rollout: not rollout.step.per_candidate)
@@ -172,7 +174,8 @@ class UpgradeRehearsal:
 
     def _merge(self, rollout: _Rollout) -> None:
         """Let chance decide whether the workload keeps the placement rules that its manifest lacks."""
-        policy, census = rollout.policy, rollout.owner.census
+        policy = rollout.policy
+        census = rollout.owner.census
         if policy.is_merged or policy.is_hook or census.newest is None:
             return
         template = msgspec.json.decode(policy.template)
@@ -186,8 +189,12 @@ class UpgradeRehearsal:
 
     def _apply(self, rollout: _Rollout) -> None:
         self._merge(rollout)
-        owner, policy, step = rollout.owner, rollout.policy, rollout.step
-        model, census, target = owner.model, owner.census, NEW
+        owner = rollout.owner
+        policy = rollout.policy
+        step = rollout.step
+        model = owner.model
+        census = owner.census
+        target = NEW
         if census.key.kind not in _IMMUTABLE:
             target = census.revision_with(policy.template) or self._likely_revision(rollout)
         elif policy.phase is ReleasePhase.ROLLOUT and all(resembles(item, rollout.template) for item in census.items):
@@ -227,7 +234,8 @@ class UpgradeRehearsal:
             forecast = (
                 blockers.COMPLETES if model.is_complete else blockers.of_controller(self._rehearsal, rollout.owner)
             )
-            rollout.forecast, rollout.progress = forecast, _progress(rollout, forecast.verdict)
+            rollout.progress = _progress(rollout, forecast.verdict)
+            rollout.forecast = forecast
 
     async def _result(self, rollout: _Rollout, failure: Verdict | None) -> StepResult:
         owner = rollout.owner
@@ -239,7 +247,8 @@ class UpgradeRehearsal:
         kept = list(filter(owner.model.keeps, owner.model.pods))
         nodes = [pod.node for pod in kept if pod.node][: rollout.wanted]
         if failure is not None and (rollout.forecast is None or len(nodes) < rollout.wanted):
-            result, rollout.progress = replace(result, last=failure), rollout.progress or _progress(rollout, failure)
+            result = replace(result, last=failure)
+            rollout.progress = rollout.progress or _progress(rollout, failure)
         elif pending := [pod for pod in kept if not pod.node]:
             result = blockers.with_rejection(self._rehearsal, result, pending)
         elif len(nodes) < rollout.wanted and rollout.forecast is not None:
@@ -257,7 +266,8 @@ class UpgradeRehearsal:
 
     async def _with_caveats(self, result: StepResult, rollout: _Rollout) -> StepResult:
         """Take those of the least certain new Pod. The Pods of a StatefulSet differ in their claims."""
-        placer, item = self._survey.placer, rollout.template
+        placer = self._survey.placer
+        item = rollout.template
         new = {id(pod.item): pod.item for pod in rollout.owner.model.pods if not pod.item.uid}
         async for item in self._survey.limits.pause.each(new.values()):
             if not rollout.what.has_claims or placer.evaluation(item).caveats():
@@ -265,7 +275,9 @@ class UpgradeRehearsal:
         return replace(await placer.begun(result, item), last=placer.certainty(item))
 
     def _caveats(self, rollout: _Rollout) -> Iterator[str]:
-        owner, template, survey = rollout.owner, rollout.template, self._survey
+        owner = rollout.owner
+        template = rollout.template
+        survey = self._survey
         yield from owner.factory.caveats
         if _awaits_deletion(rollout) and not isinstance(owner.model, SlottedModel):
             yield _ON_DELETE

@@ -78,7 +78,8 @@ def _tolerating(of_nodes: Sequence[tuple[Taint, ...]]) -> Proposal:
 
 def selector_fixes(rejections: NodeRejections) -> Iterator[Ladder]:
     """Propose, for a label that no Node has, the most similar labels of the Nodes that would take the Pod."""
-    needs, view = rejections.needs, rejections.view
+    needs = rejections.needs
+    view = rejections.view
     rows = np.flatnonzero(rejections.of(["NodeAffinity"]) & ~rejections.besides(["NodeAffinity", _SOON]))
     rules = [rule for term in needs.nodes or () for rule in term.requirements if rule.operator is NodeOperator.IN]
     wanted = [*((key, (value,)) for key, value in needs.selector), *((rule.key, rule.values) for rule in rules)]
@@ -133,14 +134,16 @@ def _selecting(fixes: Sequence[SelectorFix]) -> Proposal:
 
 def lower_requests(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladder]:
     """Propose to lower one request, or else all that one Node has too little of."""
-    view, item = rejections.view, rejections.item
+    view = rejections.view
+    item = rejections.item
     placed = np.zeros(len(view.columns), np.int64)
     for name, count in shortage.placed.items():
         placed[view.columns.row_of_name[name]] = count
     usable = ~rejections.besides([*CAPACITY, _SOON]) | (placed > 0)
     if not (usable & rejections.of(CAPACITY)).any() and shortage.missing == 1:
         return
-    requests, wanted = dict(rejections.counted), shortage.missing - shortage.replacing + int(placed.sum())
+    requests = dict(rejections.counted)
+    wanted = shortage.missing - shortage.replacing + int(placed.sum())
     if not requests.keys() <= view.columns.resources.keys():
         return
     # The copies that are placed already would get the lower request too.
@@ -171,7 +174,8 @@ def _unit(resource: str) -> int:
 
 def _largest(free: Int64s, room: Int64s, wanted: int, request: int) -> int:
     """Return the largest amount up to `request` of which `wanted` pieces are free, with at most `room` on each Node."""
-    free, room = free[room > 0], room[room > 0]
+    free = free[room > 0]
+    room = room[room > 0]
     if wanted == 1 or not len(free):
         return min(int(free.max(initial=0)), request)
     amounts = range(1, min(int(free.max()), request) + 1)

@@ -40,7 +40,8 @@ def with_evidence(cause: Cause, shortage: Shortage, row: int) -> Cause:
         return cause
     rejections = NodeRejections(shortage.cycle, shortage.verdicts)
     reasons = [cause.reason] if cause.reason in OF_CLAIMS else list(map(rejections.reason, rejections.codes_at(row)))
-    facts, mentions = list(cause.facts), []
+    facts = list(cause.facts)
+    mentions = []
     for reason in reasons:
         if found := _pod_in_the_way(rejections, shortage.state, row, reason):
             other, predicate = found
@@ -58,11 +59,13 @@ def with_evidence(cause: Cause, shortage: Shortage, row: int) -> Cause:
 
 def _pod_in_the_way(rejections: NodeRejections, state: ClusterState, row: int, reason: str) -> tuple[Item, str] | None:
     """Return a Pod for which the Node is rejected with this reason, and what it does."""
-    view, needs = rejections.view, rejections.needs
+    view = rejections.view
+    needs = rejections.needs
     for place in _rows_in_reach(rejections, row, reason):
         there = (state.items.get(uid) for uid in state.occupancy.ledger.items_on(view.columns.uids[place]))
         for other in sorted(filter(None, there), key=lambda other: other.title):
-            theirs, on = needs_of(other), f"on {view.columns.names[place]}"
+            theirs = needs_of(other)
+            on = f"on {view.columns.names[place]}"
             match reason:
                 case "PortsTaken" if any(own.conflicts(port) for own in needs.host_ports for port in theirs.host_ports):
                     return other, f"has the port {on}"
@@ -79,7 +82,8 @@ def _pod_in_the_way(rejections: NodeRejections, state: ClusterState, row: int, r
 
 def _rows_in_reach(rejections: NodeRejections, row: int, reason: str) -> list[int]:
     """Return the Nodes on which to look for a Pod that causes this rejection."""
-    view, counts = rejections.view, []
+    view = rejections.view
+    counts = []
     if reason in ("PortsTaken", "DiskConflict"):
         return [row]
     if reason == "ClaimInUse":
@@ -96,7 +100,8 @@ def _exclusive(rejections: NodeRejections) -> list[ClaimUse]:
 
 def _reach(rejections: NodeRejections, term: Term, row: int) -> Mask:
     """Return the Nodes from which a term of anti-affinity keeps the Pod off this row."""
-    item, domains = rejections.item, rejections.view.domains(term.topology_key)
+    item = rejections.item
+    domains = rejections.view.domains(term.topology_key)
     if not term.matches(item.namespace, namespace_labels(rejections.view, item.namespace), item.labels):
         return rejections.nothing
     same: Mask = domains.present & (domains.codes == domains.codes[row])
@@ -104,7 +109,8 @@ def _reach(rejections: NodeRejections, term: Term, row: int) -> Mask:
 
 
 def _of_node(rejections: NodeRejections, row: int, reason: str) -> Iterator[str]:
-    view, needs = rejections.view, rejections.needs
+    view = rejections.view
+    needs = rejections.needs
     node = view.pool.candidates()[row]
     if reason in CAPACITY and any(lack.resource == PODS for lack in rejections.lacks(row)):
         limit = (node.capacity or {}).get(PODS, 0)
@@ -127,7 +133,9 @@ def _of_node(rejections: NodeRejections, row: int, reason: str) -> Iterator[str]
 
 def _origins(rejections: NodeRejections, lack: Lack) -> Iterator[str]:
     """Say where a request comes from, unless it is simply that of the Pod's only container."""
-    item, asked, resource = rejections.item, rejections.needs.asked, lack.resource
+    item = rejections.item
+    asked = rejections.needs.asked
+    resource = lack.resource
     source = next((source for source in asked.sources if source.resource == resource), None)
     overhead = dict(asked.overhead).get(resource, 0)
     units = source.units if source else lack.needs - overhead

@@ -19,7 +19,8 @@ _INSTANCE_TYPES: Final = ("node.kubernetes.io/instance-type", "beta.kubernetes.i
 
 def with_shared_defect(rejections: NodeRejections) -> Mask:
     """Return the Nodes whose whole group has a defect that keeps the Pod away. A new Node would have it too."""
-    groups, shared = _groups(rejections.view), rejections.nothing
+    groups = _groups(rejections.view)
+    shared = rejections.nothing
     workers = ~rejections.tainted(TaintRole.CONTROL_PLANE)
     for affected in rejections.by_defect():
         # One broken Node among sound ones is no pattern, even if it is alone in its group.
@@ -31,7 +32,8 @@ def with_shared_defect(rejections: NodeRejections) -> Mask:
 def like(view: View, row: int, keys: Iterable[str]) -> str:
     """Describe copies of a Node, to follow `2 more Nodes`. `keys` are the labels that matter to the Pod."""
     node = view.pool.candidates()[row]
-    labels, group = node.labels or {}, node_group_of(node)
+    labels = node.labels or {}
+    group = node_group_of(node)
     traits = [labels[key] for key in _INSTANCE_TYPES if labels.get(key)][:1]
     if group:
         for key in sorted((labels.keys() & keys) - {HOSTNAME, *_INSTANCE_TYPES}):

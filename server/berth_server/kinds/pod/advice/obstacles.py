@@ -92,7 +92,8 @@ def _not_named(rejections: NodeRejections) -> Mask:
 
 def _example(rejections: NodeRejections, rows: Rows, sieve: _Sieve) -> int:
     """Return the row that the fewest filters reject, and among those the nearest miss."""
-    cycle, columns = rejections.cycle, rejections.view.columns
+    cycle = rejections.cycle
+    columns = rejections.view.columns
     if sieve.reason == wording.TOO_SMALL:
         sizes = columns.capacity[columns.resources[sieve.resource], rows]
         rows = rows[sizes == sizes.max()]

@@ -27,15 +27,19 @@ CAPACITY = (
     "InsufficientResource",
     "TooManyPods",
 )
-TAINT, CORDON = "UntoleratedTaint", "NodeUnschedulable"
-OS, ARCHITECTURE = "kubernetes.io/os", "kubernetes.io/arch"
+TAINT = "UntoleratedTaint"
+CORDON = "NodeUnschedulable"
+OS = "kubernetes.io/os"
+ARCHITECTURE = "kubernetes.io/arch"
 
 
 class NodeRejections:
     """The results of all filters for one Pod."""
 
     def __init__(self, cycle: Cycle, verdicts: Codes) -> None:
-        self.cycle, self.view, self.item = cycle, cycle.view, cycle.item
+        self.cycle = cycle
+        self.view = cycle.view
+        self.item = cycle.item
         self.needs = needs_of(cycle.item)
         self.verdicts = verdicts
         self.nothing = np.zeros(len(self.view.columns), np.bool_)
@@ -68,12 +72,14 @@ class NodeRejections:
     @cached_property
     def other_platform(self) -> Mask:
         """The Nodes that a scheduler would bind the Pod to, but that its images are unlikely to run on."""
-        systems, masks = self.view.domains(OS), []
+        systems = self.view.domains(OS)
+        masks = []
         if OS not in self.selected_keys and "windows" in systems.values:
             masks.append(systems.codes == systems.values["windows"])
         if ARCHITECTURE not in self.selected_keys:  # GKE taints its Arm Nodes with this key
             masks.append(self.tainted_by(lambda taint: taint.key == ARCHITECTURE))
-        other, selected = self._union(masks), ~self.of(SELECTION)
+        other = self._union(masks)
+        selected = ~self.of(SELECTION)
         # A Pod can also ask for them by another label, such as that of their pool.
         is_asked_for = (self.needs.selector or self.needs.nodes) and selected.any() and other[selected].all()
         return self.nothing if is_asked_for else other

@@ -60,7 +60,8 @@ def uncreated(controllers: Sequence[Related], related: Mapping[RelatedKey, Relat
 
 def skipped_nodes(daemon: Item, view: View) -> Iterator[str]:
     """Count the Nodes for which a DaemonSet creates no Pod like this one. Any caller may read it, so it names none."""
-    needs, total = needs_of(daemon), len(view.columns)
+    needs = needs_of(daemon)
+    total = len(view.columns)
     is_selected = selected(view, needs)
     labels = [f"{key}={value}" for key, value in needs.selector]
     rules = listed(filter(None, [*labels, listed(map(term_text, needs.nodes or ()), " or ")]))

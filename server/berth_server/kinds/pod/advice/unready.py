@@ -42,10 +42,12 @@ def cause_of(pod: Item, view: View) -> Cause | None:
     """Return what is wrong with a Pod, with the state of its containers and of its Node."""
     if not has_trouble(pod):
         return resize_of(pod)
-    name, own = pod.assigned_name, _own_cause(pod)
+    name = pod.assigned_name
+    own = _own_cause(pod)
     if resize := resize_of(pod):
         own = replace(own, facts=[*own.facts, *resize.as_facts("Besides")])
-    node, is_live = view.candidate_named(name), not (pod.terminating or pod.phase == "Failed")
+    node = view.candidate_named(name)
+    is_live = not (pod.terminating or pod.phase == "Failed")
     if node is None and is_live and len(view.columns):
         return Cause("NodeGone", f"it is bound to {name}, which does not exist", summary="bound to a Node that is gone")
     if node is None or not (conditions := conditions_of(node)):
@@ -55,11 +57,13 @@ def cause_of(pod: Item, view: View) -> Cause | None:
         return cause
     if pod.terminating:
         advice = f"Bring {name} back or, only if its machine is shut down, run {_kubectl('delete', 'node', name)}."
-        state, facts = "terminating on", [*cause.facts, advice]
+        state = "terminating on"
+        facts = [*cause.facts, advice]
         cause = replace(cause, private_facts=[*conditions, advice])
     elif is_live:
         # What its kubelet has last reported may no longer be true, so it is not the cause.
-        state, facts = "on", [*conditions, *_facts(pod, routing_of(pod).obstacles)]
+        state = "on"
+        facts = [*conditions, *_facts(pod, routing_of(pod).obstacles)]
     else:
         return cause
     clause = f"it is {state} {name}, which is unreachable"
@@ -67,7 +71,8 @@ def cause_of(pod: Item, view: View) -> Cause | None:
 
 
 def _own_cause(pod: Item) -> Cause:
-    stall, obstacles = routing_of(pod).stall, routing_of(pod).obstacles
+    stall = routing_of(pod).stall
+    obstacles = routing_of(pod).obstacles
     if stall and not obstacles and pod.phase == "Pending":
         obstacles = (stall,)  # from the dump of an earlier version
     where = f"on {pod.assigned_name}" if pod.assigned else "without a Node"

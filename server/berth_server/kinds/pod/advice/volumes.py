@@ -48,7 +48,8 @@ def _may_be_meant(view: View, name: str, volume: VolumeFacts, use: ClaimUse, cla
 
 
 def _mismatches(volume: VolumeFacts, use: ClaimUse, claim: ClaimFacts) -> Iterator[str]:
-    offer, request = volume.offer, claim.request
+    offer = volume.offer
+    request = claim.request
     if volume.storage_class != claim.storage_class:
         yield f"has the StorageClass {volume.storage_class}" if volume.storage_class else "has no StorageClass"
     if offer.size < request.size:

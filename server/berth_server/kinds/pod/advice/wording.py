@@ -164,14 +164,18 @@ _MANY: Final = {verb: verb for verb in _ONE} | {"any": "any of "}
 
 def cause(rejections: NodeRejections, last: RuledOut, row: int, earlier: Sequence[RuledOut]) -> Cause:
     """Word the cause that rules out the `last` Nodes, of which `row` is one."""
-    reason, resource = last.reason, last.resource
+    reason = last.reason
+    resource = last.resource
     if reason == INSUFFICIENT:
         resource = " and ".join(lack.resource for lack in rejections.lacks(row))
-    words, what = _WORDS.get(reason, _DEFAULT), _what(rejections, last, row)
+    words = _WORDS.get(reason, _DEFAULT)
+    what = _what(rejections, last, row)
     if reason in _OF_SPREADS and not rejections.needs.spreads:
-        words, what = _DEFAULT, f"a default spread constraint of its profile rules out {_nodes(last.nodes, earlier)}"
+        words = _DEFAULT
+        what = f"a default spread constraint of its profile rules out {_nodes(last.nodes, earlier)}"
     values = _values(last) | {"nodes": _nodes(last.nodes, earlier), "what": what, "resource": resource}
-    clause, summary = words.clause.format_map(values), words.summary.format_map(values)
+    clause = words.clause.format_map(values)
+    summary = words.summary.format_map(values)
     if resource == "pods" and reason == INSUFFICIENT:
         clause = f"{values['nodes']} {values['have']} no room for more Pods"
     nearest = _miss_at(rejections, row, reason)
@@ -180,14 +184,16 @@ def cause(rejections: NodeRejections, last: RuledOut, row: int, earlier: Sequenc
         clause = f"plugin {plugin} rejects {values['nodes']} ({reason})"
         if nearest is not None:  # it has the labels of one Node, and the others may differ
             clause += f": on {rejections.view.columns.names[row]}, {nearest.note}"
-    facts, others = list(_facts(rejections, last, row)), [_other(rejections, some) for some in earlier]
+    facts = list(_facts(rejections, last, row))
+    others = [_other(rejections, some) for some in earlier]
     missing_kind = "" if nearest is None else nearest.missing_kind
     return Cause(reason, clause, facts, others, summary, f"no Node can take it ({reason})", missing_kind)
 
 
 def _other(rejections: NodeRejections, some: RuledOut) -> str:
     """Return a sentence about Nodes that were ruled out before the cause."""
-    nodes, values = counted(some.nodes, "other Node"), _values(some)
+    nodes = counted(some.nodes, "other Node")
+    values = _values(some)
     if plugin := _custom_plugin(rejections, some.reason):
         return f"{nodes} {values['are']} rejected by plugin {plugin} ({some.reason})."
     return f"{nodes} {_WORDS.get(some.reason, _DEFAULT).ruled_out.format_map(values)}."
@@ -239,7 +245,9 @@ def _nodes(count: int, earlier: Sequence[RuledOut]) -> str:
 
 def _what(rejections: NodeRejections, ruled: RuledOut, row: int) -> str:
     """Name the label, taint, amount or claim for which a Node is ruled out."""
-    needs, view, reason = rejections.needs, rejections.view, ruled.reason
+    needs = rejections.needs
+    view = rejections.view
+    reason = ruled.reason
     if reason == TOO_SMALL:
         return _amount(ruled.resource, dict(needs.requests)[ruled.resource])
     if reason == INSUFFICIENT:
@@ -263,7 +271,8 @@ def _what(rejections: NodeRejections, ruled: RuledOut, row: int) -> str:
 
 
 def _facts(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[str]:
-    view, reason = rejections.view, last.reason
+    view = rejections.view
+    reason = last.reason
     node = view.pool.candidates()[row]
     if reason in (TAINT, CONTROL_PLANE, IN_TRANSITION):
         free = " and ".join(_free_extended(rejections, row))

@@ -74,7 +74,9 @@ class ControllerModel(ABC):
 
     def apply(self, policy: UpdatePolicy, wanted: int, target: str) -> None:
         """Change the controller's spec."""
-        self.policy, self.wanted, self.target = policy, wanted, target
+        self.policy = policy
+        self.wanted = wanted
+        self.target = target
 
     def lift_limits(self) -> None:
         """Let it create all wanted Pods at once, to find out whether they would fit."""

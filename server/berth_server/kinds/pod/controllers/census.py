@@ -124,17 +124,20 @@ class Census:
         return model
 
     def _direct_owner(self, active: list[OwnedPod]) -> ControllerModel:
-        kind, target = self.key.kind, next(iter(self.stored), "")
+        kind = self.key.kind
+        target = next(iter(self.stored), "")
         if not target and active and kind in (*_SLOTTED, *REPLICA_SETS):
             target = active[-1].revision
         stored = self.stored.get(target)
         if stored is None:
             first = min((pod.slot for pod in active), default=0)
-            policy, wanted = UpdatePolicy(Strategy.ON_DELETE, first_ordinal=first, is_parallel=True), len(active)
+            policy = UpdatePolicy(Strategy.ON_DELETE, first_ordinal=first, is_parallel=True)
+            wanted = len(active)
             if kind == "StatefulSet" and active:
                 wanted = max(pod.slot for pod in active) - first + 1
         else:
-            policy, wanted = update_of(stored.manifest(""), "", no_complaint), stored.replicas
+            policy = update_of(stored.manifest(""), "", no_complaint)
+            wanted = stored.replicas
         wanted = min(wanted, MAX_REPLICAS)
         if kind != "StatefulSet":
             return DaemonSetModel(policy, wanted, target) if kind == "DaemonSet" else PlainModel(wanted, target)
@@ -150,7 +153,8 @@ class Census:
         sizes = dict(Counter(pod.revision for pod in active if pod.revision not in stored))
         sizes |= {revision: min(known.replicas, MAX_REPLICAS) for revision, known in stored.items()}
         target = max(reversed(sizes), key=lambda name: stored[name].serial if name in stored else 0, default="")
-        newest, total = stored.get(target), sum(sizes.values())
+        newest = stored.get(target)
+        total = sum(sizes.values())
         wanted = min((newest.desired if newest else None) or total, MAX_REPLICAS)
         allowed = (newest.allowed if newest else None) or total
         old = total - sizes.get(target, 0)
@@ -203,7 +207,8 @@ def is_left_outdated(pending: Item, state: ClusterState) -> bool:
     if stored is None or not stored.controller or not pending.uid or pending.stage is Stage.TERMINAL:
         return False
     model = Census(key, [pending], [stored]).model(state)
-    (pod,), policy = model.pods, model.policy
+    (pod,) = model.pods
+    policy = model.policy
     waits = policy.strategy is Strategy.ON_DELETE or (policy.strategy is Strategy.ROLLING and not policy.is_parallel)
     return waits and model.target not in (_STORED, pod.revision) and model.must_be_deleted(pod)
 

@@ -27,7 +27,8 @@ class DaemonSetModel(SlottedModel):
 
         Follows `NodeShouldRunDaemonPod`.
         """
-        self._selected, self._allowed = frozenset(rows), frozenset(allowed)
+        self._selected = frozenset(rows)
+        self._allowed = frozenset(allowed)
         self.wanted = len(self._selected)
         self._classify({*self._by_slot, *self._selected})
 

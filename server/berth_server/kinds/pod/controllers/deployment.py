@@ -50,7 +50,8 @@ class DeploymentModel(ControllerModel):
         by_revision: dict[str, list[OwnedPod]] = {revision: [] for revision in self._sets}
         for pod in self.active:
             by_revision.setdefault(pod.revision, []).append(pod)
-        create, delete = [], []
+        create = []
+        delete = []
         for revision, pods in by_revision.items():
             create += [NewPod(revision)] * (self._size(revision) - len(pods))
             delete += self._surplus(pods, self._size(revision), chance)

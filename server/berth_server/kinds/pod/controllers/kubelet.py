@@ -86,7 +86,8 @@ def _is_exclusive(use: ClaimUse, view: View) -> bool:
         attaches = driver_named(view, volume.driver).attaches if volume.driver else volume.is_attachable
         modes = volume.offer.access_modes
     elif claim and (made_by := class_of(view, claim)) and view.related(CSIDriver.kind, "", made_by.provisioner):
-        attaches, modes = driver_named(view, made_by.provisioner).attaches, claim.request.access_modes
+        attaches = driver_named(view, made_by.provisioner).attaches
+        modes = claim.request.access_modes
     else:
         return False
     return attaches and bool(modes) and modes.isdisjoint(_SHARED_MODES)

@@ -27,7 +27,8 @@ def refusal_of_update(census: Census, policy: UpdatePolicy, chance: Chance) -> t
     kind = census.key.kind
     if kind not in (*_STRATEGIES, "DaemonSet", "ReplicaSet"):
         return None
-    spec, key = msgspec.json.decode(policy.spec), _STRATEGIES.get(kind)
+    spec = msgspec.json.decode(policy.spec)
+    key = _STRATEGIES.get(kind)
     if key and policy.strategy is not Strategy.ROLLING and at(spec, key).get("rollingUpdate") is not None:
         return f"{policy.strategy.value} allows no rollingUpdate", f"remove spec.{key}.rollingUpdate"
     selector = compile_selector(at(spec, "selector"), "", Faults())
@@ -87,7 +88,8 @@ def _without_hash(selector: Selector | None) -> set[Requirement]:
 
 
 def _claim(template: Any) -> JSON:
-    metadata, spec = at(template, "metadata"), at(template, "spec")
+    metadata = at(template, "metadata")
+    spec = at(template, "spec")
     return {
         **{key: metadata.get(key) or None for key in ("name", "labels", "annotations")},
         **{key: spec.get(key) or None for key in ("accessModes", "selector", "dataSource", "volumeName")},

@@ -37,7 +37,8 @@ def as_status(claim: Claim, allocation: Allocation, classes: Mapping[str, Class]
 
 
 def _result(claim: Claim, pick: Pick) -> AllocatedDevice:
-    device, option = pick.device, pick.option
+    device = pick.device
+    option = pick.option
     consumed = {device.capacity[name].name: format_amount(amount) for name, amount in (pick.share or {}).items()}
     share = f"{claim.uid}/{claim.namespace}/{claim.name}/{option.name}/{device.title}"
     return AllocatedDevice(

@@ -34,7 +34,8 @@ class CounterLedger:
     """
 
     def __init__(self, pools: Sequence[DevicePool], uses: Uses) -> None:
-        self._pools, self._uses = pools, uses
+        self._pools = pools
+        self._uses = uses
         self._left: dict[PoolId, Counters] = {}
         self._blocked: dict[PoolId, str] = {}
         """Why no further device of a pool can get counters."""
@@ -131,7 +132,10 @@ class DeviceSearch:
     def __init__(
         self, claims: Sequence[Requests], classes: Mapping[str, Class], site: Site, uses: Uses, steps: int
     ) -> None:
-        self._claims, self._classes, self._site, self._uses = claims, classes, site, uses
+        self._claims = claims
+        self._classes = classes
+        self._site = site
+        self._uses = uses
         self._requests = [(index, options) for index, claim in enumerate(claims) for options in claim.options]
         self._all: dict[Option, list[Device]] = {}
         """The devices of each option with `allocationMode: All`."""
@@ -209,7 +213,8 @@ class DeviceSearch:
         """Pick the option's remaining devices from `start` on, because their order makes no difference."""
         if picked == option.count:
             return self._satisfy(request + 1)
-        claim, devices = self._requests[request][0], self._site.devices
+        claim = self._requests[request][0]
+        devices = self._site.devices
         failed: set[Hashable] = set()
         for position in range(start, len(devices)):
             device = devices[position]
@@ -230,7 +235,8 @@ class DeviceSearch:
         return False
 
     def _pick_all(self, request: int, option: Option) -> bool:
-        claim, before = self._requests[request][0], len(self._picks)
+        claim = self._requests[request][0]
+        before = len(self._picks)
         for device in self._all[option]:
             if self._is_in_claim(claim, device) or self.obstacle(option, device):
                 break

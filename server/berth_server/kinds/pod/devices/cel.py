@@ -38,8 +38,10 @@ _INSERT: Final = "cel.@mapInsert"
 _BOX: Final = cel.Type(_Boxed.DESCRIPTOR.full_name)
 _Overload = tuple[str, list[cel.Type], cel.Type, Callable[..., Any]]
 """A function's name, parameters, result type and implementation. A method's name starts with a dot."""
-_QUANTITY, _VERSION = "quantity", "version"
-_START_STEPS, _ENTRY_STEPS = 200, 10
+_QUANTITY = "quantity"
+_VERSION = "version"
+_START_STEPS = 200
+_ENTRY_STEPS = 10
 """The steps that it takes to pass a device to the library: once, and for each entry of its maps."""
 _MAX_MESSAGE: Final = 400
 """A message may quote a long string, and one is cached for each device."""
@@ -240,8 +242,12 @@ def _merged(entries: dict[Any, Any], more: dict[Any, Any]) -> dict[Any, Any]:
 
 
 def _overloads() -> Iterator[_Overload]:
-    box, items = _BOX, cel.Type.List(cel.Type.DYN)
-    text, number, truth, anything = cel.Type.STRING, cel.Type.INT, cel.Type.BOOL, cel.Type.DYN
+    box = _BOX
+    items = cel.Type.List(cel.Type.DYN)
+    text = cel.Type.STRING
+    number = cel.Type.INT
+    truth = cel.Type.BOOL
+    anything = cel.Type.DYN
     yield "quantity", [text], box, _quantity
     yield "isQuantity", [text], truth, _succeeds(_quantity)
     for parameters in ([text], [text, truth]):
@@ -270,7 +276,8 @@ def _overloads() -> Iterator[_Overload]:
 
 def _runtime_overloads() -> Iterator[_Overload]:
     """Yield the functions that take values of any type. At run time, the library needs an overload for each type."""
-    items, entries = cel.Type.List(cel.Type.DYN), cel.Type.Map(cel.Type.DYN, cel.Type.DYN)
+    items = cel.Type.List(cel.Type.DYN)
+    entries = cel.Type.Map(cel.Type.DYN, cel.Type.DYN)
     keys = (cel.Type.BOOL, cel.Type.INT, cel.Type.UINT, cel.Type.STRING)
     times = (cel.Type.DURATION, cel.Type.TIMESTAMP)
     values = (*keys, *times, cel.Type.DOUBLE, cel.Type.BYTES, cel.Type.NULL, _BOX, items, entries)

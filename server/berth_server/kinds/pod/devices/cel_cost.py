@@ -154,7 +154,8 @@ class _Estimate:
         return _Size(count=len(item_sizes), key=_union(key_sizes) if keys else None, item=_union(item_sizes))
 
     def _loop(self, loop: Loop, scope: _Scope) -> _Size:
-        over, start = self._size(loop.over, scope), self._size(loop.start, scope)
+        over = self._size(loop.over, scope)
+        start = self._size(loop.start, scope)
         if loop.variable == "#unused":  # cel.bind
             return self._size(loop.result, {**scope, loop.accumulator: start})
 
@@ -162,7 +163,8 @@ class _Estimate:
         index = _Size(number=over.count)
         first = _union([over.key, index if loop.second_variable else over.item])
         inner = {**scope, loop.variable: first, loop.second_variable: over.item or _NOTHING, loop.accumulator: start}
-        rounds, outer_times = max(over.count, 1), self._times
+        rounds = max(over.count, 1)
+        outer_times = self._times
         self._times *= rounds
         self._iterations += self._times
         self._size(loop.condition, inner)
@@ -179,7 +181,8 @@ class _Estimate:
             case (Name("regex" | ".regex"), *rest) if f"regex.{function}" in _MATCHES:
                 if "regex" in scope:  # this may be a method of that variable as well
                     raise TooExpensiveError
-                function, arguments = f"regex.{function}", tuple(rest)
+                function = f"regex.{function}"
+                arguments = tuple(rest)
         sizes = [self._size(argument, scope) for argument in arguments] or [_NOTHING]
         self._computed_keys += function == "cel.@mapInsert"
         if function in _LOOKUPS:
@@ -202,12 +205,14 @@ def _applied(function: str, arguments: Sequence[_Size]) -> tuple[_Size, float]:
     first, second, third, *_ = (*arguments, _NOTHING, _NOTHING)
     # Parsing a version in Python takes far longer than copying it.
     in_python = _PYTHON_CALL + 10 * sum(max(size.text - _QUANTITY_TEXT, 0) for size in arguments)
-    result, steps = _NOTHING, 0.0
+    result = _NOTHING
+    steps = 0.0
     if function in _CHOICES:
         result = _union(arguments)
     elif function in _SEARCHES:
         weights = [size.weight for size in arguments]
-        result, steps = _computed(0), sum(weights[1:]) * max(weights)
+        result = _computed(0)
+        steps = sum(weights[1:]) * max(weights)
         if function == "includes" or (function in ("indexOf", "lastIndexOf") and first.count):
             steps += _PYTHON_CALL + _PYTHON_VALUE * (first.values + second.values)
     elif function == "matches":
@@ -217,15 +222,20 @@ def _applied(function: str, arguments: Sequence[_Size]) -> tuple[_Size, float]:
         steps = _PYTHON_CALL + _matching(first, second) * (1 + first.text / 64) + 10 * first.text
         result = _replaced(first, third, 2) if function == "regex.replace" else _parts(first)
     elif function in _MAKE_QUANTITIES:
-        result, steps = _computed(max(first.text + 4, _QUANTITY_TEXT)), in_python
+        result = _computed(max(first.text + 4, _QUANTITY_TEXT))
+        steps = in_python
     elif function in _READ_QUANTITIES:
-        result, steps = _computed(0), in_python
+        result = _computed(0)
+        steps = in_python
     elif function in ("sum", "min", "max", "isSorted"):
-        result, steps = _union([first.item, _computed(0)]), _PYTHON_CALL + 30 * first.weight
+        result = _union([first.item, _computed(0)])
+        steps = _PYTHON_CALL + 30 * first.weight
     elif function in _SORTS:
-        result, steps = _union(arguments), first.count * sum(size.weight for size in arguments)
+        result = _union(arguments)
+        steps = first.count * sum(size.weight for size in arguments)
     elif function.startswith("get"):  # a part of a timestamp, for which the library may load a time zone
-        result, steps = _computed(0), 10 * _PYTHON_CALL
+        result = _computed(0)
+        steps = 10 * _PYTHON_CALL
     elif function not in _PREDICATES:
         result = _built(function, arguments)
         steps = first.weight * second.weight if function in ("replace", "split") else 0
@@ -237,7 +247,9 @@ def _built(function: str, arguments: Sequence[_Size]) -> _Size:
     first, second, third, *_ = (*arguments, _NOTHING, _NOTHING)
     match function:
         case "_+_":
-            text, count, number = first.text + second.text, first.count + second.count, first.number + second.number
+            text = first.text + second.text
+            count = first.count + second.count
+            number = first.number + second.number
             pattern = inf if first.pattern or second.pattern else 0
             return _Size(text, count, item=_union([first.item, second.item]), number=number, pattern=pattern)
         case "size":
@@ -313,7 +325,8 @@ def _instructions(pattern: str) -> float:
         return 0
     if r"\Q" in pattern:  # it changes what the brackets mean
         return inf
-    groups, last = [0.0], 0.0
+    groups = [0.0]
+    last = 0.0
     for token in _REGEX_TOKENS.finditer(pattern):
         text = token[0]
         if text == "(":

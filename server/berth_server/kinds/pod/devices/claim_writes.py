@@ -42,7 +42,8 @@ _specs: Final = msgspec.json.Decoder(ExtendedClaim)
 
 def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int) -> PreBindStep:
     """Return the next step of PreBind: write all claims first, then wait for their binding conditions."""
-    own, row = pod_claims(item, view), view.columns.row_of_name.get(node)
+    own = pod_claims(item, view)
+    row = view.columns.row_of_name.get(node)
     if isinstance(own, DeviceRefusal):
         return Fail(own.message)
     if row is None:
@@ -104,7 +105,8 @@ def _step(item: Item, row: int, own: PodClaim | None, assumption: Assumption, vi
     assumed = devices_of(assumption)
     if own is None or not own.claim.is_meant_by(assumed.uid):
         return Fail(f"claim {'/'.join(assumption.claim)} was replaced")
-    claim, group = own.claim, own.group
+    claim = own.claim
+    group = own.group
     consumer = (
         Consumer("", "pods", item.name, item.uid)
         if group is None
@@ -128,10 +130,12 @@ def _step(item: Item, row: int, own: PodClaim | None, assumption: Assumption, vi
 
 def _extended_step(item: Item, row: int, assumption: Assumption, view: View, wall: int) -> PreBindStep:
     """Create, allocate and await the claim for extended resources, and then name it in the Pod's status."""
-    assumed, named = devices_of(assumption), routing_of(item).extended_claim
+    assumed = devices_of(assumption)
+    named = routing_of(item).extended_claim
     if not assumed.extended:
         return Send([StatusPatch({_POD_STATUS: None})]) if named else None
-    spec, claim = _specs.decode(assumed.extended), view.index(DeviceIndex).claims.get(assumption.claim)
+    spec = _specs.decode(assumed.extended)
+    claim = view.index(DeviceIndex).claims.get(assumption.claim)
     if claim is None:
         owner = {"apiVersion": "v1", "kind": item.kind, "name": item.name, "uid": item.uid, "controller": True}
         metadata = {"ownerReferences": [owner], "annotations": {EXTENDED_ANNOTATION: "true"}}
@@ -147,7 +151,8 @@ def _extended_step(item: Item, row: int, assumption: Assumption, view: View, wal
 
 
 def _allocate(claim: Claim, assumption: Assumption, consumer: Consumer, row: int, view: View, wall: int) -> Send | Fail:
-    index, others = view.index(DeviceIndex), dict(view.assumed(DYNAMIC_RESOURCES))
+    index = view.index(DeviceIndex)
+    others = dict(view.assumed(DYNAMIC_RESOURCES))
     # Only the assumption that the view shows keeps other claims from these devices.
     if others.pop(claim.key, assumption) != assumption:
         return Fail(f"{claim.title} is being allocated for another Pod")
@@ -167,13 +172,13 @@ def _allocate(claim: Claim, assumption: Assumption, consumer: Consumer, row: int
 def _lost(claim: Claim, allocation: Allocation, row: int, view: View) -> str:
     """Describe a chosen device that is no longer free, for example because another scheduler has allocated it."""
     index = view.index(DeviceIndex)
-    site, options = index.layout(view).site(row), {option.name: option for option in chosen_options(claim, allocation)}
-    search, devices = (
-        DeviceSearch((), index.classes, site, index.usage.uses, 0),
-        {device.id: device for device in site.devices},
-    )
+    site = index.layout(view).site(row)
+    options = {option.name: option for option in chosen_options(claim, allocation)}
+    search = DeviceSearch((), index.classes, site, index.usage.uses, 0)
+    devices = {device.id: device for device in site.devices}
     for result in allocation.results:
-        option, device = options[result.request], devices.get(result.device_id)
+        option = options[result.request]
+        device = devices.get(result.device_id)
         if option.device_class not in index.classes:
             return f"device class {option.device_class} is gone"
         if obstacle := "gone" if device is None else search.obstacle(option, device):

@@ -44,7 +44,8 @@ def awaited_condition(claim: Claim) -> str:
 
 def unready_devices(claim: Claim) -> list[DeviceId]:
     """Return the devices that have reported a failure, or else those that are still awaited."""
-    failed, awaited = [], []
+    failed = []
+    awaited = []
     for result, true in _reported(claim):
         if true.intersection(result.binding_failure_conditions or ()):
             failed.append(result.device_id)

@@ -167,7 +167,8 @@ class Demand:
 
     def assumptions(self, row: int, picks: Sequence[Pick]) -> Assumptions:
         """Return an assumption for each of the Pod's claims, if the pending ones get these devices."""
-        variant, node = self.variant(row), self.view.columns.names[row]
+        variant = self.variant(row)
+        node = self.view.columns.names[row]
         chosen = [
             (claim, allocation_for(claim, [pick for pick in picks if pick.claim == number], node))
             for number, claim in enumerate(variant.pending)
@@ -197,9 +198,12 @@ class Demand:
     def searches(self, rows: Iterable[int]) -> Iterator[tuple[Sequence[Claim], Site, DeviceSearch]]:
         """Yield each row's pending claims, devices and search. They are valid until another Demand is used."""
         self._show()
-        layout, classes, uses = self.index.layout(self.view), self.index.classes, self.index.usage.uses
+        layout = self.index.layout(self.view)
+        classes = self.index.classes
+        uses = self.index.usage.uses
         for row in rows:
-            claims, site = self.variant(row).pending, layout.site(row)
+            claims = self.variant(row).pending
+            site = layout.site(row)
             yield claims, site, DeviceSearch([claim.requests for claim in claims], classes, site, uses, NODE_STEPS)
 
     def solve(
@@ -211,7 +215,8 @@ class Demand:
         released: frozenset[ClaimKey] = frozenset(),
     ) -> DeviceSolution:
         """Search one Node without the cache. `first` and `last` order the devices. The claims `released` are free."""
-        index, claims = self.index, self.variant(row).pending
+        index = self.index
+        claims = self.variant(row).pending
         index.usage.show(self._assumed, self._released | released)
         site = index.layout(self.view).site(row)
         if first or last:
@@ -252,10 +257,14 @@ class Demand:
         """Return the search's code for each row. Only Sites without a cached result are searched."""
         self._show()
         layout, results = self._results(variant)
-        sites, spent = layout.site_of[rows], 0
-        shape, classes, uses = [claim.requests for claim in variant.pending], self.index.classes, self.index.usage.uses
+        sites = layout.site_of[rows]
+        spent = 0
+        shape = [claim.requests for claim in variant.pending]
+        classes = self.index.classes
+        uses = self.index.usage.uses
         for number in dict.fromkeys(sites[results.codes[sites] == UNKNOWN].tolist()):
-            site, steps = layout.sites[number], NODE_STEPS if spent < _CALL_STEPS else _FEW_STEPS
+            site = layout.sites[number]
+            steps = NODE_STEPS if spent < _CALL_STEPS else _FEW_STEPS
             solution = _solved(DeviceSearch(shape, classes, site, uses, steps), variant.pending, site)
             spent += solution.steps
             if solution.code != DeviceReason.SEARCH_LIMIT or steps == NODE_STEPS:

@@ -74,7 +74,8 @@ def _refusal(demand: Demand, code: int) -> DeviceRefusal | None:
 
 def _least_short(demand: Demand, rows: list[int]) -> int:
     """Return the nearest of the first rows, up to _MAX_CHECKS."""
-    distances, checks = {}, 0
+    distances = {}
+    checks = 0
     for row, (claims, site, search) in zip(rows, demand.searches(rows), strict=True):
         distances[row] = _distance(_supplies(claims, site, search))
         checks += (len(site.devices) + 1) * sum(len(options) for claim in claims for options in claim.requests.options)
@@ -120,7 +121,8 @@ def _shortage(demand: Demand, row: int) -> str:
     ((claims, site, search),) = demand.searches([row])
     supplies = _supplies(claims, site, search)
     worst = max(supplies, key=lambda supply: supply.distance[0])
-    option, free = worst.option, worst.obstacles[""]
+    option = worst.option
+    free = worst.obstacles[""]
     wanted = _many(option.count, "device") if option.count else "all devices"
     text = f"{worst.claim.title}, request {option.name}: needs {wanted} of class {option.device_class}, {free} free"
     notes = [f"{count} {obstacle}" for obstacle, count in sorted(worst.obstacles.items()) if obstacle]

@@ -282,7 +282,8 @@ def _attribute(raw: Attribute) -> AttributeValue | None:
 
 
 def _capacity(name: str, raw: Value) -> Capacity:
-    total, policy = amount_of(raw.value), raw.request_policy or RequestPolicy()
+    total = amount_of(raw.value)
+    policy = raw.request_policy or RequestPolicy()
     bounds = policy.valid_range or ValidRange()
     return Capacity(
         name,

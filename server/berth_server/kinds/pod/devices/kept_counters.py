@@ -44,7 +44,8 @@ def _update(state: ClusterState, pool: PoolId, earlier_slices: Mapping[str, Slic
     if not stored and not had_counters:
         return
     allocated = index.allocated(pool)
-    earlier, published = _consumption(earlier_slices, allocated), _consumption(index.slices(pool), allocated)
+    earlier = _consumption(earlier_slices, allocated)
+    published = _consumption(index.slices(pool), allocated)
     kept = {}
     for name in sorted(allocated & {*stored, *earlier}):
         counters = larger_counters(stored.get(name, {}), earlier.get(name, {}))

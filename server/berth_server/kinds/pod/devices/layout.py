@@ -23,7 +23,9 @@ from berth_server.objects.frozen import Frozen
 from berth_server.state.view import Rows, View
 
 UNKNOWN: Final = -1
-COLD, FIRST_FREE, ALL_DEVICES = 0, 1, 2
+COLD = 0
+FIRST_FREE = 1
+ALL_DEVICES = 2
 _MAX_SHAPES: Final = 64
 Shape = tuple[Requests, ...]
 _SiteKey = tuple[tuple[tuple[DevicePool, int], ...], bool]
@@ -47,7 +49,8 @@ class SiteResults(Frozen):
     def renumbered(self, old: list[int]) -> "SiteResults":
         """Return the results of the Sites whose earlier numbers are `old`. A new Site has the number UNKNOWN."""
         # The index UNKNOWN selects the appended entry.
-        codes, scores = np.append(self.codes, np.int8(UNKNOWN)), np.append(self.scores, 0)
+        codes = np.append(self.codes, np.int8(UNKNOWN))
+        scores = np.append(self.scores, 0)
         return SiteResults(codes[old], scores[old], np.append(self.warmth, np.int8(COLD))[old])
 
 
@@ -78,7 +81,8 @@ class Layout:
         self.site_of = np.array([numbers.setdefault(key, len(numbers)) for key in keys], np.intp)
         old = [self._numbers.get(key, UNKNOWN) for key in numbers]
         self.sites = [_site(key) if at == UNKNOWN else self.sites[at] for key, at in zip(numbers, old, strict=True)]
-        self._numbers, self._reaching = numbers, {}
+        self._numbers = numbers
+        self._reaching = {}
         for number, site in enumerate(self.sites):
             for pool in site.pools:
                 self._reaching.setdefault(pool.id, []).append(number)

@@ -42,7 +42,8 @@ def is_hypothetical(item: Item) -> bool:
 
 def pod_claims(item: Item, view: View) -> list[PodClaim] | DeviceRefusal:
     """Return the Pod's claims in the order of its spec, or why the Pod cannot use one of them."""
-    index, group = view.index(DeviceIndex), group_of(item, view)
+    index = view.index(DeviceIndex)
+    group = group_of(item, view)
     by_key: dict[ClaimKey, PodClaim] = {}
     for entry in needs_of(item).resource_claims:
         sharing = group if group is not None and entry in group.claims else None

@@ -17,7 +17,9 @@ from berth_server.state.view import View
 
 def demand_of(item: Item, view: View, assumed: Assumed | None = None) -> Demand | None:
     """Return None if the Pod needs no devices. Claims that Berth cannot evaluate are skipped, and get a caveat."""
-    index, classes, routing = view.index(DeviceIndex), extended.delegated(item, view), routing_of(item)
+    index = view.index(DeviceIndex)
+    classes = extended.delegated(item, view)
+    routing = routing_of(item)
     own = pod_claims(item, view) if needs_of(item).resource_claims and not unlisted(view) else []
     if isinstance(own, DeviceRefusal):
         return Demand(item, view, {}, own)
@@ -61,7 +63,8 @@ def held_devices(demand: Demand, row: int) -> Assumptions:
 
 
 def _as_pods_end(demand: Demand, row: int) -> DeviceSolution:
-    index, view = demand.index, demand.view
+    index = demand.index
+    view = demand.view
     in_use = [device.id for device in index.layout(view).site(row).devices if device.id in index.usage.uses]
     leaving = freed_by(index, {*view.leaving(row), *view.removed})
     solution = demand.solve(row, last=in_use, released=leaving)

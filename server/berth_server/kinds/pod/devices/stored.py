@@ -140,11 +140,13 @@ class DeviceObject:
 
 def device_related_of(resource: Resource) -> Related | None:
     """Translate a resource of resource.k8s.io, or return None if the resource is of another type."""
-    metadata, config = resource.metadata, None
+    metadata = resource.metadata
+    config = None
     stored: Fields
     match resource:
         case ResourceClaim():
-            config, stored = resource.spec.devices.config, _stored_claim(resource)
+            config = resource.spec.devices.config
+            stored = _stored_claim(resource)
         case ResourceSlice():
             stored = resource.spec.current(translate=resource.may_be_v1beta1)
         case DeviceTaintRule():

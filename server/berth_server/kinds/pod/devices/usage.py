@@ -67,7 +67,8 @@ class Usage:
 
     def recount(self, key: ClaimKey) -> None:
         """Update the uses of one claim. A stored allocation overrides an assumption about the same claim."""
-        claim, assumption = self._claims.get(key), self._assumed.get(key)
+        claim = self._claims.get(key)
+        assumption = self._assumed.get(key)
         stored = None if claim is None else self.stored(claim)
         now = list(uses_of(stored))
         if assumption is not None:

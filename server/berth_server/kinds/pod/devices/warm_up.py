@@ -49,16 +49,20 @@ def warm_up(item: Item, current_view: Callable[[], View]) -> Iterator[None]:
 
 def _of_claims(claims: Sequence[Claim], current_view: Callable[[], View]) -> Iterator[None]:
     view = current_view()
-    index, shape = view.index(DeviceIndex), tuple(claim.requests for claim in claims)
-    layout, classes = index.layout(view), dict(index.classes)
-    sites, cold = layout.sites, np.flatnonzero(layout.results(shape).warmth == COLD).tolist()
+    index = view.index(DeviceIndex)
+    shape = tuple(claim.requests for claim in claims)
+    layout = index.layout(view)
+    classes = dict(index.classes)
+    sites = layout.sites
+    cold = np.flatnonzero(layout.results(shape).warmth == COLD).tolist()
     if not cold:
         return
     options = [option for requests in shape for options in requests.options for option in options]
     chains = selectors_of(claims, classes)
     if is_oversized(chains) or any(option.device_class not in classes for option in options):
         return
-    cost_limit, warmth = layout.cost_limit, layout.results(shape).warmth
+    cost_limit = layout.cost_limit
+    warmth = layout.results(shape).warmth
     if any(chains):
         compiled("true")  # loads the library, which must not count as this Pod's work
     for expression in frozenset().union(*chains):

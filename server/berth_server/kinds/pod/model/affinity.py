@@ -191,7 +191,8 @@ def parse_spreads(
     raw: Any, owner: TermOwner, faults: Faults, path: str = "spec.topologySpreadConstraints"
 ) -> tuple[tuple[Spread, ...], tuple[Spread, ...]]:
     """Parse `spec.topologySpreadConstraints` into the DoNotSchedule and the ScheduleAnyway constraints."""
-    hard, soft = [], []
+    hard = []
+    soft = []
     for entry, where in _listed(raw, path, faults):
         spread = _spread(mapping(entry, where, faults), where, owner, faults)
         if spread is None:

@@ -99,7 +99,8 @@ JOBS: Final = Followed(
 
 def missing_replicas(controller: Replicating) -> MissingReplicas | None:
     """Return what a controller lacks, or None if it lacks nothing or has not reported yet."""
-    spec, status = controller.spec, controller.status
+    spec = controller.spec
+    status = controller.status
     if spec is None or status is None or status.replicas is None or controller.metadata.deletion_timestamp:
         return None
     wanted = 1 if spec.replicas is None else spec.replicas
@@ -117,7 +118,8 @@ def missing_replicas(controller: Replicating) -> MissingReplicas | None:
 def missing_daemons(controller: Replicating) -> MissingReplicas | None:
     """Return what a DaemonSet lacks. Its status counts a Pod as scheduled once it is created."""
     status = controller.status or ReplicatingStatus()
-    created, wanted = status.current_number_scheduled or 0, status.desired_number_scheduled or 0
+    created = status.current_number_scheduled or 0
+    wanted = status.desired_number_scheduled or 0
     if created >= wanted or controller.metadata.deletion_timestamp:
         return None
     return _missing(controller.kind, controller.metadata, created, wanted)
@@ -135,7 +137,9 @@ def template_gang(controller: Replicating) -> Declaration | None:
 
 def progress_of_job(job: Job) -> JobProgress:
     """Return what a Job has done, and what it still owes."""
-    metadata, spec, status = job.metadata, job.spec or JobSpec(), job.status or JobStatus()
+    metadata = job.metadata
+    spec = job.spec or JobSpec()
+    status = job.status or JobStatus()
     endings = [ending for ending in status.conditions or () if ending.type in _ENDING and ending.status == TRUE]
     size = 1 if spec.parallelism is None else spec.parallelism
     done = _count_done(status)
@@ -220,7 +224,8 @@ def _declared_by(metadata: Any) -> Declaration | None:
 
 def missing_of_job(job: Job, wanted: int) -> MissingReplicas | None:
     """Return what a Job lacks of the Pods that it owes. After a failure it waits on purpose, which does not count."""
-    spec, status = job.spec or JobSpec(), job.status or JobStatus()
+    spec = job.spec or JobSpec()
+    status = job.status or JobStatus()
     active = status.active or 0
     if active >= wanted or job.metadata.deletion_timestamp:
         return None

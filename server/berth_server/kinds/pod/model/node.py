@@ -68,7 +68,9 @@ def facts_of(candidate: Candidate) -> NodeFacts:
 
 def candidate_of(node: Node) -> Candidate:
     """Translate a Node. A malformed Node is unavailable, and `NodeFacts.fault` holds the error."""
-    metadata, spec, status = node.metadata, node.spec or NodeSpec(), node.status or NodeStatus()
+    metadata = node.metadata
+    spec = node.spec or NodeSpec()
+    status = node.status or NodeStatus()
     faults = Faults()
     allocatable = amounts(status.allocatable, "status.allocatable", faults)
     taints = parse_taints(spec.taints, faults)

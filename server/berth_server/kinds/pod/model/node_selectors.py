@@ -49,7 +49,8 @@ class NodeRequirement(Frozen):
             case NodeOperator.DOES_NOT_EXIST:
                 return value is None
             case _:
-                number, bound = integer(value), integer(self.values[0])
+                number = integer(value)
+                bound = integer(self.values[0])
                 if number is None or bound is None:
                     return False
                 return number > bound if self.operator is NodeOperator.GT else number < bound

@@ -90,11 +90,15 @@ def tolerations_of(item: Item) -> tuple[Toleration, ...]:
 
 def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] = ()) -> Item:
     """Translate a Pod. `before` is its previous version, if any, and `schedulers` are the names of this server."""
-    metadata, spec, status = pod.metadata, pod.spec or PodSpec(), pod.status or PodStatus()
+    metadata = pod.metadata
+    spec = pod.spec or PodSpec()
+    status = pod.status or PodStatus()
     needs = parse_pod(spec, metadata, status)
-    node, phase = spec.node_name or "", status.phase or ""
+    node = spec.node_name or ""
+    phase = status.phase or ""
     stage = _stage(phase, assigned=bool(node))
-    waits, grouped = stage is Stage.PENDING, _group(spec)
+    waits = stage is Stage.PENDING
+    grouped = _group(spec)
     scheduled = pod_scheduled(status) if waits else None
     return Item(
         uid=metadata.uid,
@@ -195,7 +199,8 @@ def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus, scheduler
         routing = replace(routing, deletion_cost=integer(cost) or 0)
     if status.phase != "Running" and (said := (metadata.annotations or {}).get("kubernetes.io/limit-ranger")):
         routing = replace(routing, defaulted=_defaulted(shortened(said)))
-    made, extended = status.resource_claim_statuses, status.extended_resource_claim_status
+    made = status.resource_claim_statuses
+    extended = status.extended_resource_claim_status
     if not made and extended is None:
         return routing
     return replace(

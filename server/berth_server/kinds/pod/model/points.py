@@ -29,7 +29,9 @@ _REQUIREMENTS: Final = (
 
 def selector_points(field: str, value: Any) -> int:
     """Return the points of all selectors and terms in the JSON value of a field, whatever its shape."""
-    points, names, left = 0, 0, [(field, value)]
+    points = 0
+    names = 0
+    left = [(field, value)]
     while left:
         name, part = left.pop()
         if not isinstance(part, (list, dict)):

@@ -61,6 +61,7 @@ def _stall_of(container: ContainerStatus, *, is_init: bool) -> Stall:
     elif state.terminated:
         reason = ending if state.terminated.exit_code else COMPLETED
     elif state.waiting and state.waiting.reason != "PodInitializing":  # then an earlier container is at fault
-        reason, message = shortened(state.waiting.reason), shortened(state.waiting.message)
+        reason = shortened(state.waiting.reason)
+        message = shortened(state.waiting.message)
     restarts = container.restart_count if type(container.restart_count) is int else 0
     return Stall(reason, shortened(container.name), message, is_init, last_exit, restarts)

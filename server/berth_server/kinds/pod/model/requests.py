@@ -248,7 +248,8 @@ def _held(status: ContainerStatus | None, default: Amounts) -> tuple[Amounts, Am
     """Return the allocated and the actuated requests of a container. Each defaults to the step before it."""
     if status is None:
         return default, default
-    allocated, actuated = _reported(status.allocated_resources), _reported_requests(status.resources)
+    allocated = _reported(status.allocated_resources)
+    actuated = _reported_requests(status.resources)
     if allocated is None:
         allocated = default
     return allocated, allocated if actuated is None else actuated

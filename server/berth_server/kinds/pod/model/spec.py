@@ -219,10 +219,12 @@ def _parse_as_sibling(manifest: _Manifest) -> PodNeeds | None:
 
     Return None for a Pod that has neither, and for one with errors: `_parse` decides which of them is the first.
     """
-    spec, faults = manifest.spec, Faults()
+    spec = manifest.spec
+    faults = Faults()
     volumes = spec.volumes or []
     node_affinity = at(spec.affinity, "nodeAffinity")
-    required, claims = node_affinity.get(_REQUIRED), _claims(manifest, volumes)
+    required = node_affinity.get(_REQUIRED)
+    claims = _claims(manifest, volumes)
     if required is None and not claims:
         return None
     common = structs.replace(spec, volumes=list(map(_with_any_claim, volumes)))
@@ -257,7 +259,8 @@ def _shared(needs: PodNeeds) -> PodNeeds:
 
 def _parse(manifest: _Manifest) -> PodNeeds:
     faults = Faults()
-    spec, owner = manifest.spec, TermOwner(manifest.namespace, manifest.labels)
+    spec = manifest.spec
+    owner = TermOwner(manifest.namespace, manifest.labels)
     containers = (*(spec.init_containers or ()), *(spec.containers or ()))
     if len(containers) > _MAX_CONTAINERS:
         faults.invalid(INVALID_SPEC, "spec.containers", f"{len(containers)} containers; the limit is {_MAX_CONTAINERS}")
@@ -314,7 +317,8 @@ def _too_costly(spec: PodSpec, needs: PodNeeds) -> Fault | None:
     total = sum(by_field.values())
     if total <= points.MAX_STORED_POINTS:
         return None
-    faults, largest = Faults(), max(by_field, key=by_field.__getitem__)
+    faults = Faults()
+    largest = max(by_field, key=by_field.__getitem__)
     problem = f"the Pod's constraints count {total:,} points, and the limit is {points.MAX_STORED_POINTS:,}"
     faults.invalid(INVALID_SPEC, f"spec.{largest}", f"{problem}: use fewer entries here")
     return faults.first()
@@ -382,7 +386,8 @@ def _host_port(raw: Mapping[str, Any], path: str, faults: Faults) -> HostPort | 
     if isinstance(number, bool) or not isinstance(number, int) or not 0 <= number <= _MAX_PORT:
         faults.invalid(INVALID_PORTS, f"{path}.hostPort", f"a port is a number from 1 to {_MAX_PORT}")
         return None
-    address, protocol = raw.get("hostIP") or _ANY_ADDRESS, raw.get("protocol") or "TCP"
+    address = raw.get("hostIP") or _ANY_ADDRESS
+    protocol = raw.get("protocol") or "TCP"
     if not isinstance(address, str) or not isinstance(protocol, str):
         faults.invalid(INVALID_PORTS, path, "hostIP and protocol must be strings")
         return None

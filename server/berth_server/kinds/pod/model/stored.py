@@ -59,7 +59,8 @@ class StoredController(msgspec.Struct, frozen=True, omit_defaults=True):
 
 def stored_controller(controller: Replicating, spec: ReplicatingSpec) -> bytes:
     """Return the JSON of a `StoredController`."""
-    metadata, pod = controller.metadata, _only(at(spec.template, "spec"), _OF_POD)
+    metadata = controller.metadata
+    pod = _only(at(spec.template, "spec"), _OF_POD)
     for key, fields in _OF_ENTRIES.items():
         if isinstance(pod.get(key), list):
             pod[key] = [_only(entry, fields) for entry in pod[key]]

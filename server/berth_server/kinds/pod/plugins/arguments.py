@@ -59,7 +59,8 @@ def interpolated(name: str, shape: Sequence[ShapePoint]) -> Int64s:
         raise ArgumentError(f"{name}: needs points with rising utilization")
     scores = np.full(MAX_NODE_SCORE + 1, 10 * shape[0].score, np.int64)
     for left, right in pairwise(shape):
-        width, rise = right.utilization - left.utilization, 10 * (right.score - left.score)
+        width = right.utilization - left.utilization
+        rise = 10 * (right.score - left.score)
         for step in range(1, width + 1):
             scores[left.utilization + step] = 10 * left.score + int(rise * step / width)  # Go rounds toward zero
     scores[shape[-1].utilization :] = 10 * shape[-1].score

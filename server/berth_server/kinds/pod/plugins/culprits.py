@@ -24,7 +24,8 @@ _SIGNS: Final = {NodeOperator.IN: "=", NodeOperator.NOT_IN: "!=", NodeOperator.G
 
 def culprit(needs: PodNeeds, view: View, rows: Rows, reason: str) -> Nearest | None:
     """Name the Pod's constraint for which `rows` are rejected, or return None to leave that to the filter."""
-    row, text = int(rows[0]), ""
+    row = int(rows[0])
+    text = ""
     match reason:
         case "NodeAffinity":
             row, text = _missing_labels(needs, view, rows)

@@ -71,7 +71,8 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
         needs = needs_of(item)
         if not needs.resource_claims and not needs.extended:
             return None
-        own, routing = pod_claims(item, view), routing_of(item)
+        own = pod_claims(item, view)
+        routing = routing_of(item)
         if (
             isinstance(own, DeviceRefusal)
             or (item.group and own)

@@ -33,7 +33,9 @@ from berth_server.state.holds import HeldRow
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
-_AFFINITY, _ANTI_AFFINITY, _EXISTING = 1, 2, 3
+_AFFINITY = 1
+_ANTI_AFFINITY = 2
+_EXISTING = 3
 
 
 class _Prepared(Frozen):
@@ -156,7 +158,8 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
     @override
     def normalize(self, keys: Int64s) -> Int64s:
         """Scale the sums linearly from 0 for the smallest to 100 for the largest, in float64, and truncate."""
-        low, high = keys.item(keys.argmin()), keys.item(keys.argmax())
+        low = keys.item(keys.argmin())
+        high = keys.item(keys.argmax())
         if low == high:
             return np.zeros(len(keys), np.int64)
         return (MAX_NODE_SCORE * ((keys - low) / (high - low))).astype(np.int64)
@@ -172,7 +175,8 @@ _NONE = Affinities()
 
 def _bearing(item: Item, view: View) -> list[tuple[PlacedTerm, Int64s]]:
     """Return the terms of existing Pods that match this Pod. Each comes with the number of its owners on each Node."""
-    labels, namespace = item.labels, item.namespace
+    labels = item.labels
+    namespace = item.namespace
     around = namespace_labels(view, namespace)
     return view.terms_selecting(item, lambda placed: placed.term.matches(namespace, around, labels))
 

@@ -60,7 +60,8 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
         self._only_names = argument("onlyNodeNames", onlyNodeNames, bool)
         self.disabled_checks = (self.NAME,) if self._only_names else ()
         argument("addedAffinity", addedAffinity, _AddedAffinity)
-        added, faults = addedAffinity or {}, Faults()
+        added = addedAffinity or {}
+        faults = Faults()
         self._required = compile_node_selector(added.get(_REQUIRED), f"addedAffinity.{_REQUIRED}", faults)
         self._preferred = preferred_nodes(added, "addedAffinity", faults)
         if fault := faults.first():

@@ -51,7 +51,8 @@ class NodeResourcesBalancedAllocation(RowScore):
         if self._resources != CPU_AND_MEMORY:
             scored = scored_resources(self._resources, amounts, view, {})
             return scored if scored.requested.any() else None
-        cpu, memory = amounts.get(CPU, 0), amounts.get(MEMORY, 0)
+        cpu = amounts.get(CPU, 0)
+        memory = amounts.get(MEMORY, 0)
         return np.array([[cpu], [memory]], np.int64) if cpu or memory else None
 
     @override
@@ -63,7 +64,8 @@ class NodeResourcesBalancedAllocation(RowScore):
     def score(self, prepared: Int64s | ScoredResources, view: View, rows: Rows | slice) -> Int64s:
         """Return the score."""
         if isinstance(prepared, ScoredResources):
-            capacity, before = prepared.capacity(view, rows), prepared.used(view, rows)
+            capacity = prepared.capacity(view, rows)
+            before = prepared.used(view, rows)
             gain = _balance_of_many(before + prepared.requested, capacity) - _balance_of_many(before, capacity)
             return _HALF + (_HALF + gain) // 2
         have = capacities(view)

@@ -171,7 +171,8 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
 
     @override
     def filter_row(self, prepared: _Wanted, view: View, row: int) -> int:
-        capacity, taken = view.columns.capacity, view.used
+        capacity = view.columns.capacity
+        taken = view.used
         for (name, needs), index, code in prepared.asked:
             if name in prepared.delegated and (index < 0 or capacity.item(index, row) <= 0):
                 continue
@@ -231,7 +232,8 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
         if self._strategy == RATIO:
             scores = self._score_by_utilization[scores]
             weights *= scores > 0  # kube-scheduler leaves out the resources that score 0
-        total, divisor = (scores * weights).sum(axis=0), np.maximum(weights.sum(axis=0), 1)
+        total = (scores * weights).sum(axis=0)
+        divisor = np.maximum(weights.sum(axis=0), 1)
         # kube-scheduler rounds this one strategy to the nearest integer, and the others down.
         mean: Int64s = (2 * total + divisor) // (2 * divisor) if self._strategy == RATIO else total // divisor
         return mean
@@ -265,7 +267,8 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
         return int(self.score(prepared, view, slice(row, row + 1))[0])
 
     def _free(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Int64s:
-        capacity, taken = view.columns.capacity, view.used
+        capacity = view.columns.capacity
+        taken = view.used
         if view.nominated is not None:
             capacity = capacity - view.nominated
         nothing = np.zeros(len(view.columns), np.int64)

@@ -17,7 +17,8 @@ from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View
 
-_INVALID, _UNSCHEDULABLE = 1, 2
+_INVALID = 1
+_UNSCHEDULABLE = 2
 
 
 class NodeUnschedulable(Flat, Filter):

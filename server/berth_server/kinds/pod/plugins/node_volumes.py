@@ -156,13 +156,15 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
     @override
     def detail(self, prepared: _Filtered, view: View, row: int, code: int) -> str:
         """Return kube-scheduler's message, followed by the claim if the message does not name it."""
-        (message,), cause = self.words(prepared, view, row, code), prepared.cause(row, code)
+        (message,) = self.words(prepared, view, row, code)
+        cause = prepared.cause(row, code)
         return f"{message}: {cause}" if cause and code != _CODES["DriverNotInstalled"] else message
 
     @override
     def nearest(self, prepared: _Filtered, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return the first Node as an example."""
-        row, missing_kind = int(rows[0]), "" if prepared.refusal is None else prepared.refusal.missing_kind
+        row = int(rows[0])
+        missing_kind = "" if prepared.refusal is None else prepared.refusal.missing_kind
         return Nearest(row, self.detail(prepared, view, row, code), missing_kind=missing_kind)
 
 
@@ -201,7 +203,8 @@ def _zoned(view: View, volume: VolumeFacts) -> Mask:
     for beta, stable in _GA_LABELS.items():
         labelled |= view.domains(beta).present | view.domains(stable).present
     for key, values in volume.zones:
-        own, stable_ = view.domains(key), view.domains(_GA_LABELS.get(key, key))
+        own = view.domains(key)
+        stable_ = view.domains(_GA_LABELS.get(key, key))
         fits &= np.where(
             own.present,
             np.isin(own.codes, [own.values[value] for value in values if value in own.values]),

@@ -31,7 +31,8 @@ from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
-_MISSING_LABEL, _SKEWED = 1, 2
+_MISSING_LABEL = 1
+_SKEWED = 2
 _IGNORED = -1
 _WORDS = "node(s) didn't match pod topology spread constraints"
 
@@ -175,9 +176,11 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
     @override
     def normalize(self, keys: Int64s) -> Int64s:
         """Scale the sums so that the smallest scores 100. A Node that lacks a topology key scores 0."""
-        low, high = keys.item(keys.argmin()), keys.item(keys.argmax())
+        low = keys.item(keys.argmin())
+        high = keys.item(keys.argmax())
         if low == _IGNORED:
-            known, counts = keys != _IGNORED, np.zeros(len(keys), np.int64)
+            known = keys != _IGNORED
+            counts = np.zeros(len(keys), np.int64)
             if high != _IGNORED:
                 counts[known] = self.normalize(keys[known])
             return counts
@@ -197,7 +200,8 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
 
 def domain_counts(spread: Spread, item: Item, view: View) -> dict[str, int]:
     """Return the number of matching Pods in each domain that a DoNotSchedule constraint counts."""
-    domains, scope = view.domains(spread.topology_key), _scope(spread, needs_of(item), view)
+    domains = view.domains(spread.topology_key)
+    scope = _scope(spread, needs_of(item), view)
     sums = domains.sums(_count(spread.selector, item, view), scope.included).tolist()
     counted = set(scope.domains.tolist())
     return {value: int(sums[code]) for value, code in domains.values.items() if code in counted}
@@ -207,7 +211,8 @@ def _filter_codes(needs: PodNeeds, item: Item, view: View) -> Codes:
     codes = np.zeros(len(view.columns), np.uint8)
     # Iterate in reverse, so that the Pod's first failing constraint sets the reason.
     for spread in reversed(needs.spreads):
-        domains, scope = view.domains(spread.topology_key), _scope(spread, needs, view)
+        domains = view.domains(spread.topology_key)
+        scope = _scope(spread, needs, view)
         sums = domains.sums(_count(spread.selector, item, view), scope.included)
         has_enough = len(scope.domains) >= spread.min_domains
         least = _least(sums, scope) if has_enough else 0
@@ -270,7 +275,8 @@ def _included(spread: Spread, needs: PodNeeds, view: View) -> Mask:
 def _scored_domains(view: View, key: str) -> _ScoredDomains:
     def compute(_candidates: object) -> _ScoredDomains:
         domains = view.domains(key)
-        present, size = domains.present, len(domains.values)
+        present = domains.present
+        size = len(domains.values)
         codes = np.where(present, domains.codes, domains.values.get("", size)).astype(np.intp)
         nodes = np.unique(codes, return_counts=True)[1].tolist()
         return _ScoredDomains(codes, size + 1, None if present.all() else present, len(nodes), min(nodes, default=0))

@@ -130,7 +130,8 @@ def scored_resources(
         for resource in resources
         if resource.name in (CPU, MEMORY, EPHEMERAL_STORAGE) or (resource.name != PODS and resource.name in requests)
     ]
-    names, indexes = [resource.name for resource in counted], view.columns.resources
+    names = [resource.name for resource in counted]
+    indexes = view.columns.resources
     return ScoredResources(
         [indexes.get(name, -1) for name in names],
         [indexes.get(tallied_as.get(name, name), -1) for name in names],

@@ -162,7 +162,8 @@ def _by_row(view: View, reports: Iterable[CapacityReport]) -> Rows:
     numbers, rows = pairs(view, [report.nodes for report in reports])
     # A stable sort puts the reports of each row side by side, and keeps them in name order.
     order = np.argsort(rows, kind="stable")
-    numbers, rows = numbers[order], rows[order]
+    numbers = numbers[order]
+    rows = rows[order]
     start_of_row = np.searchsorted(rows, rows)
     place_in_row = np.arange(len(rows)) - start_of_row
     of_row = np.full((place_in_row.max(initial=0) + 1, len(view.columns)), NO_REPORT, np.intp)

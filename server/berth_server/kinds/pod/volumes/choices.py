@@ -43,7 +43,8 @@ def next_step(assumed: Assumptions, view: View) -> PreBindStep:
 
 
 def _step(use: ClaimUse, choice: Any, view: View) -> PatchObject | Await | Fail | None:
-    stored, title = view.related_object(CLAIM, use.namespace, use.name), f"{CLAIM} {use.namespace}/{use.name}"
+    stored = view.related_object(CLAIM, use.namespace, use.name)
+    title = f"{CLAIM} {use.namespace}/{use.name}"
     if stored is None or stored.uid != choice.claim_uid or stored.value.is_deleting:
         return Fail(f"{title} was deleted")
     claim: ClaimFacts = stored.value
@@ -58,7 +59,8 @@ def _step(use: ClaimUse, choice: Any, view: View) -> PatchObject | Await | Fail 
 
 
 def _bind(use: ClaimUse, claim: Related, choice: VolumeChoice, view: View) -> PatchObject | Await | Fail:
-    stored, title = view.related_object(VOLUME, "", choice.volume), f"{VOLUME} {choice.volume}"
+    stored = view.related_object(VOLUME, "", choice.volume)
+    title = f"{VOLUME} {choice.volume}"
     if stored is None:
         return Fail(f"{title} was deleted")
     volume: VolumeFacts = stored.value

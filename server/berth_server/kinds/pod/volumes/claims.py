@@ -58,7 +58,8 @@ def refusal(item: Item, view: View) -> VolumeRefusal | None:
 
 def binding_caveats(item: Item, view: View) -> Iterator[str]:
     """Yield a caveat if Berth can neither look up nor choose the volume of a claim. A refused Pod gets none."""
-    uses, planned = existing_claims(item), planned_claims(item, view).values()
+    uses = existing_claims(item)
+    planned = planned_claims(item, view).values()
     if not (uses or planned) or refusal(item, view):
         return
     if view.is_forbidden(CLAIM):
@@ -93,7 +94,8 @@ def _unlisted(view: View, claim: ClaimFacts) -> str:
 
 
 def _unusable(item: Item, use: ClaimUse, claim: ClaimFacts | None) -> VolumeRefusal | None:
-    named, is_ephemeral = f'persistentvolumeclaim "{use.name}"', use in needs_of(item).ephemeral
+    named = f'persistentvolumeclaim "{use.name}"'
+    is_ephemeral = use in needs_of(item).ephemeral
     if claim is None:
         waiting = f"waiting for ephemeral volume controller to create the {named}"
         return VolumeRefusal("ClaimNotFound", waiting if is_ephemeral else f"{named} not found")

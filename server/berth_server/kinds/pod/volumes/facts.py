@@ -206,7 +206,8 @@ def default_class(classes: Mapping[str, ClassFacts]) -> str:
 
 def claim_facts(claim: PersistentVolumeClaim) -> ClaimFacts:
     """Translate a claim."""
-    metadata, spec = claim.metadata, claim.spec or PersistentVolumeClaimSpec()
+    metadata = claim.metadata
+    spec = claim.spec or PersistentVolumeClaimSpec()
     annotations = metadata.annotations or {}
     return ClaimFacts(
         spec.volume_name or "",
@@ -226,16 +227,22 @@ def claim_facts(claim: PersistentVolumeClaim) -> ClaimFacts:
 
 
 def _volume(volume: PersistentVolume) -> VolumeFacts:
-    spec, labels = volume.spec or PersistentVolumeSpec(), volume.metadata.labels or {}
+    spec = volume.spec or PersistentVolumeSpec()
+    labels = volume.metadata.labels or {}
     nodes = _affinity(spec)
     keys = (disks.ZONE, disks.REGION, disks.BETA_ZONE, disks.BETA_REGION)
     zones = tuple((key, frozenset(labels[key].split("__"))) for key in keys if key in labels)
-    driver, handle, plugin, translated = "", "", "", None
+    driver = ""
+    handle = ""
+    plugin = ""
+    translated = None
     if spec.csi is not None:
-        driver, handle = spec.csi.driver, spec.csi.volume_handle
+        driver = spec.csi.driver
+        handle = spec.csi.volume_handle
     elif (migrated := disks.migrated(spec, labels)) is not None:
         migration, handle = migrated
-        driver, plugin = migration.driver, migration.plugin
+        driver = migration.driver
+        plugin = migration.plugin
         translated = disks.translated_affinity(nodes, labels, migration.zone_key)
     claim = spec.claim_ref
     return VolumeFacts(

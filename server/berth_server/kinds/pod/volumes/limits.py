@@ -53,7 +53,8 @@ def crowded(view: View, wanted: dict[Slot, bool]) -> Mask:
         return exceeds
 
     # 1. Assume the worst: each term that a trial or a hold adds is another volume, and nothing is released.
-    taken, placed = view.index(TakenSlots), view.placed_terms()
+    taken = view.index(TakenSlots)
+    placed = view.placed_terms()
     added = placed.added_by_row(VOLUME_TERMS)
     held: dict[int, list[Hashable]] = {}
     for row, other in view.holds:
@@ -65,7 +66,8 @@ def crowded(view: View, wanted: dict[Slot, bool]) -> Mask:
         return exceeds
 
     # 2. Find the rows on which that may be too much.
-    released, row_of = _terms_of_removed(view), view.columns.row_of_name
+    released = _terms_of_removed(view)
+    row_of = view.columns.row_of_name
     differs = (added > 0) | (placed.left_out_by_row(VOLUME_TERMS) > 0)
     detaching = [] if view.departed is None else taken.nodes_with_unused()
     differs[[row_of[node] for node in (*released, *detaching, *taken.nodes_using(wanted)) if node in row_of]] = True

@@ -110,7 +110,8 @@ class VolumePlan:
     """The result for one Pod. `codes` has each row's first rejection."""
 
     def __init__(self, view: View, claims: Sequence[WaitingClaim], assumed: Assumed) -> None:
-        self._view, self._index = view, view.index(StorageIndex)
+        self._view = view
+        self._index = view.index(StorageIndex)
         self._assumed: Mapping[ClaimKey, Any] = assumed
         self._claims = sorted(claims, key=lambda claim: claim.facts.request.size)
         self._capacities: dict[str, ClassCapacity] = {}
@@ -173,7 +174,8 @@ class VolumePlan:
 
     def _match(self, claim: WaitingClaim, earlier: dict[FreeVolumes, list[Rows]]) -> None:
         """Find the claim's volume on each row, or restrict the rows to those that an earlier choice allows."""
-        view, facts = self._view, claim.facts
+        view = self._view
+        facts = claim.facts
         assumed = claim.assumed = self._assumed[claim.key].value if claim.key in self._assumed else None
         node = claim.selected_node = facts.selected_node if assumed is None else assumed.node or None
         if assumed is not None and assumed.claim_uid != claim.uid:
@@ -192,7 +194,8 @@ class VolumePlan:
             self._only(claim, *volume)
         elif (free := self._index.free(facts.storage_class)) is not None:
             taken = [assumption.value.volume for assumption in self._assumed.values()]
-            claim.names, claim.sizes = free.names, free.sizes
+            claim.names = free.names
+            claim.sizes = free.sizes
             claim.positions = smallest(view, free, facts, taken, earlier.setdefault(free, []))
             earlier[free].append(claim.positions)
 
@@ -204,14 +207,17 @@ class VolumePlan:
     def _only(self, claim: WaitingClaim, name: str, volume: VolumeFacts | None) -> Mask:
         """Give the claim one particular volume, and return the rows that reach it."""
         reached = reaching(self._view, () if volume is None else volume.nodes)
-        claim.names, claim.positions = [name], np.where(reached, 0, NO_VOLUME)
+        claim.names = [name]
+        claim.positions = np.where(reached, 0, NO_VOLUME)
         claim.sizes = np.array([0 if volume is None else volume.offer.size], np.int64)
         return reached
 
     def _provision(self, claim: WaitingClaim) -> None:
         """Reject the rows on which the claim has no volume and its class cannot provision one."""
-        view, storage_class = self._view, claim.storage_class
-        name, size = claim.facts.storage_class, claim.facts.request.size
+        view = self._view
+        storage_class = claim.storage_class
+        name = claim.facts.storage_class
+        size = claim.facts.request.size
         rows = reaching(view, None) if claim.positions is None else claim.positions == NO_VOLUME
         if storage_class.provisioner in NO_PROVISIONER:
             self._reject(rows, NO_MATCH, f"no free volume for {claim.title}, and no provisioner")
@@ -255,7 +261,8 @@ class VolumePlan:
         if assumed is not None:
             return assumed
         if claim.positions is None or claim.positions[row] == NO_VOLUME:
-            node, facts = claim.selected_node or self._view.columns.names[row], claim.facts
+            node = claim.selected_node or self._view.columns.names[row]
+            facts = claim.facts
             return VolumeChoice(claim.uid, claim.version, "", node, facts.storage_class, facts.request.size)
         volume = self._view.related_object(VOLUME, "", claim.names[claim.positions[row]])
         assert volume is not None
@@ -267,7 +274,8 @@ def _summed(classes: Sequence[Any], size: int, by_utilization: Int64s) -> tuple[
 
     Each class is float64[3, size]: the requested bytes, the capacity, and a value above 0 where the class counts.
     """
-    total, terms = np.zeros(size, np.int64), np.zeros(size, np.int64)
+    total = np.zeros(size, np.int64)
+    terms = np.zeros(size, np.int64)
     for requested, capacity, counts in classes:
         used = np.minimum(MAX_NODE_SCORE * requested // np.maximum(capacity, 1), MAX_NODE_SCORE).astype(np.int64)
         utilization = np.where(capacity > 0, np.maximum(used, 0), MAX_NODE_SCORE)

@@ -92,10 +92,12 @@ class TakenSlots:
         if changed is None:
             for node in self._counts.keys() - columns.names:
                 self._forget(node)
-            self._by_row, self._stale = {}, set(columns.names)
+            self._by_row = {}
+            self._stale = set(columns.names)
         else:
             self._stale.update(columns.names[row] for row in changed)
-        self._names, self._position = columns.names, view.pool.position()
+        self._names = columns.names
+        self._position = view.pool.position()
 
     def _refresh(self, view: View, node: str) -> None:
         row = view.columns.row_of_name[node]

@@ -121,9 +121,13 @@ class LoadOrder:
         if self._scale is None:
             largest, total = self.measure(slice(row, row + 1))
             return (float(largest[0]) if feasible else math.inf), float(total[0])
-        scale, most, whole, beyond = self._scale, 0, 0, False
+        scale = self._scale
+        most = 0
+        whole = 0
+        beyond = False
         for index, asked in enumerate(self._asked):
-            units, factor = self._used.item(index, row) + asked, scale.factor.item(index, row)
+            units = self._used.item(index, row) + asked
+            factor = scale.factor.item(index, row)
             if units <= scale.limit.item(index, row):
                 most = max(most, units * factor)
                 whole += units * factor
@@ -157,7 +161,8 @@ class LoadOrder:
         if self.integers((largest, total)) is not None:
             return _dense(keys)
         order = keys.argsort()
-        largest, total = largest[order], total[order]
+        largest = largest[order]
+        total = total[order]
         if self._scale is not None:
             steps = (np.diff(largest) != 0) | (np.diff(total) != 0)
             unsettled = largest[1:] == _TOO_FULL

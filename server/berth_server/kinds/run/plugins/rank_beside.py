@@ -41,7 +41,8 @@ def best_beside(loads: Loads, others: Int64s, weight: int) -> int | None:
         left[members] = _SEEN
         total = value + weight * _score(_rank_of_least(loads, members), count)
         if total > best:
-            best, winners = total, []
+            best = total
+            winners = []
         if total == best:
             winners.append((value, members))
     return min(_first(loads, members, (best - value) // weight if weight else 0) for value, members in winners)
@@ -59,7 +60,8 @@ def _rank_of_least(loads: Loads, group: Rows) -> int:
         own = largest[group]
         ties = group[own == own.item(own.argmin())]
         row = ties.item(total[ties].argmin())
-    least, second = largest.item(row), total.item(row)
+    least = largest.item(row)
+    second = total.item(row)
     return int(np.count_nonzero(largest < least) + np.count_nonzero((largest == least) & (total < second)))
 
 
@@ -72,7 +74,8 @@ def _first(loads: Loads, group: Rows, score: int) -> int:
     # (n - 1 - rank) * 100 // (n - 1) >= score, solved for the largest rank.
     rank = count - 1 - -(-score * (count - 1) // MAX_NODE_SCORE)
     bound = largest.min() if rank == 0 else np.partition(largest, rank)[rank]
-    below, ties = largest < bound, largest == bound
+    below = largest < bound
+    ties = largest == bound
     among = rank - int(np.count_nonzero(below))
     second = np.partition(total[ties], among)[among]
     among_best = below | (ties & (total <= second))

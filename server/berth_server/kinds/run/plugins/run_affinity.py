@@ -22,7 +22,8 @@ from berth_server.objects.selectors import Selector
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.view import Rows, View
 
-_AFFINITY, _ANTI_AFFINITY = 1, 2
+_AFFINITY = 1
+_ANTI_AFFINITY = 2
 
 
 class _Terms(Frozen):

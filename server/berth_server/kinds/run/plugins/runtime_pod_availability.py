@@ -55,7 +55,8 @@ class RuntimePodAvailability(CapacityFilter, RowFilter):
     @override
     def prepare(self, item: Item, view: View) -> _Wanted:
         """Look up the array index of each requested resource."""
-        requests, known = item.requests, view.columns.resources
+        requests = item.requests
+        known = view.columns.resources
         indexes = [known[resource] for resource, _ in requests if resource in known]
         return _Wanted(requests, indexes if len(indexes) == len(requests) else None)
 
@@ -70,7 +71,8 @@ class RuntimePodAvailability(CapacityFilter, RowFilter):
         state = view.columns.availability[rows]
         if prepared.indexes is None:
             return np.where(state, state, np.uint8(_NOT_ADVERTISED))
-        capacity, used = of_rows(view.columns.capacity, rows), of_rows(view.used, rows)
+        capacity = of_rows(view.columns.capacity, rows)
+        used = of_rows(view.used, rows)
         shorts = []
         for index, (_, needs) in zip(prepared.indexes, prepared.requests, strict=True):
             # A resource that is not advertised has capacity -1, so it is also insufficient.
@@ -90,7 +92,8 @@ class RuntimePodAvailability(CapacityFilter, RowFilter):
         state = view.columns.availability.item(row)
         if state or prepared.indexes is None:
             return state or _NOT_ADVERTISED
-        capacity, used = view.columns.capacity, view.used
+        capacity = view.columns.capacity
+        used = view.used
         verdict = 0
         for index, (_, needs) in zip(prepared.indexes, prepared.requests, strict=True):
             there = capacity.item(index, row)
@@ -123,7 +126,8 @@ class RuntimePodAvailability(CapacityFilter, RowFilter):
             return None
         # The result is only displayed, so float64 is precise enough.
         columns = view.columns
-        asked, indexes = np.array([[needs] for _, needs in prepared.requests], np.float64), prepared.indexes or []
+        asked = np.array([[needs] for _, needs in prepared.requests], np.float64)
+        indexes = prepared.indexes or []
         free = columns.capacity[:, rows].astype(np.float64) - view.used[:, rows]
         lack = np.maximum(asked - free[indexes], 0.0)
         order = np.lexsort((lack.sum(axis=0), (lack > 0).sum(axis=0)))

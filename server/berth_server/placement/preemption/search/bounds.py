@@ -19,17 +19,21 @@ def least_costs(slots: SlotTable, deficits: Floats, levels: Sequence[int]) -> In
     `deficits` has a line for each of `slots.amounts`. `levels` are the priorities that may go, in ascending order, and
     the highest must free enough on every row.
     """
-    priorities, size = np.array(levels), deficits.shape[1]
+    priorities = np.array(levels)
+    size = deficits.shape[1]
     violations = _violations(slots, deficits, slots.priorities <= priorities[-1])
 
     # A higher priority only admits more victims, so bisection finds the lowest that needs no more violations.
-    low, high = np.zeros(size, np.intp), np.full(size, len(levels) - 1)
+    low = np.zeros(size, np.intp)
+    high = np.full(size, len(levels) - 1)
     while (low < high).any():
         middle = (low + high) // 2
         is_enough = _violations(slots, deficits, slots.priorities <= priorities[middle]) <= violations
-        low, high = np.where(is_enough, low, middle + 1), np.where(is_enough, middle, high)
+        low = np.where(is_enough, low, middle + 1)
+        high = np.where(is_enough, middle, high)
 
-    admitted, items = slots.priorities <= priorities[high], violations
+    admitted = slots.priorities <= priorities[high]
+    items = violations
     for amounts, deficit in zip(slots.amounts, deficits, strict=True):
         usable = _only(amounts, admitted & ~slots.protected)
         if violations.any():

@@ -34,7 +34,8 @@ class Prospects(NamedTuple):
 
     def victims(self, members: int, starts: Rows) -> Floats:
         """Return a lower bound on the items evicted for `members`, for each run of rows that begins at `starts`."""
-        free, most = np.add.reduceat(self.free, starts), np.add.reduceat(self.most, starts)
+        free = np.add.reduceat(self.free, starts)
+        most = np.add.reduceat(self.most, starts)
         price = np.where(free < members, np.minimum.reduceat(self.price, starts), 0.0)
         return np.where(most < members, inf, whole_items(np.maximum(members - free, 1) * price))
 
@@ -110,7 +111,8 @@ class FreeCapacity:
         for index, amount in wanted:
             fit = np.minimum(fit, free[index] / amount)
             most = np.minimum(most, self._reach[index].take(rows) / amount)
-        fit, most = np.floor(np.maximum(fit, 0.0)), np.floor(np.maximum(most, 0.0))
+        fit = np.floor(np.maximum(fit, 0.0))
+        most = np.floor(np.maximum(most, 0.0))
         price = np.zeros(len(rows))
         for index, amount in wanted:
             # No victim frees more than the row's largest item, so this many at least must go for one more member.

@@ -139,7 +139,8 @@ async def _indexes(context: PlacementContext, units: Units, members: Sequence[It
 
 def _leaving(units: Units, indexes: Iterable[Occupants]) -> list[Item]:
     """Return the items whose capacity becomes free without a further eviction, whatever their priority."""
-    state, rules = units.state, units.rules
+    state = units.state
+    rules = units.rules
     uids = {item.uid for index in indexes for items in index.terminating.values() for item in items}
     items = filter(None, map(state.items.get, sorted({*uids, *rules.in_flight.evicting})))
     return list(filter(rules.can_await, items))
@@ -147,7 +148,9 @@ def _leaving(units: Units, indexes: Iterable[Occupants]) -> list[Item]:
 
 async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]) -> Preemption:
     """Check a solution against the current state, drop what it does not need, and find the items to wait for."""
-    units, placed, trial = scenario.units, best.placed, scenario.context.trial
+    units = scenario.units
+    placed = best.placed
+    trial = scenario.context.trial
     if not await scenario.holds(best.victims, placed):
         raise ClusterChangedError
     victims = await scenario.spare(units.reprieve_order(best.victims), placed, simple=False)

@@ -28,7 +28,8 @@ class Covers:
         """
         self.minimal: list[Cover] = []
         self.steps = 0
-        self._deficit, self._most = deficit, most
+        self._deficit = deficit
+        self._most = most
         useful = [(unit, frees) for unit, frees in offers if _helps(frees, deficit)]
         # The units that free most for each item come first, so that the first covers are the cheapest.
         self._offers = sorted(useful, key=lambda offer: (bool(offer[0].budgets), -worth(offer[0], offer[1], deficit)))

@@ -52,7 +52,8 @@ class _SpentBudgets:
 
     def update(self, units: Units, kind: str) -> set[str]:
         """Catch up with the state. Return the UIDs of the candidates with items whose protection may have changed."""
-        before, now = self._budgets, units.spent_budgets(kind)
+        before = self._budgets
+        now = units.spent_budgets(kind)
         if before == now:
             return set()
         self._budgets = now
@@ -112,7 +113,8 @@ class Occupants:
         """Start from the index of an earlier layout, so that a new candidate does not cost a read of all items."""
         row_of = self.columns.row_of_uid
         moved = {row: row_of[uid] for row, uid in enumerate(old.columns.uids) if uid in row_of}
-        sources, targets = np.array(list(moved), np.intp), np.array(list(moved.values()), np.intp)
+        sources = np.array(list(moved), np.intp)
+        targets = np.array(list(moved.values()), np.intp)
 
         def rearranged(table: NDArray[Any], empty: int = 0) -> NDArray[Any]:
             new = np.full((len(table), len(self.columns)), empty, table.dtype)
@@ -122,19 +124,25 @@ class Occupants:
         def renumbered(rows: set[int]) -> set[int]:
             return {moved[row] for row in rows if row in moved}
 
-        self._priority, self._protected = rearranged(old._priority, _EMPTY), rearranged(old._protected)
+        self._priority = rearranged(old._priority, _EMPTY)
+        self._protected = rearranged(old._protected)
         self._sums = {resource: rearranged(table) for resource, table in old._sums.items()}
         self._largest = {resource: rearranged(table) for resource, table in old._largest.items()}
         for source, target in moved.items():
-            self._items[target], self._uids[target] = old._items[source], old._uids[source]
+            self._items[target] = old._items[source]
+            self._uids[target] = old._uids[source]
         self.priorities = Counter(self._priority[self._priority != _EMPTY].tolist())
         self.terminating = {moved[row]: items for row, items in old.terminating.items() if row in moved}
         self._groups = {key: (priority, renumbered(rows)) for key, (priority, rows) in old._groups.items()}
-        self._evicting, self._spent, self._unmarked = old._evicting, old._spent, renumbered(old._unmarked)
+        self._evicting = old._evicting
+        self._spent = old._spent
+        self._unmarked = renumbered(old._unmarked)
 
     async def refresh(self, units: Units, pool: Pool, resources: Iterable[str], pause: Pause) -> None:
         """Catch up with the state, and index `resources` from now on. `pool` must have this index's layout."""
-        state, everything, row_of = units.state, range(len(self.columns)), self.columns.row_of_uid
+        state = units.state
+        everything = range(len(self.columns))
+        row_of = self.columns.row_of_uid
         for uid in self._evicting ^ units.rules.in_flight.evicting:
             self._outdate(row_of[candidate] for candidate in state.occupancy.where(uid) if candidate in row_of)
         self._evicting = units.rules.in_flight.evicting
@@ -143,7 +151,8 @@ class Occupants:
         self._stale.update(everything if changed is None else changed)
         for resource in set(resources) - self._sums.keys():
             shape = (len(self._priority) + 1, len(self.columns))
-            self._sums[resource], self._largest[resource] = np.zeros(shape), np.zeros(shape)
+            self._sums[resource] = np.zeros(shape)
+            self._largest[resource] = np.zeros(shape)
             self._outdate(everything)
         known = [] if self._groups_version == state.groups.version else list(self._groups.items())
         self._groups_version = state.groups.version
@@ -220,7 +229,8 @@ class Occupants:
             self._protected = np.pad(self._protected, ((0, more), (0, 0)))
             for table in (self._sums, self._largest):
                 table.update({name: np.pad(values, ((0, more), (0, 0))) for name, values in table.items()})
-        column, priorities = self._priority[:, row], [priority for priority, _ in slots]
+        column = self._priority[:, row]
+        priorities = [priority for priority, _ in slots]
         self.priorities.update(priorities)
         for before in column[column != _EMPTY].tolist():
             self.priorities[before] -= 1
@@ -240,7 +250,8 @@ async def occupants(units: Units, pool: Pool, resources: Iterable[str], pause: P
     columns = pool.columns()
     index: Occupants | None = pool.occupants
     if index is None or index.columns is not columns:
-        old, index = index, Occupants(columns)
+        old = index
+        index = Occupants(columns)
         if old is not None:
             index.inherit(old)
         pool.occupants = index

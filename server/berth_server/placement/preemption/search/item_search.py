@@ -80,7 +80,8 @@ class ItemSearch:
         """Try kube-scheduler's victims on rows that can win. Take them from all ranks, as its random sample does."""
         costs = map(Cost._make, bounds.T.tolist())
         left = [(row, bound) for row, bound in zip(rows.tolist(), costs, strict=True) if self._is_cheaper(bound)]
-        stride, solved = len(left) // MAX_SAMPLE + 1, 0
+        stride = len(left) // MAX_SAMPLE + 1
+        solved = 0
         for position in np.argsort(np.arange(len(left)) % stride, kind="stable").tolist():
             row, bound = left[position]
             if solved < MAX_SAMPLE and self._is_cheaper(bound) and await self._reprieve(row):
@@ -88,7 +89,8 @@ class ItemSearch:
 
     async def _search(self, row: int, bound: Cost) -> None:
         """Try the covers of a row, one priority at a time."""
-        problem, here = self._problem, self._placed_on(row)
+        problem = self._problem
+        here = self._placed_on(row)
         await self._scenario.context.pause()
         is_blocked = self._is_blocked[row]
         if is_blocked and await problem.is_hopeless(here, row):
@@ -116,7 +118,8 @@ class ItemSearch:
 
     async def _free_capacity(self, row: int, units: list[Unit], bound: Cost) -> int:
         """Try the covers among some units, on a row that lacks only capacity. Return the work that this took."""
-        here, capacity = self._placed_on(row), self._problem.capacity
+        here = self._placed_on(row)
+        capacity = self._problem.capacity
         # The largest units usually reach the bound, and then only covers of that size are of interest.
         largest = self._spare(row, self._smallest_first(row, units))
         if largest is None:
@@ -131,7 +134,8 @@ class ItemSearch:
 
     async def _reprieve(self, row: int) -> bool:
         """Try kube-scheduler's victims: remove all units, and spare those that can stay. Return whether any help."""
-        scenario, here = self._scenario, self._placed_on(row)
+        scenario = self._scenario
+        here = self._placed_on(row)
         await scenario.context.pause()
         local = self._units.reprieve_order(self._units.on(here.candidate))
         victims = self._spare(row, local)
@@ -167,7 +171,8 @@ class ItemSearch:
 
     def _smallest_first(self, row: int, units: Sequence[Unit]) -> list[Unit]:
         """Sort units so that `_spare` spares most: first of those that break a budget, and then of the others."""
-        capacity, deficit = self._problem.capacity, self._deficit(row)
+        capacity = self._problem.capacity
+        deficit = self._deficit(row)
         # Among equals, spare those with a budget: a later preemptor may need what it allows.
         ascending = sorted(
             units, key=lambda unit: (worth(unit, capacity.freed_by(unit)[row], deficit), not unit.budgets)
@@ -184,7 +189,8 @@ class ItemSearch:
         """Make a solution the best one if it is better, and the filters agree."""
         if not self._can_win(cost):
             return
-        scenario, harm = self._scenario, None
+        scenario = self._scenario
+        harm = None
         if self.best is not None and cost == self.best.cost:
             if set(victims) == set(self.best.victims):
                 return
@@ -199,8 +205,10 @@ class ItemSearch:
             victims = await scenario.spare(self._units.reprieve_order(victims), (here,), simple=False)
             cost = cost_of(self._units, victims)
         if self._is_cheaper(cost):
-            harm, self._tie_work = None, 0
-        self.best, self._harm = Solution((here,), tuple(victims), cost), harm
+            harm = None
+            self._tie_work = 0
+        self.best = Solution((here,), tuple(victims), cost)
+        self._harm = harm
 
     def _harm_of(self, victims: Sequence[Unit]) -> tuple[float, ...]:
         harm, work = self._problem.harm(victims)

@@ -146,7 +146,8 @@ class Problem:
         rows = self._rows_of(member.scope.region)
         rows = rows[self.shapes[member.item.uid].possible[rows]]
         free, most, price = self.capacity.prospects(self.requests_of(member.item), rows, 1)
-        rows, price = rows[most > 0], np.where(free > 0, 0.0, price)[most > 0]
+        rows = rows[most > 0]
+        price = np.where(free > 0, 0.0, price)[most > 0]
         order = np.argsort(price, kind="stable")
         return rows[order], whole_items(price[order])
 
@@ -155,7 +156,8 @@ class Problem:
         self.capacity.admit(self.levels[-1])
         rows, _ = self.ranked(member)
         fits = ~self.shapes[member.item.uid].verdicts[:, rows].any(axis=0)
-        bounds, requests = np.zeros((3, len(rows)), np.int64), self.requests_of(member.item)
+        bounds = np.zeros((3, len(rows)), np.int64)
+        requests = self.requests_of(member.item)
         for start in range(0, len(rows), _ROWS_PER_STEP):
             part = slice(start, start + _ROWS_PER_STEP)
             bounds[:, part] = self.capacity.least_costs(requests, rows[part], self.levels[1:] or self.levels)
@@ -198,12 +200,14 @@ class Problem:
                 if unit.priority <= priority and unit not in victims and (only is None or unit in only)
             ]
 
-        candidate, scenario = self.capacity.columns.uids[row], self.scenario
+        candidate = self.capacity.columns.uids[row]
+        scenario = self.scenario
         await scenario.context.pause()  # finding the units of a row can take a cycle for each
         deficit = self.capacity.deficit(self.capacity.amounts(member.item), row)
         if self.simple:
             return self._for_capacity(row, deficit, admitted(scenario.units.on(candidate)) if any(deficit) else [])
-        here, local = Placed(member.item, candidate), admitted(scenario.units.on(candidate))
+        here = Placed(member.item, candidate)
+        local = admitted(scenario.units.on(candidate))
         waived = self.shapes[member.item.uid].capacity_codes
         # First find the victims that the other filters require. What they free then counts towards the capacity.
         blockers: list[Unit] | None = []
@@ -227,7 +231,8 @@ class Problem:
         self, member: Placed, local: list[Unit], near: list[Unit], victims: Collection[Unit], placed: Sequence[Placed]
     ) -> list[Unit] | None:
         """Return a minimal set of units without which only capacity rejects a member, or None if there is none."""
-        scenario, waived = self.scenario, self.shapes[member.item.uid].capacity_codes
+        scenario = self.scenario
+        waived = self.shapes[member.item.uid].capacity_codes
 
         async def passes(_: Sequence[Unit], gone: Collection[Unit]) -> bool:
             return await scenario.passes([*victims, *gone], placed, member, waived)
@@ -248,7 +253,8 @@ class Problem:
 
     async def is_hopeless(self, member: Placed, row: int) -> bool:
         """Whether no eviction can lift what keeps the only member off a row. It takes one cycle at most."""
-        scenario, shape = self.scenario, self.shapes[member.item.uid]
+        scenario = self.scenario
+        shape = self.shapes[member.item.uid]
         if await scenario.blockers(member.item, member.candidate):
             return False
         reasons = scenario.context.profile_of(member.item).reasons
@@ -271,7 +277,8 @@ class Problem:
         return self._covers[key]
 
     def _need(self, scope: SearchScope, start: int) -> float:
-        rows, count = self._rows_of(scope.region), len(scope.members) - start
+        rows = self._rows_of(scope.region)
+        count = len(scope.members) - start
         if not len(rows):
             return inf
         return float(self.capacity.prospects(self._least_from(scope, start), rows, count).victims(count, _START)[0])

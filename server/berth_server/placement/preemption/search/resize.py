@@ -29,7 +29,8 @@ def shortage(state: ClusterState, item: Item) -> Counter[str]:
 
 def choose_for_resize(units: Units, item: Item) -> Preemption | None:
     """Return the cheapest preemption, or None if no victims would do."""
-    state, candidate = units.state, units.state.occupancy.assigned_to(item) or ""
+    state = units.state
+    candidate = units.state.occupancy.assigned_to(item) or ""
     resources = sorted(shortage(state, item))
     leaving = [
         other for other in _occupants(state, candidate) if units.is_leaving(other) and units.rules.can_await(other)

@@ -57,7 +57,8 @@ class Preemption(Frozen):
         for unit in self.victims:
             runs = [item.assigned for item in unit.items]
             if any(runs):
-                items, candidates = tuple(compress(unit.items, runs)), tuple(compress(unit.candidates, runs))
+                items = tuple(compress(unit.items, runs))
+                candidates = tuple(compress(unit.candidates, runs))
                 victims.append(structs.replace(unit, items=items, candidates=candidates))
         return replace(self, victims=tuple(victims), awaited=(*self.awaited, *reserved))
 

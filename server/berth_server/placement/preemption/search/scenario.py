@@ -37,7 +37,8 @@ class Scenario:
 
     async def show(self, victims: Collection[Unit], placed: Sequence[Placed] = ()) -> None:
         """Make the trial show exactly these victims as gone, and these members as placed."""
-        trial, wanted = self.context.trial, set(victims)
+        trial = self.context.trial
+        wanted = set(victims)
         if wanted != self._gone or self._placed != list(placed):
             self._asked = None
         changes = ((unit, item) for unit in self._gone ^ wanted for item in unit.items)
@@ -114,7 +115,8 @@ class Scenario:
     async def blockers(self, item: Item, candidate: str) -> set[Unit]:
         """Return the units that may keep an item off a candidate through topology, wherever they run."""
         key = item.template
-        state, rules = self.units.state, self.units.rules
+        state = self.units.state
+        rules = self.units.rules
         if key not in self._blocking:
             by_domain = self._blocking[key] = {}
             item = self.context.profile_of(item).with_defaults(item, state.view(item))
@@ -155,7 +157,8 @@ class Scenario:
             # No score is needed, and those of a new template are not cached.
             filters = [plugin.NAME for plugin in cycle.profile.filters]
             cycle.cycle_state = assemble(cycle.profile, prepare_some(cycle.profile, replacement, cycle.view, filters))
-            masks, uids = (possible_rows(cycle), cycle.filter() == 0), cycle.view.columns.uids
+            masks = (possible_rows(cycle), cycle.filter() == 0)
+            uids = cycle.view.columns.uids
             possible, feasible = ({uids[row] for row in np.flatnonzero(mask)[:2].tolist()} for mask in masks)
             self._alternatives_of[key] = possible, feasible
         return self._alternatives_of[key]
@@ -188,7 +191,8 @@ async def needed(gone: Sequence[T], can_stay: Callable[[Sequence[T], Collection[
     `can_stay` gets some of them and the ones that would then still be away. Runs of them are tried at once, and halved
     if they cannot all stay, so a few needed ones among thousands take few calls.
     """
-    away, runs = dict.fromkeys(gone), [gone] if gone else []
+    away = dict.fromkeys(gone)
+    runs = [gone] if gone else []
     while runs:
         run = runs.pop()
         if await can_stay(run, away.keys() - run):
@@ -207,7 +211,8 @@ class _Slack:
         views = {member.item.pool: member.item for member in placed}
         free = {pool: (view := scenario.context.trial.view(item), view.free()) for pool, item in views.items()}
         for member in placed:
-            (view, amounts), left = free[member.item.pool], self._left.setdefault(member.candidate, {})
+            (view, amounts) = free[member.item.pool]
+            left = self._left.setdefault(member.candidate, {})
             row = view.columns.row_of_uid.get(member.candidate)
             for resource, amount in scenario.context.profile_of(member.item).checked_requests(member.item):
                 if row is not None and (index := view.columns.resources.get(resource)) is not None:

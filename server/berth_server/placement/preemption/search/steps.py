@@ -118,7 +118,8 @@ def possible_rows(cycle: Cycle, *, has_siblings: bool = False) -> Mask:
 
 
 def _possible(cycle: Cycle, verdicts: NDArray[np.uint8], *, has_siblings: bool) -> Mask:
-    profile, hints = cycle.profile, cycle.profile.hints
+    profile = cycle.profile
+    hints = cycle.profile.hints
     can_end = [
         code in profile.resolvable
         or (has_siblings and any(hint.kind is ChangeKind.TARGET_ADDED for hint in hints[reason]))
@@ -129,7 +130,8 @@ def _possible(cycle: Cycle, verdicts: NDArray[np.uint8], *, has_siblings: bool) 
 
 
 def _shape(cycle: Cycle, *, has_siblings: bool) -> MemberShape:
-    profile, item = cycle.profile, cycle.item
+    profile = cycle.profile
+    item = cycle.item
     verdicts = cycle.verdicts()
     possible = _possible(cycle, verdicts, has_siblings=has_siblings)
     local = {plugin.NAME for plugin in profile.filters if plugin.ROW_LOCAL}

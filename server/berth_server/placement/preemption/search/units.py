@@ -143,7 +143,8 @@ class Units:
     def _of_hold(self, root: str) -> Unit | None:
         """The reservations of a tree end together, whatever its disruption mode."""
         if root not in self._units:
-            state, revocable = self.state, self.rules.in_flight.revocable
+            state = self.state
+            revocable = self.rules.in_flight.revocable
             members = (state.items.get(uid) for uid, held in revocable.items() if held.group == root)
             alone = [item for item in members if item and not item.assigned and not disruption_root(state, item)]
             self._units[root] = self._unit(alone, None)
@@ -159,7 +160,10 @@ class Units:
 
     def _unit(self, items: list[Item], group: Group | None) -> Unit | None:
         state = self.state
-        priority, started, homes, budgets = -(2**63), inf, [], []
+        priority = -(2**63)
+        started = inf
+        homes = []
+        budgets = []
         for item in items:
             # Any other reserved item is being bound, so its unit is not complete yet.
             is_seated = item.holds_capacity or item.uid in self.rules.in_flight.revocable

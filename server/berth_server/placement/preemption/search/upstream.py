@@ -33,7 +33,8 @@ _UNITS_PER_SORT: Final = 2048
 
 async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
     """Place the tree on the cluster without any unit, preferring cheap candidates. Then spare those that can stay."""
-    context, units = scenario.context, scenario.units
+    context = scenario.context
+    units = scenario.units
     pools = {item.pool for leaf in leaves(tree) for item in leaf.pending}
     every: set[Unit] = set()
     for candidate in [known.uid for known in units.state.candidates.values() if known.pool in pools]:
@@ -62,7 +63,8 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
 
 async def _marks(scenario: Scenario, every: set[Unit]) -> dict[Unit, int]:
     """Like `Units.marks` in the order of importance, but in short steps."""
-    runs, left = [], list(every)
+    runs = []
+    left = list(every)
     for start in range(0, len(left), _UNITS_PER_SORT):
         await scenario.context.pause()
         runs.append(sorted(left[start : start + _UNITS_PER_SORT], key=importance))
@@ -101,9 +103,12 @@ def _compare(one: _CandidateCost, other: _CandidateCost) -> int:
 
 async def _ranked(scenario: Scenario, outcome: Outcome, marks: Mapping[Unit, int]) -> tuple[Placed, ...]:
     """Place the members again in the chosen domains, each where that costs least. Return () if a minimum is missed."""
-    context, placed, costs = scenario.context, list[Placed](), _Costs(scenario, marks)
+    context = scenario.context
+    placed = list[Placed]()
+    costs = _Costs(scenario, marks)
     for part in placed_leaves(outcome):
-        leaf, before = part.group, len(placed)
+        leaf = part.group
+        before = len(placed)
         assert isinstance(leaf, Leaf)
         for item in leaf.pending:
             await context.pause()

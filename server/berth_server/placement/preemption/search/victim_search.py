@@ -86,7 +86,8 @@ class VictimSearch:
 
     async def run(self) -> None:
         """Search. Raises PinnedError and PluginError."""
-        problem, levels = self._problem, self._problem.levels
+        problem = self._problem
+        levels = self._problem.levels
         # A higher priority only admits more victims, so bisection finds the lowest that could be enough.
         first = bisect_left(levels, True, key=lambda level: problem.admit(level, self._only) < inf)
         for level in some_levels(levels[first:]):
@@ -94,7 +95,9 @@ class VictimSearch:
                 return  # victims of a higher priority are worth trying only to save a budget
             # The result is proven optimal only if no lower priority was skipped.
             self.exact &= level in problem.levels[first : first + 1] or len(problem.levels) - first <= MAX_LEVELS
-            self._level, self._work, self._prices = level, 0, {}
+            self._level = level
+            self._work = 0
+            self._prices = {}
             self._floor = self._bound(0, 0, problem.admit(level, self._only))
             # A greedy solution gives a group's search a bound to prune with. One member needs none.
             for self._greedy in (True, False) if len(problem.members) > 1 else (False,):
@@ -128,7 +131,8 @@ class VictimSearch:
         for need, region in self._problem.domains(scope):
             if not self._promising(self._bound(self._violations, self._items, need)) or self._is_out_of_work():
                 return
-            scope.region, before = region, self._completed
+            scope.region = region
+            before = self._completed
             yield True
             if self._greedy and self._completed > before and scope is not self._problem.steps[0]:
                 return  # the greedy pass compares only the outermost domains, or its work would multiply with depth
@@ -138,7 +142,8 @@ class VictimSearch:
         rest = self._bound(self._violations, self._items, problem.need(member))
         if not self._promising(rest):
             return
-        shape, tried = problem.shapes[member.item.uid], []
+        shape = problem.shapes[member.item.uid]
+        tried = []
         async with aclosing((self._cheapest if self._greedy else self._options)(member, shape)) as options:
             async for row, covers in options:
                 for cover in covers:
@@ -195,7 +200,8 @@ class VictimSearch:
         The index knows no budgets and no groups, so its best rows may be expensive. Their real prices are remembered,
         and the next member scans other rows first.
         """
-        problem, now = self._problem, Cost(self._violations, 0, self._items)
+        problem = self._problem
+        now = Cost(self._violations, 0, self._items)
         rows, needs = problem.ranked(member)
         prices = self._prices.setdefault(shape, np.zeros(len(problem.capacity.columns)))
         needs = np.maximum(needs, prices[rows])
@@ -217,8 +223,10 @@ class VictimSearch:
 
     async def _complete(self) -> None:
         """Record the current placement if it is valid and the best so far."""
-        problem, scenario = self._problem, self._problem.scenario
-        victims, placed = list(self._victims), tuple(self._placed)
+        problem = self._problem
+        scenario = self._problem.scenario
+        victims = list(self._victims)
+        placed = tuple(self._placed)
         self._completed += 1
         if not problem.simple:
             # The covers were chosen member by member, and a later member or victim can break an earlier one's affinity.
@@ -230,12 +238,15 @@ class VictimSearch:
         if scenario.units.rules.hard_budgets and cost.violations:
             return
         if self.best is None or cost < self.best.cost:
-            self.best, self._tie, self._tie_work = Solution(placed, tuple(victims), cost), _NO_TIE, 0
+            self.best = Solution(placed, tuple(victims), cost)
+            self._tie = _NO_TIE
+            self._tie_work = 0
         elif cost == self.best.cost:
             if self._tie is _NO_TIE:
                 self._tie = self._tie_breakers(self.best.victims)
             if (tie := self._tie_breakers(victims)) < self._tie:
-                self.best, self._tie = Solution(placed, tuple(victims), cost), tie
+                self.best = Solution(placed, tuple(victims), cost)
+                self._tie = tie
 
     def _tie_breakers(self, victims: Collection[Unit]) -> tuple[float, ...]:
         harm, work = self._problem.harm(victims)
@@ -250,7 +261,8 @@ class VictimSearch:
 
     def _with(self, cover: Cover) -> Cost:
         """Return the cost so far with the victims of one more member."""
-        units, violations = self._problem.scenario.units, self._violations
+        units = self._problem.scenario.units
+        violations = self._violations
         if covered := [unit for unit in cover if unit.budgets]:
             spent = dict(self._spent)
             violations += sum(units.charge(unit, spent) for unit in covered)
@@ -278,7 +290,8 @@ class VictimSearch:
         self._tie_work += work
 
     def _apply(self, member: MemberStep, row: int, cover: Cover) -> _Undo:
-        problem, undo = self._problem, (self._violations, self._items, self._spent)
+        problem = self._problem
+        undo = (self._violations, self._items, self._spent)
         if any(unit.budgets for unit in cover):
             self._spent = dict(self._spent)
         for unit in cover:

@@ -29,7 +29,8 @@ def admit(manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Index
     if not isinstance(pod.get("spec"), dict):
         return Admitted(manifest)
     chain = _Chain(pod["spec"], related, indexes)
-    spec, namespace = pod["spec"], at(pod, "metadata").get("namespace", "")
+    spec = pod["spec"]
+    namespace = at(pod, "metadata").get("namespace", "")
     cost.check_policies(spec, namespace, indexes.get(Policies))
     ranges = chain.policies(LimitRange, namespace)
     defaults.default_containers(spec)
@@ -55,7 +56,8 @@ def admit_group(manifest: bytes, related: Mapping[RelatedKey, Related], indexes:
     group = msgspec.json.decode(manifest)
     if not isinstance(group.get("spec"), dict):
         return Admitted(manifest)
-    resolved, namespace = dict(group["spec"]), at(group, "metadata").get("namespace", "")
+    resolved = dict(group["spec"])
+    namespace = at(group, "metadata").get("namespace", "")
     cost.check_policies(resolved, namespace, indexes.get(Policies))
     chain = _Chain(resolved, related, indexes)
     chain.set_priority()
@@ -100,8 +102,10 @@ class _Chain:
 
     def check_priority(self) -> None:
         """A Pod may state its priority and its policy only if they are those of its class."""
-        spec, known = self._spec, self._policies.of(PriorityClass)
-        classes, is_certain = PriorityClasses(known), not SYSTEM_CLASSES.keys().isdisjoint(known)
+        spec = self._spec
+        known = self._policies.of(PriorityClass)
+        classes = PriorityClasses(known)
+        is_certain = not SYSTEM_CLASSES.keys().isdisjoint(known)
         name = spec.get("priorityClassName") or classes.default
         if not isinstance(name, str):
             if is_certain and (spec.get("priority") or spec.get("preemptionPolicy") == "Never"):
@@ -126,7 +130,8 @@ class _Chain:
             self._missing(PriorityClass, name, is_certain=not SYSTEM_CLASSES.keys().isdisjoint(known))
 
     def set_runtime(self) -> None:
-        spec, name = self._spec, self._spec.get("runtimeClassName")
+        spec = self._spec
+        name = self._spec.get("runtimeClassName")
         if not name or not isinstance(name, str):
             self._check_overhead({})
             return

@@ -84,7 +84,8 @@ class ClaimAdmission:
         try:
             if kind == CLAIM:
                 facts = claim_facts(msgspec.json.decode(manifest, type=PersistentVolumeClaim))
-                usage, attributes_class = _of_volume(facts), facts.request.attributes_class
+                usage = _of_volume(facts)
+                attributes_class = facts.request.attributes_class
                 refusals += self._violations(at(claim, "spec"))
             else:
                 decoded = msgspec.json.decode(manifest, type=ResourceClaim)
@@ -124,7 +125,8 @@ class ClaimAdmission:
             fill(claim, ("spec",), {"storageClassName": default})
 
     def _violations(self, spec: JSON) -> Iterator[str]:
-        requests, modes = parsed(at(spec, "resources", "requests")), spec.get("accessModes")
+        requests = parsed(at(spec, "resources", "requests"))
+        modes = spec.get("accessModes")
         if not requests.get("storage"):
             yield "resources.requests.storage must be a size above 0, such as 1Gi"
         if not modes:

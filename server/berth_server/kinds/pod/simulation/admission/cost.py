@@ -32,7 +32,8 @@ def check_policies(spec: JSON, namespace: str, policies: Policies) -> None:
 
 def check_constraints(pod: JSON) -> None:
     """Raise TooCostlyError if the constraints of a Pod, with those that admission has added, are above MAX_POINTS."""
-    spec, points = pod["spec"], Counter[str]()
+    spec = pod["spec"]
+    points = Counter[str]()
     for field in ("nodeSelector", "affinity", "topologySpreadConstraints"):
         points[field] = selector_points(field, spec.get(field))
     # Default spreading uses the selector of the controller.

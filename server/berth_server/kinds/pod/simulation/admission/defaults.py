@@ -29,7 +29,8 @@ def default_pod_resources(spec: JSON) -> None:
 
     Since Kubernetes 1.37 this happens after admission, so the defaults of a LimitRange count.
     """
-    requests, limits = at(spec, "resources", "requests"), at(spec, "resources", "limits")
+    requests = at(spec, "resources", "requests")
+    limits = at(spec, "resources", "limits")
     if not requests and not limits:
         return
     pages = {name: amount for name, amount in of_containers(spec, "limits").items() if name.startswith("hugepages-")}

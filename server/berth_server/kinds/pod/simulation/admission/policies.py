@@ -93,7 +93,8 @@ class Policy:
 
 def policy_of(resource: PolicyResource) -> Related:
     """Translate an object that admission reads."""
-    metadata, content = resource.metadata, msgspec.to_builtins(resource)
+    metadata = resource.metadata
+    content = msgspec.to_builtins(resource)
     del content["metadata"]
     return Related(
         _NO_POOL, resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, _policy(content)

@@ -58,7 +58,8 @@ def charges(spec: JSON, namespace: str, quotas: Mapping[str, JSON]) -> Iterator[
     """Yield what the Pod counts against each limit of the quotas."""
     if not quotas:
         return
-    overhead, limits = parsed(spec.get("overhead")), of_pod(spec, "limits")
+    overhead = parsed(spec.get("overhead"))
+    limits = of_pod(spec, "limits")
     totals = {
         "requests": {**added(of_pod(spec, "requests"), overhead), PODS: 1},
         "limits": added(limits, {name: amount for name, amount in overhead.items() if name in limits}),
@@ -101,7 +102,8 @@ def _has_trait(spec: JSON, scope: str) -> bool:
 
 
 def _selects(scope: JSON, name: Any) -> bool:
-    operator, values = scope.get("operator"), scope.get("values")
+    operator = scope.get("operator")
+    values = scope.get("values")
     matches = bool(name) and (operator in ("Exists", "DoesNotExist") or (isinstance(values, list) and name in values))
     return matches == (operator in ("In", "Exists"))
 

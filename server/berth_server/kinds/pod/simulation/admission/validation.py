@@ -26,7 +26,8 @@ def violations(spec: JSON) -> Iterator[str]:
     """Yield the reasons for which the API server would refuse a Pod that has its defaults."""
     claims = [claim.get("name") for claim in entries(spec.get("resourceClaims"))]
     for container in containers(spec):
-        who, resources = f"container {container.get('name')}", at(container, "resources")
+        who = f"container {container.get('name')}"
+        resources = at(container, "resources")
         for name in (*at(resources, "limits"), *at(resources, "requests")):
             if not (name in (CPU, MEMORY, EPHEMERAL_STORAGE, _SWAP) or name.startswith(_PAGES) or _is_qualified(name)):
                 yield f"{who} asks for {name}, which is no resource; write cpu, memory or a name such as nvidia.com/gpu"
@@ -47,7 +48,8 @@ def _is_qualified(name: str) -> bool:
 
 
 def _of_amounts(resources: JSON) -> Iterator[str]:
-    requests, limits = parsed(resources.get("requests")), parsed(resources.get("limits"))
+    requests = parsed(resources.get("requests"))
+    limits = parsed(resources.get("limits"))
     for name, amount in (*limits.items(), *requests.items()):
         if is_extended(name) and amount % 1:
             yield f"asks for {float(amount):g} {name}, which must be a whole number"
@@ -72,7 +74,8 @@ def _of_pod_level(spec: JSON) -> Iterator[str]:
     resources = at(spec, "resources")
     if not resources:
         return
-    requests, limits = parsed(resources.get("requests")), parsed(resources.get("limits"))
+    requests = parsed(resources.get("requests"))
+    limits = parsed(resources.get("limits"))
     for name in (*limits, *requests):
         if name not in (CPU, MEMORY, _SWAP) and not name.startswith(_PAGES):
             yield f"spec.resources has {name}, which only a container can ask for"
@@ -92,7 +95,8 @@ def _of_pod_level(spec: JSON) -> Iterator[str]:
     for field, given, who, needed in needs:
         for name, need in needed.items():
             if given.get(name, need) < need:
-                has, wanted = written(name, given[name]), written(name, need)
+                has = written(name, given[name])
+                wanted = written(name, need)
                 yield f"the Pod's {name} {field} of {has} is below the {wanted} of {who}"
 
 
