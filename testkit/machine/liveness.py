@@ -51,6 +51,18 @@ def _unfinished(replica: Replica) -> Iterator[str]:
             yield f"SAME: the view of {resource} does not catch up"
     if not replica.leads:
         yield "WAKE: the standby never leads"
+    yield from _leaks(replica)
+    for item in replica.cluster.now(kind.items).values():
+        if item["spec"].get("cancelRequested") and item["status"]["phase"] == "Pending":
+            yield f"WAKE: {uid_of(item)} is never cancelled"
+        if is_waiting(kind, item) and not kind.group(item) and replica.judge(item, all_fresh=True).feasible:
+            yield f"WAKE: {uid_of(item)} fits and stays {service.queue.state_of(uid_of(item))}"
+    for name in placeable_trees(replica):
+        yield f"WAKE: the group {name} fits and is not placed"
+
+
+def _leaks(replica: Replica) -> Iterator[str]:
+    service = replica.service
     for reservation in service.reservations:
         yield f"LEAK: {reservation.item.uid} stays {reservation.state.name}"
     for attempt in service.attempts:
@@ -59,10 +71,3 @@ def _unfinished(replica: Replica) -> Iterator[str]:
         yield "LEAK: the log of events for attempts in flight is not empty"
     for task in replica.tasks():
         yield f"LEAK: the task {task!r} never ends"
-    for item in replica.cluster.now(kind.items).values():
-        if item["spec"].get("cancelRequested") and item["status"]["phase"] == "Pending":
-            yield f"WAKE: {uid_of(item)} is never cancelled"
-        if is_waiting(kind, item) and not kind.group(item) and replica.judge(item, all_fresh=True).feasible:
-            yield f"WAKE: {uid_of(item)} fits and stays {service.queue.state_of(uid_of(item))}"
-    for name in placeable_trees(replica):
-        yield f"WAKE: the group {name} fits and is not placed"

@@ -39,6 +39,12 @@ class GangWeather:
         with contextlib.suppress(KubeError):
             await self._blow()
 
+    async def _start(self, item) -> None:
+        # The view lags: the item may have ended, and no worker starts such an item again.
+        stored = self.harness.api.get(self.harness.ref(item.kind, item.name, item.namespace))
+        if stored["status"].get("phase") not in ("Succeeded", "Failed"):
+            await self.harness.set_status(item.kind, item.name, phase="Running")
+
     async def _blow(self) -> None:
         rng, harness, kind = self._rng, self.harness, self._members.kind
         items = [item for item in harness.service.state.items.values() if item.kind == kind]
@@ -48,11 +54,7 @@ class GangWeather:
             case "gone" if items:
                 await harness.delete(kind, rng.choice(items).name)
             case "claim" if found := [item for item in items if item.holds_capacity]:
-                # The view lags: the item may have ended, and no worker starts such an item again.
-                item = rng.choice(found)
-                stored = harness.api.get(harness.ref(kind, item.name, item.namespace))
-                if stored["status"].get("phase") not in ("Succeeded", "Failed"):
-                    await harness.set_status(kind, item.name, phase="Running")
+                await self._start(rng.choice(found))
             case "end" if found := [item for item in items if item.stage is Stage.ACTIVE]:
                 await harness.set_status(kind, rng.choice(found).name, phase=rng.choice(("Succeeded", "Failed")))
             case "place":
@@ -69,8 +71,6 @@ class GangWeather:
             case "lower":
                 name = rng.choice(GROUPS)
                 await harness.change("PodGroup", name, {"spec": {"schedulingPolicy": {"gang": {"minCount": 1}}}})
-            case _:
-                pass
 
     def _place(self, name: str) -> list[Json]:
         rack = self._rng.choice(("r1", "r2", "r2", ""))

@@ -34,10 +34,7 @@ def gang_caveats(workload: JSON, sets: Sequence[PodSet], copies: int, operator_m
         yield f"{MIN_COUNT}: all makes each Job a gang of its own, and works only for Jobs; all are placed as one gang"
     problems: list[str] = []
     for members in gangs.values():
-        minimums = set(map(_min_count, members))
-        total = copies * _count(members)
-        needed = max(int(minimum[:9]) if minimum.isdecimal() else total for minimum in minimums)
-        problems += (problem for at_first, problem in _orders(workload, members) if copies * at_first < needed)
+        problems += _problems_of_gang(workload, members, copies)
     if not gangs and text(workload, "kind") == "LeaderWorkerSet":
         problems += _of_operators_groups(workload, sets)
     elif not gangs:
@@ -46,16 +43,20 @@ def gang_caveats(workload: JSON, sets: Sequence[PodSet], copies: int, operator_m
         yield f"the order of its Pods: {problem}"
 
 
+def _problems_of_gang(workload: JSON, members: Sequence[PodSet], copies: int) -> list[str]:
+    """Return the settings that hold back so many members that the gang cannot reach its minimum."""
+    minimums = set(map(_min_count, members))
+    total = copies * _count(members)
+    needed = max(int(minimum[:9]) if minimum.isdecimal() else total for minimum in minimums)
+    return [problem for at_first, problem in _orders(workload, members) if copies * at_first < needed]
+
+
 def _orders(workload: JSON, members: Sequence[PodSet]) -> Iterator[tuple[int, str]]:
     """For each setting that holds back members until others run, yield how many exist at first, and the problem."""
     spec = mapping(workload, "spec")
     annotations = mapping(workload, "metadata", "annotations")
     if text(workload, "kind") == "LeaderWorkerSet":
-        has_leader = any(pods.name == "leader" for pods in members)
-        if has_leader and binds_leader_first(annotations):
-            yield 1, LEADER_BOUND_FIRST
-        if has_leader and spec.get("startupPolicy") == "LeaderReady":
-            yield 1, LEADER_READY_FIRST
+        yield from _orders_of_leader(workload, members)
         return
     if exclusive := [pods for pods in members if binds_leader_first(annotations | _of_job(pods))]:
         yield _count(members) - sum(pods.replicas * (pods.size - 1) for pods in exclusive), LEADER_BOUND_FIRST
@@ -65,6 +66,15 @@ def _orders(workload: JSON, members: Sequence[PodSet]) -> Iterator[tuple[int, st
         yield _count(members) - _count(later), JOBS_IN_ORDER
     if spec.get("launcherCreationPolicy") == "WaitForWorkersReady" and len(members) > 1:
         yield _count([pods for pods in members if pods.name != "launcher"]), _LAUNCHER_LAST
+
+
+def _orders_of_leader(workload: JSON, members: Sequence[PodSet]) -> Iterator[tuple[int, str]]:
+    if not any(pods.name == "leader" for pods in members):
+        return
+    if binds_leader_first(mapping(workload, "metadata", "annotations")):
+        yield 1, LEADER_BOUND_FIRST
+    if get(workload, "spec", "startupPolicy") == "LeaderReady":
+        yield 1, LEADER_READY_FIRST
 
 
 def _dependants(spec: JSON, members: Sequence[PodSet]) -> list[PodSet]:

@@ -85,37 +85,11 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, ex
     """Yield Jobs and PodGroups that need the same capacity as the Pod sets of an object. Raises InputError."""
     copies = whole.number(kind.copies, 1)
     sets = [pod_set for pod_set in sets if pod_set.replicas * pod_set.size * copies]
-    gangs: dict[str, _Gang] = {}
-    loose: list[Entry] = []
-    labeller = Labeller(whole, kind, sets, name, copies)
+    expander = _Expander(whole, kind, name, copies, Labeller(whole, kind, sets, name, copies), expansion)
     for number, pod_set in enumerate(sets):
-        own = f"{name}-{pod_set.name}-{number}"
-        template = pod_set.template
-        where = Scope(template, pod_set.path, whole.origin)
-        annotations = mapping(template, "metadata", "annotations")
-        key = ("metadata", "annotations", kind.exclusive.annotation if kind.exclusive else "")
-        exclusive = "" if labeller.has_own_nodes(pod_set) else text(pod_set.parent, *key) or text(whole.value, *key)
-        if not (topology := exclusive or text(annotations, _REQUIRED)):
-            specs = labeller.job_specs(number, range(copies * pod_set.replicas * pod_set.size))
-            for job in _jobs(whole.origin, own, pod_set, specs):
-                expansion.add(where, job.manifest)
-                loose.append(job)
-            continue
-        whole.origin.exclusive |= bool(exclusive)
-        # A copy is a unit of its own. Without copies, an exclusive topology applies to each replica.
-        per_replica = bool(exclusive) and not kind.copies
-        units, size = (pod_set.replicas, pod_set.size) if per_replica else (copies, pod_set.replicas * pod_set.size)
-        shared = "group" if exclusive and kind.copies else text(annotations, f"{_KUEUE}podset-group-name")
-        for unit in range(units):
-            group = f"{name}-{shared}-{unit}" if shared else f"{own}-{unit}"
-            specs = labeller.job_specs(number, range(unit * size, (unit + 1) * size))
-            if kind.exclusive and exclusive:
-                specs = (_apart(spec, kind.exclusive, group, topology) for spec in specs)
-            if group not in gangs:
-                expansion.add_gang(where)
-            for job in _jobs(whole.origin, f"{own}-{unit}", pod_set, specs):
-                expansion.add(where, [job.manifest, group])
-                gangs.setdefault(group, _Gang(topology)).members.append(job)
+        expander.add(number, pod_set)
+    gangs = expander.gangs
+    loose = expander.loose
     total = copies * sum(pod_set.replicas * pod_set.size for pod_set in sets)
     terms = _operator_terms(loose)
     minimum = whole.number(kind.minimum, 0) or (total if terms or _is_gang(whole, kind, sets) else 0)
@@ -127,6 +101,64 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, ex
     if minimum > 0 and loose and terms is not None:
         loose = list(_grouped(name, minimum, text(terms, TOPOLOGY_KEY), loose, whole.origin))
     yield from loose
+
+
+@dataclass(slots=True)
+class _Expander:
+    """Turns the Pod sets of one object into Jobs: those with a topology go into `gangs`, the others into `loose`."""
+
+    whole: Scope
+    kind: KindRule
+    name: str
+    copies: int
+    labeller: Labeller
+    expansion: Expansion
+    gangs: dict[str, _Gang] = field(default_factory=dict)
+    loose: list[Entry] = field(default_factory=list)
+
+    def add(self, number: int, pod_set: PodSet) -> None:
+        exclusive = self._exclusive_topology(pod_set)
+        if topology := exclusive or text(pod_set.template, "metadata", "annotations", _REQUIRED):
+            self._add_gangs(number, pod_set, topology, is_exclusive=bool(exclusive))
+            return
+        where = Scope(pod_set.template, pod_set.path, self.whole.origin)
+        specs = self.labeller.job_specs(number, range(self.copies * pod_set.replicas * pod_set.size))
+        for job in _jobs(self.whole.origin, f"{self.name}-{pod_set.name}-{number}", pod_set, specs):
+            self.expansion.add(where, job.manifest)
+            self.loose.append(job)
+
+    def _exclusive_topology(self, pod_set: PodSet) -> str:
+        if self.labeller.has_own_nodes(pod_set):
+            return ""
+        path = ("metadata", "annotations", self.kind.exclusive.annotation if self.kind.exclusive else "")
+        return text(pod_set.parent, *path) or text(self.whole.value, *path)
+
+    def _add_gangs(self, number: int, pod_set: PodSet, topology: str, *, is_exclusive: bool) -> None:
+        kind = self.kind
+        origin = self.whole.origin
+        origin.exclusive |= is_exclusive
+        own = f"{self.name}-{pod_set.name}-{number}"
+        where = Scope(pod_set.template, pod_set.path, origin)
+        # A copy is a unit of its own. Without copies, an exclusive topology applies to each replica.
+        if is_exclusive and not kind.copies:
+            units = pod_set.replicas
+            size = pod_set.size
+        else:
+            units = self.copies
+            size = pod_set.replicas * pod_set.size
+        shared = text(pod_set.template, "metadata", "annotations", f"{_KUEUE}podset-group-name")
+        if is_exclusive and kind.copies:
+            shared = "group"
+        for unit in range(units):
+            group = f"{self.name}-{shared}-{unit}" if shared else f"{own}-{unit}"
+            specs = self.labeller.job_specs(number, range(unit * size, (unit + 1) * size))
+            if kind.exclusive and is_exclusive:
+                specs = (_apart(spec, kind.exclusive, group, topology) for spec in specs)
+            if group not in self.gangs:
+                self.expansion.add_gang(where)
+            for job in _jobs(origin, f"{own}-{unit}", pod_set, specs):
+                self.expansion.add(where, [job.manifest, group])
+                self.gangs.setdefault(group, _Gang(topology)).members.append(job)
 
 
 def _is_gang(whole: Scope, kind: KindRule, sets: Sequence[PodSet]) -> bool:
@@ -197,7 +229,8 @@ def _kueue_gang(entry: Entry, names: Names) -> list[Entry]:
         return [entry]
     if manifest["kind"] in ("Job", "CronJob", "StatefulSet"):
         name = names.unique(origin.namespace, text(manifest, "metadata", "name") or "hypothetical")
-        manifest, minimum = put(manifest, ("metadata", "name"), name), pod_count(manifest)
+        minimum = pod_count(manifest)
+        manifest = put(manifest, ("metadata", "name"), name)
     elif (total := text(metadata, "annotations", f"{_KUEUE}pod-group-total-count")).isdecimal():
         name = text(metadata, "labels", f"{_KUEUE}pod-group-name")
         minimum = int(total[:9])

@@ -167,9 +167,16 @@ class _Reader:
             self._applied.append(Entry(_in_namespace(body, origin), origin))
         elif group in API_GROUPS and kind == "PodGroup":
             self._foreign.append(Entry(_in_namespace(body, origin), origin))
-        elif meant := self._misspelled(group, kind):
+        else:
+            self._add_unknown(whole, group, kind, name)
+
+    def _add_unknown(self, whole: Scope, group: str, kind: str, name: str) -> None:
+        """Handle a kind that no rule describes: guess its Pods if it has templates, or else skip it."""
+        body = whole.value
+        origin = whole.origin
+        if meant := self._misspelled(group, kind):
             raise InputError(origin.say((*whole.path, "kind"), f"must be written {meant}"))
-        elif group == trainer.GROUP and kind in trainer.RUNTIMES:
+        if group == trainer.GROUP and kind in trainer.RUNTIMES:
             self._skipped[kind] += 1
         elif sets := list(pod_sets.guessed(body, whole.path)):
             origin.caveats.append(f"the kind {kind} is unknown, so its Pod counts are guessed; describe it in --kinds")

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from berth.amounts import listed, rounded
@@ -33,6 +34,12 @@ class Column:
     cell: Cell
     wide: bool = False
     ticks: bool = False
+
+    @classmethod
+    def of(cls, head: str, path: str, *, wide: bool = False) -> "Column":
+        """Return a column that shows an attribute of the row, such as `key.name`."""
+        attribute = attrgetter(path)
+        return cls(head, lambda row, _: str(attribute(row)), wide=wide)
 
 
 def age(stamp: "Timestamp", now: datetime) -> str:
@@ -92,99 +99,130 @@ def _message(row: Any, _now: datetime) -> str:
     return row.message or str(row.fault)
 
 
+def _item(row: Any, _now: datetime) -> str:
+    return _item_name(row)
+
+
+def _item_name(row: Any) -> str:
+    return f"{row.kind.lower()}/{row.item.name}"
+
+
+def _since(row: "inspection_pb.GroupSummary", _now: datetime) -> str:
+    return span(row.state_age.seconds) if row.HasField("state_age") else ""
+
+
+def _minimum(row: "inspection_pb.GroupSummary", _now: datetime) -> str:
+    return str(row.minimum) if row.gang else ""
+
+
+def _position(row: "inspection_pb.PendingItem", _now: datetime) -> str:
+    return str(row.position or "")
+
+
+def _attempts(row: "inspection_pb.PendingItem", _now: datetime) -> str:
+    return str(row.attempts) if row.position else ""
+
+
 _AGE: Final = Column("AGE", lambda row, now: age(row.created_at, now), ticks=True)
-_UID: Final = Column("UID", lambda row, _: row.key.uid, wide=True)
+_UID: Final = Column.of("UID", "key.uid", wide=True)
 RUNS: Final = (
-    Column("NAMESPACE", lambda row, _: row.key.namespace),
-    Column("NAME", lambda row, _: row.key.name),
-    Column("RUNTIME", lambda row, _: row.runtime),
-    Column("PHASE", lambda row, _: row.phase),
-    Column("POD", lambda row, _: row.assigned.name),
+    Column.of("NAMESPACE", "key.namespace"),
+    Column.of("NAME", "key.name"),
+    Column.of("RUNTIME", "runtime"),
+    Column.of("PHASE", "phase"),
+    Column.of("POD", "assigned.name"),
     _AGE,
-    Column("ATTEMPT", lambda row, _: str(row.attempt), wide=True),
+    Column.of("ATTEMPT", "attempt", wide=True),
     Column("REQUESTS", lambda row, _: listed(row.requests), wide=True),
     _UID,
     Column("MESSAGE", _message),
 )
 PODS: Final = (
-    Column("NAMESPACE", lambda row, _: row.key.namespace),
-    Column("NAME", lambda row, _: row.key.name),
-    Column("PHASE", lambda row, _: row.phase),
-    Column("NODE", lambda row, _: row.assigned.name),
+    Column.of("NAMESPACE", "key.namespace"),
+    Column.of("NAME", "key.name"),
+    Column.of("PHASE", "phase"),
+    Column.of("NODE", "assigned.name"),
     _AGE,
-    Column("PRIORITY", lambda row, _: str(row.priority), wide=True),
+    Column.of("PRIORITY", "priority", wide=True),
     Column("REQUESTS", lambda row, _: listed(row.requests, "Pod"), wide=True),
     _UID,
     Column("MESSAGE", _message),
 )
 GROUPS: Final = (
-    Column("NAMESPACE", lambda row, _: row.key.namespace),
-    Column("NAME", lambda row, _: row.key.name),
-    Column("KIND", lambda row, _: row.kind),
+    Column.of("NAMESPACE", "key.namespace"),
+    Column.of("NAME", "key.name"),
+    Column.of("KIND", "kind"),
     Column("STATE", lambda row, _: group_state(row)),
-    Column("SINCE", lambda row, _: span(row.state_age.seconds) if row.HasField("state_age") else "", ticks=True),
-    Column("MIN", lambda row, _: str(row.minimum) if row.gang else ""),
+    Column("SINCE", _since, ticks=True),
+    Column("MIN", _minimum),
     Column("ASSIGNED", lambda row, _: f"{row.assigned}/{row.assigned + row.reserved + row.pending}"),
-    Column("PARENT", lambda row, _: row.parent),
+    Column.of("PARENT", "parent"),
     _AGE,
-    Column("TOPOLOGY", lambda row, _: row.topology_key, wide=True),
-    Column("PRIORITY", lambda row, _: str(row.priority), wide=True),
+    Column.of("TOPOLOGY", "topology_key", wide=True),
+    Column.of("PRIORITY", "priority", wide=True),
     _UID,
-    Column("MESSAGE", lambda row, _: row.message, wide=True),
+    Column.of("MESSAGE", "message", wide=True),
 )
 CANDIDATES: Final = (
-    Column("NAMESPACE", lambda row, _: row.namespace),
-    Column("NAME", lambda row, _: row.candidate.name),
-    Column("RUNTIME", lambda row, _: row.runtime),
+    Column.of("NAMESPACE", "namespace"),
+    Column.of("NAME", "candidate.name"),
+    Column.of("RUNTIME", "runtime"),
     Column("STATUS", _available),
-    Column("NODE", lambda row, _: row.node, wide=True),
-    Column("UID", lambda row, _: row.candidate.uid, wide=True),
+    Column.of("NODE", "node", wide=True),
+    Column.of("UID", "candidate.uid", wide=True),
     Column("USE", lambda row, _: use(row)),
 )
 NODES: Final = (
-    Column("NAME", lambda row, _: row.candidate.name),
+    Column.of("NAME", "candidate.name"),
     Column("STATUS", _available),
-    Column("UID", lambda row, _: row.candidate.uid, wide=True),
+    Column.of("UID", "candidate.uid", wide=True),
     Column("USE", lambda row, _: use(row)),
     Column("TAINTS", lambda row, _: ", ".join(row.taints)),
 )
 RESERVATIONS: Final = (
-    Column("NAMESPACE", lambda row, _: row.item.namespace),
-    Column("ITEM", lambda row, _: f"{row.kind.lower()}/{row.item.name}"),
-    Column("CANDIDATE", lambda row, _: row.candidate.name),
+    Column.of("NAMESPACE", "item.namespace"),
+    Column("ITEM", _item),
+    Column.of("CANDIDATE", "candidate.name"),
     Column("STATE", _reservation_state),
     Column("AGE", lambda row, _: age(row.created_at, datetime.now(UTC)), ticks=True),
     Column("LEFT", lambda row, _: left(row.held_until, datetime.now(UTC)), ticks=True),
-    Column("OWNER", lambda row, _: row.owner),
+    Column.of("OWNER", "owner"),
     Column("REQUESTS", lambda row, _: listed(row.requests, row.kind), wide=True),
-    Column("ID", lambda row, _: row.id),
+    Column.of("ID", "id"),
 )
 PENDING: Final = (
-    Column("NAMESPACE", lambda row, _: row.item.namespace),
-    Column("ITEM", lambda row, _: f"{row.kind.lower()}/{row.item.name}"),
+    Column.of("NAMESPACE", "item.namespace"),
+    Column("ITEM", _item),
     Column("STATE", _state),
-    Column("POSITION", lambda row, _: str(row.position or ""), ticks=True),
-    Column("ATTEMPTS", lambda row, _: str(row.attempts) if row.position else ""),
+    Column("POSITION", _position, ticks=True),
+    Column("ATTEMPTS", _attempts),
     Column("WAIT", _wait, ticks=True),
-    Column("REASON", lambda row, _: row.wait_reason),
-    Column("UID", lambda row, _: row.item.uid, wide=True),
-    Column("MESSAGE", lambda row, _: row.message),
+    Column.of("REASON", "wait_reason"),
+    Column.of("UID", "item.uid", wide=True),
+    Column.of("MESSAGE", "message"),
 )
 
 
 def table_of(columns: Sequence[Column], rows: Sequence[Any], now: datetime, *, wide: bool, namespaces: bool) -> Table:
     """Build a table of `rows`. `wide` adds the wide columns, and `namespaces` adds the NAMESPACE column."""
-    shown = [column for column in columns if (wide or not column.wide) and (namespaces or column.head != "NAMESPACE")]
+    shown = [column for column in columns if wide or not column.wide]
+    if not namespaces:
+        shown = [column for column in shown if column.head != "NAMESPACE"]
     return Table([column.head for column in shown], [[column.cell(row, now) for column in shown] for row in rows])
 
 
+def _name_of(kind: str, path: str) -> Callable[[Any], str]:
+    attribute = attrgetter(path)
+    return lambda row: f"{kind}/{attribute(row)}"
+
+
 NAMES: Final[Mapping[str, Callable[[Any], str]]] = {
-    "runs": lambda row: f"run/{row.key.name}",
-    "pods": lambda row: f"pod/{row.key.name}",
+    "runs": _name_of("run", "key.name"),
+    "pods": _name_of("pod", "key.name"),
     "groups": lambda row: f"{row.kind.lower()}/{row.key.name}",
-    "candidates": lambda row: f"candidate/{row.candidate.name}",
-    "nodes": lambda row: f"node/{row.candidate.name}",
-    "reservations": lambda row: f"reservation/{row.id}",
-    "pending": lambda row: f"{row.kind.lower()}/{row.item.name}",
+    "candidates": _name_of("candidate", "candidate.name"),
+    "nodes": _name_of("node", "candidate.name"),
+    "reservations": _name_of("reservation", "id"),
+    "pending": _item_name,
 }
 """For each list, the function that formats a row for `-o name`."""

@@ -7,6 +7,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing
 from dataclasses import replace
+from functools import partial
 from importlib.metadata import version as version_of
 from typing import TYPE_CHECKING, Final
 
@@ -179,16 +180,14 @@ async def _probe(session: Session, client: "Client", kind: str) -> AsyncIterator
         async for _ in session.in_time(client.watch_decisions(namespace=namespace, once=True)):
             pass
 
+    list_items = client.list_runs if kind == "Run" else client.list_pods
+    namespace_of_candidates = namespace if kind == "Run" else ""
     probes: dict[str, Callable[[], Awaitable[object]]] = {
-        "get placements": lambda: _clock(client, kind, namespace),
-        "list items": lambda: (client.list_runs if kind == "Run" else client.list_pods)(
-            namespace=namespace, page_size=1
-        ),
-        "list candidates": lambda: client.list_candidates(
-            kind=kind, namespace=namespace if kind == "Run" else "", page_size=1
-        ),
-        "list reservations": lambda: client.list_reservations(namespace=namespace, page_size=1),
-        "list pending": lambda: client.list_pending(namespace=namespace, page_size=1),
+        "get placements": partial(_clock, client, kind, namespace),
+        "list items": partial(list_items, namespace=namespace, page_size=1),
+        "list candidates": partial(client.list_candidates, kind=kind, namespace=namespace_of_candidates, page_size=1),
+        "list reservations": partial(client.list_reservations, namespace=namespace, page_size=1),
+        "list pending": partial(client.list_pending, namespace=namespace, page_size=1),
         "watch decisions": decisions,
     }
     denied = []

@@ -96,10 +96,7 @@ def get(
     """
     what = _ALIASES.get(what, what)
     thing = _THINGS[what]
-    if names and "names" not in thing.takes:
-        raise click.UsageError(f"{what} cannot be selected by name; leave out {' '.join(names)}")
-    if selector and names:
-        raise click.UsageError("-l cannot be used with names")
+    _check_selection(what, names, selector)
     if watch or what == "reservations":
         session = session.without_fallback()
     if watch and session.cluster:
@@ -120,6 +117,22 @@ def get(
     rows, moment = session.call(ask)
     if what in _SERVER_ONLY:
         session.note_server_only(_SERVER_ONLY[what])
+    _print_rows(what, rows, names, moment, form, namespace, headers=not no_headers)
+
+
+def _check_selection(what: str, names: Sequence[str], selector: str) -> None:
+    if names and "names" not in _THINGS[what].takes:
+        raise click.UsageError(f"{what} cannot be selected by name; leave out {' '.join(names)}")
+    if selector and names:
+        raise click.UsageError("-l cannot be used with names")
+
+
+def _print_rows(
+    what: str, rows: list[Any], names: Sequence[str], moment: datetime, form: str, namespace: str, *, headers: bool
+) -> None:
+    """Print the rows, and then raise CliError if a name has no row. An empty `namespace` means all namespaces."""
+    thing = _THINGS[what]
+    in_namespace = f" in namespace {namespace}" if namespace else ""
     if names:  # an older server ignores `names` and returns all rows
         rows = [row for row in rows if columns.NAMES[what](row).partition("/")[2] in names]
     listed_names = {columns.NAMES[what](row).partition("/")[2] for row in rows}
@@ -128,14 +141,12 @@ def get(
     elif form == "name":
         print_lines(columns.NAMES[what](row) for row in rows)
     elif rows or not names:
-        where = "" if everywhere or "namespace" not in thing.takes else f" in namespace {namespace}"
-        table = columns.table_of(thing.columns, rows, moment, wide=form == "wide", namespaces=everywhere)
-        print_table(table, f"No {what} found{where}.", headers=not no_headers)
+        where = in_namespace if "namespace" in thing.takes else ""
+        table = columns.table_of(thing.columns, rows, moment, wide=form == "wide", namespaces=not namespace)
+        print_table(table, f"No {what} found{where}.", headers=headers)
     missing = [name for name in names if name not in listed_names]
     if missing:
-        raise CliError(
-            f"there are no {what} named {', '.join(missing)}{f' in namespace {namespace}' if namespace else ''}"
-        )
+        raise CliError(f"there are no {what} named {', '.join(missing)}{in_namespace}")
 
 
 async def _ask(client: "Client", thing: _Thing, selection: Mapping[str, object]) -> tuple[list[Any], datetime]:

@@ -136,9 +136,8 @@ def _misses(root: pb.GroupResult, most: int | None) -> Iterator[str]:
 def _claims_at_fault(root: pb.GroupResult) -> Iterator[str]:
     """Name the claims for which the first member that does not fit was rejected, in the nearest domain if any."""
     nearest = [domain.diagnosis for domain in root.domains if domain.value == root.nearest_miss.domain]
-    members = [
-        member.diagnosis for group in groups_of(root) for member in group.members if member.HasField("diagnosis")
-    ]
+    every_member = (member for group in groups_of(root) for member in group.members)
+    members = [member.diagnosis for member in every_member if member.HasField("diagnosis")]
     for diagnosis in (nearest or members)[:1]:
         for reason in diagnosis.reasons:
             if reason.plugin in _CLAIM_PLUGINS and reason.nearest_miss:

@@ -56,10 +56,11 @@ async def by_name(session: Session, what: Named, ask: Callable[[pb.PlanGroupRequ
 async def listed(client: Client, session: Session, named: Named) -> GroupSummary:
     """Return the group as it is now, with its uid. Raises ServerError UNKNOWN_ITEM."""
     page = await client.list_groups(namespace=session.settings.namespace, names=[named[1]])
-    summary = next((row for kind in _kinds(named) for row in page.groups if row.kind == kind), None)
-    if summary is None:
-        raise _unknown(session, named)
-    return summary
+    for kind in _kinds(named):
+        for summary in page.groups:
+            if summary.kind == kind:
+                return summary
+    raise _unknown(session, named)
 
 
 def show_plan(plan: pb.PlanGroupResponse, what: Named | pb.PlanGroupRequest, form: str) -> None:

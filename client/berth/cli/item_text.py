@@ -28,7 +28,6 @@ def paragraph(
 ) -> Iterator[str]:
     """Yield the lines of `berth why`: the cause, the remedies, `preemption`, and the status of the named item."""
     from berth import outcomes  # noqa: PLC0415 - imports protobuf
-    from berth.v1 import resources_pb2  # noqa: PLC0415 - imports protobuf
 
     diagnosis = answer.plan.diagnosis
     outcome = outcomes.outcome(answer.plan)
@@ -42,27 +41,43 @@ def paragraph(
     yield from reports(answer, name)
     if held is not None:
         yield f"Reservation: {held.id}"
-    elif isinstance(outcome, outcomes.Fits) and (answer.cause.reason or answer.reason) in _WITHOUT_CANDIDATE:
-        is_sure = answer.verdict.code != resources_pb2.VERDICT_CODE_NOT_JUDGED
-        yield f"It {'would' if is_sure else 'might'} fit on {outcome.candidate.name}."
+    elif isinstance(outcome, outcomes.Fits):
+        yield from _where_it_would_fit(answer, outcome.candidate.name)
     # A caller who may not list Nodes gets no nearest one and no facts, so the counts are all that there is to show.
     if rejected and not (has_cause and answer.HasField("nearest")):
-        yield f"No {_CANDIDATE.get(answer.plan.pool.kind, 'runtime pod')} fits: {diagnosis.considered} considered"
-        yield from reasons_of(diagnosis)
-        if not _is_repeated(answer):
-            yield from nearest(answer)
+        yield from _rejections(answer)
     yield from advice(answer, namespace) if has_cause else remedies(answer.would_fit_if)
     yield from answer.cause.others
     yield from preemption
-    if answer.HasField("expected_start"):
-        start = answer.expected_start
-        ends = dict.fromkeys(span(moment.seconds - answer.now.seconds) for moment in (start.earliest, start.latest))
-        yield f"Expected start: in {' to '.join(ends)}, if {start.assumption}."
+    yield from _expected_start(answer)
     if isinstance(outcome, outcomes.Unschedulable) and outcome.group:
         yield f"It is a member of group {outcome.group}, and is placed only with that group."
     yield from map(caveat, diagnosis.caveats)
     yield from answer.notes
     yield from status(answer, preemption)
+
+
+def _where_it_would_fit(answer: "inspection_pb.ExplainResponse", candidate: str) -> Iterator[str]:
+    from berth.v1 import resources_pb2  # noqa: PLC0415 - imports protobuf
+
+    if (answer.cause.reason or answer.reason) in _WITHOUT_CANDIDATE:
+        is_sure = answer.verdict.code != resources_pb2.VERDICT_CODE_NOT_JUDGED
+        yield f"It {'would' if is_sure else 'might'} fit on {candidate}."
+
+
+def _rejections(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
+    diagnosis = answer.plan.diagnosis
+    yield f"No {_CANDIDATE.get(answer.plan.pool.kind, 'runtime pod')} fits: {diagnosis.considered} considered"
+    yield from reasons_of(diagnosis)
+    if not _is_repeated(answer):
+        yield from nearest(answer)
+
+
+def _expected_start(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
+    if answer.HasField("expected_start"):
+        start = answer.expected_start
+        ends = dict.fromkeys(span(moment.seconds - answer.now.seconds) for moment in (start.earliest, start.latest))
+        yield f"Expected start: in {' to '.join(ends)}, if {start.assumption}."
 
 
 def cause(answer: "inspection_pb.ExplainResponse", name: str) -> Iterator[str]:

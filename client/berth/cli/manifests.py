@@ -30,9 +30,12 @@ def needs_simulation(application: "Application") -> bool:
     items = single_items(application)
     if items is None or application.left_out or any(entry.origin.caveats for entry in application.entries):
         return True
-    return tree_of(items) is None and any(
+    if tree_of(items) is not None:
+        return False
+    bodies = (entry.manifest for entry in application.entries)
+    return any(
         body["kind"] == "DaemonSet" or pod_count(body) != 1 or get(body, "spec", "volumeClaimTemplates")
-        for body in (entry.manifest for entry in application.entries)
+        for body in bodies
     )
 
 
@@ -44,9 +47,11 @@ def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[
     for subject in asked:
         if isinstance(subject, tuple):
             subjects += [subject[0]] if subject[0] in _ITEMS else ["groups", "members"]
+        elif isinstance(subject, Mapping) and _defines_group(subject):
+            subjects.append("members")
         elif isinstance(subject, Mapping):
             # Workloads such as Jobs and Deployments count as Pods.
-            subjects.append("members" if _defines_group(subject) else "Run" if subject.get("kind") == "Run" else "Pod")
+            subjects.append("Run" if subject.get("kind") == "Run" else "Pod")
         elif not isinstance(subject, Item):
             subjects.append("members")
         elif subject.HasField("manifest"):

@@ -5,6 +5,7 @@ Each matrix has one row for each candidate and one column for each plugin.
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from berth.amounts import shortage
@@ -52,15 +53,7 @@ def matrices(matrix: "inspection_pb.Matrix", kind: str, *, wide: bool) -> Iterat
 
     Plugins without effect are hidden unless `wide`.
     """
-
-    def built(
-        title: str, rows: "Sequence[inspection_pb.MatrixRow]", columns: dict[str, list[Cell]], idle: str
-    ) -> Matrix:
-        hidden = [name for name, cells in columns.items() if not wide and all(cell.text == idle for cell in cells)]
-        shown = {name: cells for name, cells in columns.items() if name not in hidden}
-        neutral = f"{idle} for all: {', '.join(hidden)}" if hidden else ""
-        return Matrix(title, [row.candidate.name for row in rows], shown, neutral)
-
+    built = partial(_matrix, wide=wide)
     if matrix.rows:
         verdicts = {plugin: [_filter_cell(row, plugin, kind) for row in matrix.rows] for plugin in matrix.filters}
         yield built("Filters", matrix.rows, verdicts, PASSES)
@@ -82,6 +75,16 @@ def matrices(matrix: "inspection_pb.Matrix", kind: str, *, wide: bool) -> Iterat
     }
     weighted[TOTAL] = [Cell(str(row.total), share=row.total / best) for row in feasible]
     yield built("Weighted scores", feasible, weighted, "0")
+
+
+def _matrix(
+    title: str, rows: "Sequence[inspection_pb.MatrixRow]", columns: dict[str, list[Cell]], idle: str, *, wide: bool
+) -> Matrix:
+    """Build a matrix. Unless `wide`, a column in which every cell has the text `idle` is only named below it."""
+    hidden = [name for name, cells in columns.items() if not wide and all(cell.text == idle for cell in cells)]
+    shown = {name: cells for name, cells in columns.items() if name not in hidden}
+    neutral = f"{idle} for all: {', '.join(hidden)}" if hidden else ""
+    return Matrix(title, [row.candidate.name for row in rows], shown, neutral)
 
 
 def left_out(matrix: "inspection_pb.Matrix") -> str:

@@ -145,8 +145,9 @@ def _with_session(command: F, *, is_read: bool) -> F:
         if KUBERNETES in cluster and len(cluster) > 1:
             raise click.UsageError(f"--cluster {KUBERNETES} cannot be merged with files")
         invoked = click.get_current_context()
-        if not is_read and (cluster or kubeconfig or as_user or as_groups):
-            flag = "--cluster" if cluster else "--kubeconfig" if kubeconfig else "--as"
+        reading_flags = {"--cluster": cluster, "--kubeconfig": kubeconfig, "--as": as_user or as_groups}
+        if not is_read and any(reading_flags.values()):
+            flag = next(flag for flag, value in reading_flags.items() if value)
             raise click.UsageError(f"{invoked.info_name} needs a Berth server, and {flag} only reads: use --server")
         # `dump` has no namespace. It is about a server's own state, so it never falls back to reading the cluster.
         is_version = invoked.info_name == "version"

@@ -64,21 +64,14 @@ def plan(
     strict: bool,
 ) -> None:
     """Choose where Runs, Pods or a whole group go, and reserve the capacity."""
-    if bool(items) == bool(files):
-        raise click.UsageError("name items, or give manifests with -f")
-    if files and not dry_run:
-        raise click.UsageError("-f: a manifest is for --dry-run only; to reserve capacity, create the object first")
-    if not dry_run and (session := session.without_fallback()).cluster:
-        raise click.UsageError("--cluster is read-only: add --dry-run, or reserve on a Berth server with --server")
-    if strict and not files:
-        raise click.UsageError("--strict needs manifests: give them with -f")
+    _check_input(items, files, dry_run=dry_run, strict=strict)
+    if not dry_run:
+        session = _with_server(session)
     asked = [session.item(*item) for item in items]
     application = inputs.application_of(session, files, kinds)
     if files:
         asked = single_items(application) or []
-    group = next(filter(options.is_group, items), None)
-    if group is not None and len(items) > 1:
-        raise click.UsageError("a group is planned by itself: leave out the other names")
+    group = _named_group(items)
     data: dict[str, Any] = {}
     if files and (strict or needs_simulation(application)):
         data, verdict = _simulated(session, application, asked, profile, form)
@@ -96,6 +89,22 @@ def plan(
         session = session.about(*subjects_of(*asked))
         verdict = _planned(session, [request(item) for item in asked], application, form, exit_code=exit_code)
     inputs.finish(verdict, data, application, exit_code=exit_code, strict=strict)
+
+
+def _check_input(items: tuple[tuple[str, str], ...], files: tuple[str, ...], *, dry_run: bool, strict: bool) -> None:
+    if bool(items) == bool(files):
+        raise click.UsageError("name items, or give manifests with -f")
+    if files and not dry_run:
+        raise click.UsageError("-f: a manifest is for --dry-run only; to reserve capacity, create the object first")
+    if strict and not files:
+        raise click.UsageError("--strict needs manifests: give them with -f")
+
+
+def _named_group(items: tuple[tuple[str, str], ...]) -> tuple[str, str] | None:
+    group = next(filter(options.is_group, items), None)
+    if group is not None and len(items) > 1:
+        raise click.UsageError("a group is planned by itself: leave out the other names")
+    return group
 
 
 def _planned(
@@ -219,3 +228,11 @@ def _outcome_text(answer: "placement_pb.PlanResponse") -> str:
             return "invalid: " + "; ".join(violation.message for violation in violations)
         case _:
             return "an outcome that this version does not know"
+
+
+def _with_server(session: Session) -> Session:
+    """Return a session that can reserve. Raises UsageError."""
+    session = session.without_fallback()
+    if session.cluster:
+        raise click.UsageError("--cluster is read-only: add --dry-run, or reserve on a Berth server with --server")
+    return session

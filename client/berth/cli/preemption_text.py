@@ -27,7 +27,9 @@ def lines(answer: pb.PreviewPreemptionResponse) -> list[str]:
         _placement(answer),
         [*map(caveat, answer.caveats), *answer.notes],
     ]
-    return [printable(line) for part in parts if part for line in ("", *part)][1:]
+    paragraphs = [part for part in parts if part]
+    # An empty line precedes each paragraph but the first.
+    return [printable(line) for paragraph in paragraphs for line in ("", *paragraph)][1:]
 
 
 def is_relevant(answer: pb.PreviewPreemptionResponse) -> bool:

@@ -57,21 +57,13 @@ class Scenario:
     def run(self, profile: str) -> SimulationReport:
         """Ask the server. Raises UsageError and CliError."""
         workloads = self.application.workloads
-        if self.count and self.copies:
-            raise click.UsageError("give --count or --copies, not both")
-        if self.update and (self.count or self.copies or self.preempt):
-            raise click.UsageError("--update cannot be used with --count, --copies or --preempt")
+        self._check_counts()
         if self.count and (title := next((workload.title for workload in workloads if workload.translated), "")):
             if self.names or len(workloads) > 1:
                 raise click.UsageError(f"--count cannot copy {title} separately; use --copies for the whole input")
             return replace(self, count=None, copies=self.count).run(profile)
-        automatic = sum(not addition.count for addition in self.add)
-        if automatic > 1 or (automatic and "max" in (self.count, self.copies)):
-            raise click.UsageError("--add: give `auto` once, and not together with `max`")
-        for origin in (entry.origin for entry in self.application.entries if self.copies and entry.origin.exclusive):
-            origin.caveats.append("the exclusive topology between copies, which may share a domain")
-        if self.drain and self.application.skipped["PodDisruptionBudget"] and self.application.entries:
-            self.application.entries[0].origin.caveats.append("the PodDisruptionBudgets of the input, for the drain")
+        self._check_additions()
+        self._add_caveats()
         manifests = [entry.manifest for entry in self.application.entries]
         drained = ["Pod" if drained.is_node else "Run" for drained in self.drain]
         session = self.session.about(*subjects_of(*self.names, *manifests), *drained)
@@ -79,6 +71,30 @@ class Scenario:
             report = SimulationReport(self.application, pb.SimulateResponse(fits=True))
         else:
             report = session.call(lambda client: self.ask(client, profile))
+        return self._with_upgrade_facts(report)
+
+    def _check_counts(self) -> None:
+        if self.count and self.copies:
+            raise click.UsageError("give --count or --copies, not both")
+        if self.update and (self.count or self.copies or self.preempt):
+            raise click.UsageError("--update cannot be used with --count, --copies or --preempt")
+
+    def _check_additions(self) -> None:
+        automatic = sum(not addition.count for addition in self.add)
+        if automatic > 1 or (automatic and "max" in (self.count, self.copies)):
+            raise click.UsageError("--add: give `auto` once, and not together with `max`")
+
+    def _add_caveats(self) -> None:
+        """Note what the input asks for and this scenario does not model."""
+        entries = self.application.entries
+        for entry in entries:
+            if self.copies and entry.origin.exclusive:
+                entry.origin.caveats.append("the exclusive topology between copies, which may share a domain")
+        if self.drain and self.application.skipped["PodDisruptionBudget"] and entries:
+            entries[0].origin.caveats.append("the PodDisruptionBudgets of the input, for the drain")
+
+    def _with_upgrade_facts(self, report: SimulationReport) -> SimulationReport:
+        """Add what only the client knows of an upgrade: the objects that it deletes, and those that were refused."""
         if self.dropped and (not report.answer.fits or any(map(may_get_stuck, report.answer.results))):
             caveat = f"this still counts {some(self.dropped, 80)}, which the upgrade deletes"
             report = replace(report, conclusion=f"{report.conclusion}; {caveat}" if report.conclusion else caveat)
@@ -176,18 +192,14 @@ class Scenario:
             key(named) if isinstance(named, CandidateSpec) else await self._removed(client, named)
             for named in self.without
         ]
-        return [
-            *(whatif.add(key(addition), addition.count, addition.capacity) for addition in self.add if addition.count),
-            *(
-                whatif.add(key(addition), automatic, addition.capacity)
-                for addition in self.add
-                if automatic and not addition.count
-            ),
-            *(whatif.resize(key(resized), resized.capacity) for resized in self.resize),
-            *(whatif.cordon(key(cordoned)) for cordoned in self.cordon),
-            *(whatif.drain(key(drained)) for drained in self.drain),
-            *map(whatif.without, gone),
-        ]
+        changes = [whatif.add(key(added), added.count, added.capacity) for added in self.add if added.count]
+        if automatic:
+            changes += [whatif.add(key(added), automatic, added.capacity) for added in self.add if not added.count]
+        changes += [whatif.resize(key(resized), resized.capacity) for resized in self.resize]
+        changes += [whatif.cordon(key(cordoned)) for cordoned in self.cordon]
+        changes += [whatif.drain(key(drained)) for drained in self.drain]
+        changes += map(whatif.without, gone)
+        return changes
 
     async def _removed(self, client: Client, named: Named) -> pb.CandidateKey | Item | PlanGroupRequest:
         kind, name = named

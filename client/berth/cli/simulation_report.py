@@ -105,15 +105,7 @@ class SimulationReport:
         That line takes the place of the response's own `verdict`, because scripts read it under that name.
         """
         results = self.results()
-        workloads = [
-            {"title": result.title, "fits": result.fits, "itemsRequested": result.items_requested}
-            | {"itemsPlaced": result.items_placed}
-            | ({"caveats": caveats} if (caveats := _caveats(result)) else {})
-            | ({"rolloutCompletes": result.rollout.completes} if result.HasField("rollout") else {})
-            | ({"forecast": _OUTCOMES[result.forecast.outcome]} if result.forecast.outcome in _OUTCOMES else {})
-            | ({"failingPodSets": [_pod_set_data(pod_set) for pod_set in failing]} if failing else {})
-            for result, failing in self._with_failing_sets()
-        ]
+        workloads = [_workload_data(result, failing) for result, failing in self._with_failing_sets()]
         names = [
             dict(zip(("kind", "namespace", "name"), skipped.name, strict=True)) for skipped in self.application.left_out
         ]
@@ -135,17 +127,7 @@ class SimulationReport:
         heading = ["The last copy that was tried:"] if self.copies else []
         heading += [f"{refusal.title}: {refusal.message}" for refusal in self.answer.refused]
         is_brief = bool(self.updates or self.answer.evicted) and len(results) > 1 and not wide
-        new = self._new_workloads(results)
-        uneventful = list[str]()
-        for position, lines in enumerate(self.details(wide=wide, remedies=remedies)):
-            if not (is_brief and _is_uneventful(results[position])):
-                heading += lines
-            elif position in new:
-                uneventful.insert(0, f"{results[position].title} (new)")
-            else:
-                uneventful.append(results[position].title)
-        if uneventful:
-            heading.append(f"No obstacle for {some(uneventful, 80)}; see -o wide")
+        heading += self._workload_lines(results, is_brief=is_brief, wide=wide, remedies=remedies)
         heading += [
             "{} {}/{}: left out, and may create Pods".format(*skipped.name) for skipped in self.application.left_out
         ]
@@ -158,6 +140,23 @@ class SimulationReport:
                 heading += ["", *_table(results, self._changes(results)), ""]
             heading.append(self._last_line(results))
         return list(map(printable, heading))
+
+    def _workload_lines(
+        self, results: Sequence[pb.SimulationResult], *, is_brief: bool, wide: bool, remedies: bool
+    ) -> list[str]:
+        new = self._new_workloads(results)
+        shown: list[str] = []
+        uneventful: list[str] = []
+        for position, lines in enumerate(self.details(wide=wide, remedies=remedies)):
+            if not (is_brief and _is_uneventful(results[position])):
+                shown += lines
+            elif position in new:
+                uneventful.insert(0, f"{results[position].title} (new)")
+            else:
+                uneventful.append(results[position].title)
+        if uneventful:
+            shown.append(f"No obstacle for {some(uneventful, 80)}; see -o wide")
+        return shown
 
     def remedies(self) -> list[str]:
         """Return the lines about the changes with which everything would fit."""
@@ -178,21 +177,23 @@ class SimulationReport:
         elif any(map(simulation_text.may_get_stuck, evicted)):
             yield "the drain may get stuck"
 
-    def _last_line(self, results: Sequence[pb.SimulationResult]) -> str:
+    def _totals(self, results: Sequence[pb.SimulationResult]) -> str:
+        """Return the start of the last line, such as `2 of 3 workloads fit (7 of 9 Pods)`."""
         if self.copies:
             least = "at least " if any(result.reason == simulation_text.LIMIT_REACHED for result in results) else ""
-            line = f"{least}{self.answer.copies} whole {'copy fits' if self.answer.copies == 1 else 'copies fit'}"
-        else:
-            placed = sum(result.items_placed for result in results)
-            wanted = sum(result.items_requested for result in results)
-            nouns = sorted({"Run" if is_runs(result) else "Pod" for result in results}) or ["Pod"]
-            noun = " and ".join(noun if wanted == 1 else f"{noun}s" for noun in nouns)
-            workloads = f"{group_text.counted(len(results), 'workload')} {'fits' if len(results) == 1 else 'fit'}"
-            line = f"{sum(result.fits for result in results)} of {workloads}"
-            line += "" if self.counting else f" ({placed} of {wanted} {noun})"
-        if (self.preempts or self.updates or self.answer.evicted) and (
-            victims := sum(result.preemption.victim_count for result in results)
-        ):
+            return f"{least}{self.answer.copies} whole {'copy fits' if self.answer.copies == 1 else 'copies fit'}"
+        placed = sum(result.items_placed for result in results)
+        wanted = sum(result.items_requested for result in results)
+        nouns = sorted({"Run" if is_runs(result) else "Pod" for result in results}) or ["Pod"]
+        noun = " and ".join(noun if wanted == 1 else f"{noun}s" for noun in nouns)
+        workloads = f"{group_text.counted(len(results), 'workload')} {'fits' if len(results) == 1 else 'fit'}"
+        line = f"{sum(result.fits for result in results)} of {workloads}"
+        return line if self.counting else f"{line} ({placed} of {wanted} {noun})"
+
+    def _last_line(self, results: Sequence[pb.SimulationResult]) -> str:
+        line = self._totals(results)
+        victims = sum(result.preemption.victim_count for result in results)
+        if victims and (self.preempts or self.updates or self.answer.evicted):
             line += f", after {group_text.counted(victims, 'eviction')}"
         if setbacks := " and ".join(self._setbacks(results)):
             line += f", but {setbacks}"
@@ -202,13 +203,18 @@ class SimulationReport:
             line += f", {group_text.counted(refused, 'object')} refused"
         if left_out := len(self.application.left_out):
             line += f", {group_text.counted(left_out, 'object')} left out"
+        line += self._how_it_was_counted(results)
+        return f"{line}; {self.conclusion}" if self.conclusion else line
+
+    def _how_it_was_counted(self, results: Sequence[pb.SimulationResult]) -> str:
+        text = ""
         if self.adds and (existing := sum(result.existing for result in results)):
             running = f"{group_text.counted(existing, 'Pod')} that already {'runs' if existing == 1 else 'run'}"
-            line += f"; counted in addition to {running}, see simulate --update"
+            text += f"; counted in addition to {running}, see simulate --update"
         if new := len(self._new_workloads(results)):
             counts = "counts" if new == 1 else "count"
-            line += f"; no running Pods were found for {group_text.counted(new, 'workload')}, which {counts} as new"
-        return f"{line}; {self.conclusion}" if self.conclusion else line
+            text += f"; no running Pods were found for {group_text.counted(new, 'workload')}, which {counts} as new"
+        return text
 
 
 def _merged(workload: Workload, results: Sequence[pb.SimulationResult]) -> pb.SimulationResult:
@@ -302,7 +308,27 @@ def _table(results: Sequence[pb.SimulationResult], changes: Sequence[str]) -> It
 def _fits(result: pb.SimulationResult, change: str) -> str:
     if simulation_text.may_get_stuck(result):
         return "it depends"
-    return f"{change} stuck" if simulation_text.is_stuck(result) else "yes" if result.fits else "no"
+    if simulation_text.is_stuck(result):
+        return f"{change} stuck"
+    return "yes" if result.fits else "no"
+
+
+def _workload_data(result: pb.SimulationResult, failing: Sequence[pb.SimulationResult]) -> dict[str, Any]:
+    data: dict[str, Any] = {
+        "title": result.title,
+        "fits": result.fits,
+        "itemsRequested": result.items_requested,
+        "itemsPlaced": result.items_placed,
+    }
+    if caveats := _caveats(result):
+        data["caveats"] = caveats
+    if result.HasField("rollout"):
+        data["rolloutCompletes"] = result.rollout.completes
+    if result.forecast.outcome in _OUTCOMES:
+        data["forecast"] = _OUTCOMES[result.forecast.outcome]
+    if failing:
+        data["failingPodSets"] = [_pod_set_data(pod_set) for pod_set in failing]
+    return data
 
 
 def _kind_and_name(result: pb.SimulationResult) -> tuple[str, str]:

@@ -81,15 +81,19 @@ def _verdict(result: pb.SimulationResult) -> str:
     return f"{least}{result.placed} more {fit}" if result.reason else "nothing to place"
 
 
+def _placements(result: pb.SimulationResult, *, wide: bool) -> str:
+    shown = result.placements[: None if wide else MOST_CANDIDATES]
+    names = ", ".join(
+        f"{placement.candidate} ({placement.count})" if placement.count > 1 else placement.candidate
+        for placement in shown
+    )
+    hidden = len(result.placements) - len(shown)
+    return Line(f"on {names} and {hidden} more", hint="; see -o wide") if hidden else f"on {names}"
+
+
 def _details(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
     if result.placements:
-        shown = result.placements[: None if wide else MOST_CANDIDATES]
-        names = ", ".join(
-            f"{placement.candidate} ({placement.count})" if placement.count > 1 else placement.candidate
-            for placement in shown
-        )
-        hidden = len(result.placements) - len(shown)
-        yield Line(f"on {names} and {hidden} more", hint="; see -o wide") if hidden else f"on {names}"
+        yield _placements(result, wide=wide)
     if result.group.HasField("root") and group_text.is_blocked(result.group):
         yield "The next copy does not fit." if result.placed else group_text.needs(result.group.root, "It")
         yield from group_text.outcome(result.group, most=None if wide else group_text.MOST_DOMAINS)

@@ -40,7 +40,9 @@ class RollingTable:
 
 def printable(text: str) -> str:
     """Replace line breaks and control characters with spaces, so that untrusted text cannot control the terminal."""
-    return text if text.isprintable() else "".join(char if char.isprintable() else " " for char in text)
+    if text.isprintable():
+        return text
+    return "".join(char if char.isprintable() else " " for char in text)
 
 
 def cut(text: str, width: int) -> str:

@@ -57,13 +57,13 @@ def _some(names: list[str], total: int) -> str:
 
 COLUMNS: Final = (
     columns.Column("TIME", lambda row, _: f"{row.decided_at.ToDatetime(UTC).astimezone():%H:%M:%S}"),
-    columns.Column("ID", lambda row, _: row.id),
-    columns.Column("NAMESPACE", lambda row, _: row.key.namespace),
+    columns.Column.of("ID", "id"),
+    columns.Column.of("NAMESPACE", "key.namespace"),
     columns.Column("ITEM", lambda row, _: f"{row.kind.lower()}/{row.key.name}"),
     columns.Column("OUTCOME", _outcome),
-    columns.Column("OWNER", lambda row, _: row.owner, wide=True),
-    columns.Column("PROFILE", lambda row, _: row.profile, wide=True),
-    columns.Column("GENERATION", lambda row, _: str(row.generation), wide=True),
+    columns.Column.of("OWNER", "owner", wide=True),
+    columns.Column.of("PROFILE", "profile", wide=True),
+    columns.Column.of("GENERATION", "generation", wide=True),
     columns.Column("DETAIL", _detail),
 )
 

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -16,6 +16,7 @@ from berth.cli.session import Session
 if TYPE_CHECKING:
     from berth.application import Application
     from berth.cli.explanation import Explanation
+    from berth.cli.simulation_report import SimulationReport
     from berth.client import Client
 
 _EXAMPLES = """\b
@@ -171,11 +172,17 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Ex
         if first is None and single is not None:
             first = await explained(client, session, single, profile)
         data = report.data()
-        of_first = {} if first is None else first.data | {"verdict": data["verdict"]}
-        if "cause" in of_first:
-            # The remedies of the first Pod would not help the others.
-            of_first = {name: value for name, value in of_first.items() if not name.startswith("remedies")}
-            of_first["wouldFitIf"] = [text for result in report.answer.results[:1] for text in result.would_fit_if]
-        return Explanation(report.lines(remedies=True), data | of_first, report.verdict)
+        if first is not None:
+            data |= _fields_of_first_pod(first, report) | {"verdict": data["verdict"]}
+        return Explanation(report.lines(remedies=True), data, report.verdict)
 
     return session.about(*subjects_of(*(entry.manifest for entry in application.entries))).call(ask)
+
+
+def _fields_of_first_pod(first: "Explanation", report: "SimulationReport") -> dict[str, Any]:
+    if "cause" not in first.data:
+        return first.data
+    # The remedies of the first Pod would not help the others.
+    fields = {name: value for name, value in first.data.items() if not name.startswith("remedies")}
+    fields["wouldFitIf"] = [text for result in report.answer.results[:1] for text in result.would_fit_if]
+    return fields

@@ -31,6 +31,10 @@ def cross_checks(objects: Iterable[Object]) -> Iterator[Found]:
         if first is not one:
             place = f"{first.document.source}:{first.line_of()}"
             yield _found(one, "metadata.name", f"the same object is in {place}", "warning")
+    yield from _groups_and_members(everything, by_key)
+
+
+def _groups_and_members(everything: list[Object], by_key: dict[Key, Object]) -> Iterator[Found]:
     pods: dict[Key, int] = {}
     named_by_jobs: set[Key] = set()
     for one in everything:

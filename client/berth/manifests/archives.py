@@ -69,7 +69,9 @@ class _GzipInput(_Limited):
     """gzip reads file names and padding byte by byte, and gives no output for them that a Budget could count."""
 
     def read(self, size: int | None = -1, /) -> bytes:
-        return super().read(size) if size == 1 else self._file.read(-1 if size is None else size)
+        if size == 1:
+            return super().read(size)
+        return self._file.read(-1 if size is None else size)
 
 
 def gunzipped(file: IO[bytes]) -> IO[bytes]:

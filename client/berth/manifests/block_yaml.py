@@ -24,8 +24,8 @@ _MOST_INDENT: Final = 200
 _NESTED: Final = object()
 """The value is on the following lines, or is null."""
 _COMPLEX: Final = object()
-_MAPPING: Final = object()
-_SEQUENCE: Final = object()
+_END: Final = "end"
+"""Stands after the last line. It is not indented, so it continues no value."""
 _Line = tuple[int, bool, str | None, Any]
 """The column of the key or value, whether a dash precedes it, the key, and the value."""
 
@@ -36,26 +36,28 @@ class UnusualError(Exception):
 
 @lru_cache(maxsize=2**14)
 def _parsed(line: str) -> _Line:
-    if (match := _LINE.fullmatch(line)) is None:
-        match = _LINE.match(line)
-        assert match is not None
-        spaces, dash, key, plain, double, single, empty, other = *match.groups()[:3], None, None, None, None, "?"
-    else:
-        spaces, dash, key, plain, double, single, empty, other = match.groups()
+    match = _LINE.match(line) if (whole := _LINE.fullmatch(line)) is None else whole
+    assert match is not None
+    spaces, dash, key = match.groups()[:3]
     if not (key or dash) or len(spaces) > _MOST_INDENT:
         raise UnusualError
     if key is not None and (len(key) > _LONGEST_KEY or resolve(key) != key):
         raise UnusualError
-    if plain is not None:
-        value = resolve(plain)
-    elif empty is not None:
-        value = _MAPPING if empty == "{}" else _SEQUENCE
-    elif other is not None:
-        value = _COMPLEX if other or key is None else _NESTED
-    else:
-        value = single if double is None else double
+    value = _COMPLEX if whole is None else _value_of(whole)
     indentation = len(spaces) + 2 if dash else len(spaces)
     return indentation, bool(dash), key, value
+
+
+def _value_of(line: re.Match[str]) -> Any:
+    """Return the scalar of a line, `dict` for `{}`, `list` for `[]`, or else _NESTED or _COMPLEX."""
+    _, _, key, plain, double, single, empty, other = line.groups()
+    if plain is not None:
+        return resolve(plain)
+    if empty is not None:
+        return dict if empty == "{}" else list
+    if other is not None:
+        return _COMPLEX if other or key is None else _NESTED
+    return single if double is None else double
 
 
 def block_value(text: str, aliases: Aliases | None = None) -> Any:
@@ -76,6 +78,7 @@ def _read(lines: list[str], aliases: Aliases | None, *, ends_line: bool) -> Any:
     pending: tuple[Any, Any] | None = root, None
     number = 0
     count = len(lines)
+    lines = [*lines, _END]
     while number < count:
         column, has_dash, key, value = _parsed(lines[number])
         start = number
@@ -85,30 +88,24 @@ def _read(lines: list[str], aliases: Aliases | None, *, ends_line: bool) -> Any:
             stack.append((level, into))
             level = own
             into = pending[0][pending[1]] = [] if has_dash else {}  # type: ignore[assignment]
-        while own < level:
-            level, into = stack.pop()
         if own != level:
-            raise UnusualError
+            level, into = _closed_up_to(own, level, stack)
         pending = None
         if has_dash and key is not None:
             stack.append((level, into))
-            into.append(into := {})  # type: ignore[attr-defined]
+            entry: dict[Any, Any] = {}
+            into.append(entry)  # type: ignore[attr-defined]
+            into = entry
             level = 2 * column
         if value is _NESTED:
             value = None
             pending = (into, key)
-        elif value is _MAPPING:
-            value = {}
-        elif value is _SEQUENCE:
-            value = []
-        else:
-            deeper = " " * (level // 2 + 1)
-            while number < count and (lines[number].startswith(deeper) or not lines[number]):
-                value = _COMPLEX
-                number = number + 1
-            if value is _COMPLEX:
-                is_ended = ends_line or number < count
-                value = _complex(lines[start:number], aliases, ends_line=is_ended, is_keyed=key is not None)
+        elif type(value) is type:  # the lines are cached, so each `{}` and `[]` needs a new container
+            value = value()
+        elif value is _COMPLEX or lines[number][: level // 2 + 1] in (" " * (level // 2 + 1), ""):
+            number = _end_of_value(lines, number, level)
+            is_ended = ends_line or number < count
+            value = _complex(lines[start:number], aliases, ends_line=is_ended, is_keyed=key is not None)
         if key is None:
             into.append(value)  # type: ignore[attr-defined]
         elif key in into:
@@ -116,6 +113,24 @@ def _read(lines: list[str], aliases: Aliases | None, *, ends_line: bool) -> Any:
         else:
             into[key] = value
     return root[None]
+
+
+def _closed_up_to(wanted: int, level: int, stack: list[tuple[int, Any]]) -> tuple[int, Any]:
+    """Close the containers that are deeper than `wanted`, and return the level and the container that is open then."""
+    container = None
+    while wanted < level:
+        level, container = stack.pop()
+    if wanted != level:
+        raise UnusualError
+    return level, container
+
+
+def _end_of_value(lines: list[str], number: int, level: int) -> int:
+    """Return the number of the first line from `number` on that is neither empty nor indented deeper than `level`."""
+    deeper = " " * (level // 2 + 1)
+    while lines[number].startswith(deeper) or not lines[number]:
+        number += 1
+    return number
 
 
 def _complex(lines: list[str], aliases: Aliases | None, *, ends_line: bool, is_keyed: bool) -> Any:

@@ -6,6 +6,7 @@ capacity must not be off by even a few bytes.
 
 import math
 import re
+from itertools import chain
 from typing import Any, Final
 
 from berth.manifests.scalars import EXACT
@@ -50,12 +51,8 @@ def is_deeper(value: Any, levels: int) -> bool:
     """Return whether containers nest more than `levels` deep. It iterates, because recursion could overflow."""
     level = [value] if type(value) in _CONTAINERS else []
     for _ in range(levels):
-        level = [
-            child
-            for node in level
-            for child in (node.values() if type(node) is dict else node)
-            if type(child) in _CONTAINERS
-        ]
+        contents = (node.values() if type(node) is dict else node for node in level)
+        level = [child for child in chain.from_iterable(contents) if type(child) in _CONTAINERS]
         if not level:
             return False
     return bool(level)

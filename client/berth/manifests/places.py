@@ -1,6 +1,7 @@
 """Finds the source lines of fields. This is a separate pass, run on demand, so that reading valid input stays fast."""
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Any, Final
 
 import yaml
@@ -17,6 +18,8 @@ from berth.manifests.parser import Parser
 
 Path = tuple[str | int, ...]
 _NO_KEY: Final[Any] = object()
+_STARTS: Final = (MappingStartEvent, SequenceStartEvent)
+_ENDS: Final = (MappingEndEvent, SequenceEndEvent)
 
 
 def lines_of(text: str) -> dict[Path, int]:
@@ -41,38 +44,62 @@ def line_at(lines: dict[Path, int], path: Path) -> int:
     return lines.get(path, 0)
 
 
-def _fields(text: str) -> Iterator[tuple[Path, int]]:
+@dataclass(slots=True)
+class _Open:
+    """A mapping or list whose end has not been read yet."""
+
+    is_mapping: bool
+    position: Any
+    """In a mapping, the key whose value comes next, or _NO_KEY. In a list, the index of the next entry."""
+
+
+def _events_of_values(text: str) -> Iterator[Any]:
     parser = Parser(text)
-    stack: list[list[Any]] = []  # [is a mapping, key or index of what comes next]
-    path: list[str | int] = []
     while parser.check_event():
-        event: Any = parser.get_event()
+        event = parser.get_event()
+        if type(event) in (ScalarEvent, AliasEvent, *_STARTS, *_ENDS):
+            yield event
+
+
+def _fields(text: str) -> Iterator[tuple[Path, int]]:
+    stack: list[_Open] = []
+    path: list[str | int] = []
+    for event in _events_of_values(text):
         kind = type(event)
-        if kind in (MappingEndEvent, SequenceEndEvent):
+        if kind in _ENDS:
             stack.pop()
-        elif kind not in (ScalarEvent, AliasEvent, MappingStartEvent, SequenceStartEvent):
-            continue
         else:
-            top = stack[-1] if stack else None
-            if top and top[0] and top[1] is _NO_KEY:
-                top[1] = event.value if kind is ScalarEvent else "*"
-                yield (*path, top[1]), event.start_mark.line
-                if kind is ScalarEvent:
-                    path.append(top[1])
-                    continue
-            elif top and not top[0]:
-                path.append(top[1])
-                top[1] += 1
-                yield tuple(path), event.start_mark.line
-            elif not top:
-                yield (), event.start_mark.line
-            if kind in (MappingStartEvent, SequenceStartEvent):
-                stack.append([kind is MappingStartEvent, _NO_KEY if kind is MappingStartEvent else 0])
+            is_key = bool(stack) and stack[-1].position is _NO_KEY
+            yield from _entered(event, stack, path)
+            if is_key and kind is ScalarEvent:
                 continue
-        # A value has ended, so the enclosing mapping expects a key next.
-        if stack and path:
-            path.pop()
-            if stack[-1][0]:
-                stack[-1][1] = _NO_KEY
-        elif not stack:
+            if kind in _STARTS:
+                is_mapping = kind is MappingStartEvent
+                stack.append(_Open(is_mapping, _NO_KEY if is_mapping else 0))
+                continue
+        if not stack:
             return
+        # A value has ended, so the enclosing mapping expects a key next.
+        if path:
+            path.pop()
+            if stack[-1].is_mapping:
+                stack[-1].position = _NO_KEY
+
+
+def _entered(event: Any, stack: list[_Open], path: list[str | int]) -> Iterator[tuple[Path, int]]:
+    """Extend `path` if the event starts a key or an entry of a list, and yield that field with its line."""
+    line = event.start_mark.line
+    if not stack:
+        yield (), line
+        return
+    parent = stack[-1]
+    if not parent.is_mapping:
+        path.append(parent.position)
+        parent.position += 1
+        yield tuple(path), line
+    elif parent.position is _NO_KEY:
+        is_scalar = type(event) is ScalarEvent
+        parent.position = event.value if is_scalar else "*"
+        yield (*path, parent.position), line
+        if is_scalar:
+            path.append(parent.position)

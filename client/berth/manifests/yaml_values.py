@@ -106,34 +106,16 @@ class _Reading:
             event: Any = next_event()
             kind = type(event)
             if kind is ScalarEvent:
-                value = event.value
-                size = 1 + len(value) // CHARACTERS_PER_VALUE
-                self.read += size
-                if event.implicit[0]:
-                    top = stack[-1] if stack else None
-                    if value == "<<" and top and top.key is _NO_KEY and type(top.value) is dict:
-                        top.key = _MERGE
-                        continue
-                    value = _placed(resolve, event, value)
-                elif not event.implicit[1] and event.tag is not None:
-                    value = _placed(tagged, event, event.tag, value)
-                if event.anchor:
-                    self.anchors[event.anchor] = value, size, 0
+                if event.value == "<<" and event.implicit[0] and _expects_key(stack):
+                    self.read += 1
+                    stack[-1].key = _MERGE
+                    continue
+                value = self._scalar(event)
             elif kind is MappingStartEvent or kind is SequenceStartEvent:
-                self.read += 1
-                if len(stack) >= MAX_DEPTH:
-                    raise too_deep(event.start_mark.line + 1)
-                if event.anchor:
-                    self.anchors[event.anchor] = _UNFINISHED, 0, 0
-                stack.append(_Open({} if kind is MappingStartEvent else [], event.anchor, self.read, self.deepest))
-                self.deepest = len(stack)
+                self._open(event, stack)
                 continue
             elif kind is MappingEndEvent or kind is SequenceEndEvent:
-                done = stack.pop()
-                value = done.value
-                if done.anchor:
-                    self.anchors[done.anchor] = value, self.read - done.size + 1, self.deepest - len(stack)
-                self.deepest = max(self.deepest, done.deepest)
+                value = self._close(stack)
             elif kind is AliasEvent:
                 value = self._aliased(event, len(stack))
             else:  # pragma: no cover - the parser gives no other event inside of a document
@@ -141,6 +123,35 @@ class _Reading:
             if not stack:
                 return value
             _put(stack[-1], value, event, unique_keys=self.unique_keys)
+
+    def _scalar(self, event: Any) -> Any:
+        value = event.value
+        size = 1 + len(value) // CHARACTERS_PER_VALUE
+        self.read += size
+        is_plain, is_quoted = event.implicit
+        if is_plain:
+            value = _placed(resolve, event, value)
+        elif not is_quoted and event.tag is not None:
+            value = _placed(tagged, event, event.tag, value)
+        if event.anchor:
+            self.anchors[event.anchor] = value, size, 0
+        return value
+
+    def _open(self, event: Any, stack: list[_Open]) -> None:
+        self.read += 1
+        if len(stack) >= MAX_DEPTH:
+            raise too_deep(event.start_mark.line + 1)
+        if event.anchor:
+            self.anchors[event.anchor] = _UNFINISHED, 0, 0
+        stack.append(_Open({} if type(event) is MappingStartEvent else [], event.anchor, self.read, self.deepest))
+        self.deepest = len(stack)
+
+    def _close(self, stack: list[_Open]) -> Any:
+        done = stack.pop()
+        if done.anchor:
+            self.anchors[done.anchor] = done.value, self.read - done.size + 1, self.deepest - len(stack)
+        self.deepest = max(self.deepest, done.deepest)
+        return done.value
 
     def _aliased(self, event: Any, level: int) -> Any:
         line = event.start_mark.line + 1
@@ -184,6 +195,10 @@ def _put(into: _Open, value: Any, event: Any, *, unique_keys: bool) -> None:
         into.key = _NO_KEY
 
 
+def _expects_key(stack: list[_Open]) -> bool:
+    return bool(stack) and stack[-1].key is _NO_KEY and type(stack[-1].value) is dict
+
+
 def _key(value: Any, event: Any) -> str:
     """Return a key as kubectl sends it."""
     match value:
@@ -193,7 +208,12 @@ def _key(value: Any, event: Any) -> str:
             return str(value)
         case float():
             return f"{value:g}"
-    kind = "null" if value is None else "a list" if type(value) is list else "a mapping"
+        case None:
+            kind = "null"
+        case list():
+            kind = "a list"
+        case _:
+            kind = "a mapping"
     raise UnreadableError(event.start_mark.line + 1, f"{kind} cannot be a key, write it in quotes")
 
 

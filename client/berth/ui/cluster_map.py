@@ -105,7 +105,9 @@ class Inventory:
 
         Those that most candidates lack come last, because their map would be nearly empty.
         """
-        owners = Counter(name for row in self.candidates for name, use in row.resources.items() if use.capacity)
+        owners = Counter[str]()
+        for row in self.candidates:
+            owners.update(name for name, use in row.resources.items() if use.capacity)
 
         def rank(name: str) -> tuple[bool, bool, bool, bool, str]:
             is_rare = 2 * owners[name] <= len(self.candidates)

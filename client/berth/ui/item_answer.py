@@ -25,7 +25,9 @@ class ItemAnswer:
     @property
     def style(self) -> str:
         """The style of the badge."""
-        return "bad" if is_negative(self.verdict) else "good" if self.verdict.code == VERDICT_CODE_PLACED else "idle"
+        if is_negative(self.verdict):
+            return "bad"
+        return "good" if self.verdict.code == VERDICT_CODE_PLACED else "idle"
 
 
 async def read(client: Client, session: Session, item: Item, profile: str, rows: int) -> ItemAnswer:

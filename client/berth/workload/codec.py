@@ -137,7 +137,11 @@ def wrong_type(value: object, kind: Any, path: str) -> DecodeError | None:
             if item is not None or _without_none(info.type) == info.type
         )
         return next(filter(None, (wrong_type(*pair) for pair in said)), None)
-    wants = Mapping if origin is Mapping else datetime if kind is datetime else object
+    wants: type = object
+    if origin is Mapping:
+        wants = Mapping
+    elif kind is datetime:
+        wants = datetime
     return None if isinstance(value, wants) else DecodeError(path, f"expected {wants.__name__}, not {describe(value)}")
 
 

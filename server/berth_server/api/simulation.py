@@ -51,7 +51,9 @@ class Step(Frozen):
     @property
     def requested(self) -> int:
         """The number to place, or 0 with `fill`."""
-        return 0 if self.fill else 1 if self.count is None else self.count
+        if self.fill:
+            return 0
+        return 1 if self.count is None else self.count
 
     @property
     def copies(self) -> bool:

@@ -6,7 +6,7 @@ It changes nothing. It prints the problems first, each with a remedy, and then a
 import asyncio
 import sys
 from collections import Counter
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -107,44 +107,72 @@ async def _cluster(
     yield _clock(here, there)
     namespace = lease_namespace(settings, source)
     try:
-        unserved = set()
-        for followed in kinds.followed.values():
-            api = followed.served_as(await older_api(connection, followed))
-            if not await serves(connection, api):
-                unserved.add(followed.api)
-            yield _served(followed, api.version, served=followed.api not in unserved)
-        if all(followed.api in unserved for followed in kinds.followed.values() if followed.role is Role.ITEM):
-            remedy = "Install kruntimes, or set kinds.pod.mode to read or schedule."
-            yield Finding("kinds", State.WARNING, "there is nothing to schedule: Pods are off", remedy)
-        if config.pods.mode == "schedule" and not await _has_workload_api(connection):
-            yield _NO_WORKLOAD_API
-        unlisted = set()
-        limitations = LIMITATIONS | {kind: followed.limitation for kind, followed in kinds.followed.items()}
-        for right in needed_rights(settings, config, kinds, namespace):
-            granted = await checkup.may(right)
-            if not granted and right.verb == "list":
-                unlisted.add(right.api)
-            # An optional resource that can be listed but not watched would go stale, so that is a failure.
-            limitation = limitations[right.api.name] if right.api in unlisted else ""
-            target = kinds.followed.get(right.api.name)
-            if target is not None and (right.verb, right.subresource) in target.writes:
-                limitation = target.write_limitation
-            if not granted and right.fallback and await checkup.may(replace(right, verb=right.fallback)):
-                limitation = f"Berth uses {right.fallback}, which no built-in FlowSchema prioritizes"
-            yield _right(right, limitation, granted=granted, served=right.api not in unserved)
-        async for finding in _own_lease(settings, checkup, namespace, there or here):
+        unserved: set[Api] = set()
+        async for finding in _resources(config, kinds, client, unserved):
             yield finding
-        runs = kinds.followed.get("Run")
-        schedules_runs = settings.role == "scheduler" and runs is not None and runs.api not in unserved
-        if schedules_runs and settings.lease_name != KRUNTIMES_LEASE:
-            async for finding in _kruntimes_scheduler(checkup, namespace, there or here):
-                yield finding
-        if (rival := rival_lease(settings, config, namespace)) is not None:
-            yield await _kube_scheduler(checkup, *rival, there or here)
+        async for finding in _rights(needed_rights(settings, config, kinds, namespace), kinds, checkup, unserved):
+            yield finding
+        async for finding in _leases(settings, config, kinds, checkup, unserved, namespace, there or here):
+            yield finding
         async for finding in neighbours(settings, config, kinds, checkup):
             yield finding
     except KubeError as error:
         yield Finding("connection", State.FAILED, str(error), "Run doctor again: the API server did not answer.")
+
+
+async def _resources(config: Config, kinds: Kinds, client: LibraryClient, unserved: set[Api]) -> AsyncIterator[Finding]:
+    """Check which of the watched resources the API server serves, and add the others to `unserved`."""
+    connection = client.connection
+    for followed in kinds.followed.values():
+        api = followed.served_as(await older_api(connection, followed))
+        if not await serves(connection, api):
+            unserved.add(followed.api)
+        yield _served(followed, api.version, served=followed.api not in unserved)
+    if all(followed.api in unserved for followed in kinds.followed.values() if followed.role is Role.ITEM):
+        remedy = "Install kruntimes, or set kinds.pod.mode to read or schedule."
+        yield Finding("kinds", State.WARNING, "there is nothing to schedule: Pods are off", remedy)
+    if config.pods.mode == "schedule" and not await _has_workload_api(connection):
+        yield _NO_WORKLOAD_API
+
+
+async def _rights(
+    rights: Iterable[NeededRight], kinds: Kinds, checkup: Checkup, unserved: set[Api]
+) -> AsyncIterator[Finding]:
+    unlisted = set()
+    limitations = LIMITATIONS | {kind: followed.limitation for kind, followed in kinds.followed.items()}
+    for right in rights:
+        granted = await checkup.may(right)
+        if not granted and right.verb == "list":
+            unlisted.add(right.api)
+        # An optional resource that can be listed but not watched would go stale, so that is a failure.
+        limitation = limitations[right.api.name] if right.api in unlisted else ""
+        target = kinds.followed.get(right.api.name)
+        if target is not None and (right.verb, right.subresource) in target.writes:
+            limitation = target.write_limitation
+        if not granted and right.fallback and await checkup.may(replace(right, verb=right.fallback)):
+            limitation = f"Berth uses {right.fallback}, which no built-in FlowSchema prioritizes"
+        yield _right(right, limitation, granted=granted, served=right.api not in unserved)
+
+
+async def _leases(
+    settings: Settings,
+    config: Config,
+    kinds: Kinds,
+    checkup: Checkup,
+    unserved: set[Api],
+    namespace: str,
+    now: int,
+) -> AsyncIterator[Finding]:
+    """Check Berth's own Lease, and those of the schedulers that Berth is meant to replace."""
+    async for finding in _own_lease(settings, checkup, namespace, now):
+        yield finding
+    runs = kinds.followed.get("Run")
+    schedules_runs = settings.role == "scheduler" and runs is not None and runs.api not in unserved
+    if schedules_runs and settings.lease_name != KRUNTIMES_LEASE:
+        async for finding in _kruntimes_scheduler(checkup, namespace, now):
+            yield finding
+    if (rival := rival_lease(settings, config, namespace)) is not None:
+        yield await _kube_scheduler(checkup, *rival, now)
 
 
 async def _has_workload_api(connection: Connection) -> bool:

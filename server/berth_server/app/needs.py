@@ -25,23 +25,7 @@ def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namesp
     if "Pod" in kinds:
         yield from (NeededRight("list", api) for api in (CORE_EVENTS, KUEUE_WORKLOADS, DEPLOYMENTS, CRON_JOBS))
     if writes:
-        if "Run" in kinds:
-            yield NeededRight("patch", kinds.followed["Run"].api, "status")
-        if config.pods.mode == "schedule" or settings.extender_listen is not None:
-            yield NeededRight("patch", kinds.followed["Pod"].api, "status")
-            yield NeededRight("create", kinds.followed["Pod"].api, "binding")
-        if config.pods.mode == "schedule":
-            if config.preemption.enabled:
-                yield NeededRight("delete", kinds.followed["Pod"].api)
-                if config.preemption.taint_nodes:
-                    yield NeededRight("patch", kinds.followed["Node"].api)
-            for resource in kinds.followed.values():
-                yield from (NeededRight(verb, resource.api, subresource) for verb, subresource in resource.writes)
-        for followed in kinds.followed.values():
-            if followed.role is Role.GROUP:
-                yield NeededRight("patch", followed.api, "status")
-        if settings.events:
-            yield from (NeededRight(verb, EVENTS) for verb in ("create", "patch"))
+        yield from _writes(settings, config, kinds)
     if settings.leader_elect:
         for verb in ("get", "create", "update") if writes else ("get",):
             # RBAC cannot restrict `create` with resourceNames.
@@ -51,3 +35,24 @@ def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namesp
     if settings.reviews_callers:
         yield NeededRight("create", TOKEN_REVIEWS)
         yield NeededRight("create", ACCESS_REVIEWS)
+
+
+def _writes(settings: Settings, config: Config, kinds: Kinds) -> Iterator[NeededRight]:
+    """Yield the rights that a scheduler needs, and a reader does not."""
+    if "Run" in kinds:
+        yield NeededRight("patch", kinds.followed["Run"].api, "status")
+    if config.pods.mode == "schedule" or settings.extender_listen is not None:
+        yield NeededRight("patch", kinds.followed["Pod"].api, "status")
+        yield NeededRight("create", kinds.followed["Pod"].api, "binding")
+    if config.pods.mode == "schedule":
+        if config.preemption.enabled:
+            yield NeededRight("delete", kinds.followed["Pod"].api)
+            if config.preemption.taint_nodes:
+                yield NeededRight("patch", kinds.followed["Node"].api)
+        for resource in kinds.followed.values():
+            yield from (NeededRight(verb, resource.api, subresource) for verb, subresource in resource.writes)
+    for followed in kinds.followed.values():
+        if followed.role is Role.GROUP:
+            yield NeededRight("patch", followed.api, "status")
+    if settings.events:
+        yield from (NeededRight(verb, EVENTS) for verb in ("create", "patch"))

@@ -37,30 +37,10 @@ async def neighbours(settings: Settings, config: Config, kinds: Kinds, checkup: 
     """Warn if another scheduler could bind to the same capacity as Berth. Raises a KubeError."""
     if settings.role != "scheduler" or config.pods.mode != "schedule":
         return
-    pods = kinds.followed["Pod"].api
-    claims = kinds.followed["ResourceClaim"].api
-    if not await checkup.may(NeededRight("list", pods)):
+    if not await checkup.may(NeededRight("list", kinds.followed["Pod"].api)):
         return
-    nodes = _Use()
-    pools = _Use()
-    is_ours = dict[str, bool]()
-    router = router_of(config)
-    async for pod in checkup.objects(pods, fieldSelector=_RUNNING):
-        metadata = pod["metadata"]
-        spec = pod["spec"]
-        if not any(owner["kind"] in _PER_NODE for owner in metadata.get("ownerReferences", ())):
-            named = spec.get("schedulerName", "")
-            namespace = metadata["namespace"]
-            priority = spec.get("priority", 0)
-            is_ours[metadata["uid"]] = router.scheduler_of(named, namespace, priority) in config.pods.scheduler_names
-            if not router.is_exempt(named, namespace, priority):
-                nodes.add([spec["nodeName"]], is_ours=is_ours[metadata["uid"]])
-    if config.pods.allocate_devices and await checkup.may(NeededRight("list", claims)):
-        async for claim in checkup.objects(claims):
-            status = claim.get("status", {})
-            for user in status.get("reservedFor", ()):
-                if user["uid"] in is_ours:
-                    pools.add(_pools(status), is_ours=is_ours[user["uid"]])
+    nodes, is_ours = await _use_of_nodes(config, kinds, checkup)
+    pools = await _use_of_device_pools(config, kinds, checkup, is_ours)
     if nodes.shared() and not nodes.own:
         nodes.foreign -= await _avoided_nodes(config, kinds, checkup)
 
@@ -74,12 +54,45 @@ async def neighbours(settings: Settings, config: Config, kinds: Kinds, checkup: 
         yield Finding("neighbours", State.WARNING, _unguarded("device pools", pools.shared()), remedy)
 
 
+async def _use_of_nodes(config: Config, kinds: Kinds, checkup: Checkup) -> tuple[_Use, dict[str, bool]]:
+    """Return which schedulers use which Nodes, and for the UID of each running Pod whether the Pod is Berth's."""
+    nodes = _Use()
+    is_ours: dict[str, bool] = {}
+    router = router_of(config)
+    async for pod in checkup.objects(kinds.followed["Pod"].api, fieldSelector=_RUNNING):
+        metadata = pod["metadata"]
+        spec = pod["spec"]
+        if any(owner["kind"] in _PER_NODE for owner in metadata.get("ownerReferences", ())):
+            continue
+        named = spec.get("schedulerName", "")
+        namespace = metadata["namespace"]
+        priority = spec.get("priority", 0)
+        is_ours[metadata["uid"]] = router.scheduler_of(named, namespace, priority) in config.pods.scheduler_names
+        if not router.is_exempt(named, namespace, priority):
+            nodes.add([spec["nodeName"]], is_ours=is_ours[metadata["uid"]])
+    return nodes, is_ours
+
+
+async def _use_of_device_pools(config: Config, kinds: Kinds, checkup: Checkup, is_ours: dict[str, bool]) -> _Use:
+    pools = _Use()
+    claims = kinds.followed["ResourceClaim"].api
+    if not config.pods.allocate_devices or not await checkup.may(NeededRight("list", claims)):
+        return pools
+    async for claim in checkup.objects(claims):
+        status = claim.get("status", {})
+        for user in status.get("reservedFor", ()):
+            if user["uid"] in is_ours:
+                pools.add(_pools(status), is_ours=is_ours[user["uid"]])
+    return pools
+
+
 async def _avoided_nodes(config: Config, kinds: Kinds, checkup: Checkup) -> set[str]:
     """Return the Nodes that the `addedAffinity` of each of Berth's scheduler names rules out."""
     profiles = [of_kinds["Pod"].profile for of_kinds in engines_of(config, kinds).values()]
     by_name = {name: profile for profile in profiles for name in profile.scheduler_names}
     used = [by_name.get(name, profiles[0]) for name in config.pods.scheduler_names]
-    affinities = [plugin for profile in used for plugin in profile.filters if isinstance(plugin, NodeAffinity)]
+    filters = [plugin for profile in used for plugin in profile.filters]
+    affinities = [plugin for plugin in filters if isinstance(plugin, NodeAffinity)]
     api = kinds.followed["Node"].api
     if len(affinities) < len(used) or not await checkup.may(NeededRight("list", api)):
         return set()

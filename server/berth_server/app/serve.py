@@ -187,7 +187,20 @@ async def _run_until(
     await stopping.wait()
     log.info("stopping")
     await _cancel(ended_first)
-    is_deposed = candidacy is not None and candidacy.is_deposed
+    await _finish_work(parts, server, extension, driver)
+    await _cancel(background)
+    await service.stop()
+    if candidacy is not None:
+        await candidacy.release(service)
+    # Events only report what has happened, so the next leader need not wait for them.
+    await service.telemetry.recorder.drain()
+    await _cancel(ended_last)
+
+
+async def _finish_work(parts: Parts, server: RpcServer, extension: ExtenderParts | None, driver: Driver | None) -> None:
+    """Refuse new calls, complete the calls and writes in flight, and store what the next leader needs."""
+    service = parts.service
+    is_deposed = parts.candidacy is not None and parts.candidacy.is_deposed
     closing = asyncio.create_task(_close(server, SHORT_GRACE_SECONDS if is_deposed else GRACE_SECONDS))
     if driver is not None:
         await driver.settle()
@@ -198,13 +211,6 @@ async def _run_until(
     await service.callers.records.hand_over()
     if extension is not None:
         await extension.server.stop(SHORT_GRACE_SECONDS)
-    await _cancel(background)
-    await service.stop()
-    if candidacy is not None:
-        await candidacy.release(service)
-    # Events only report what has happened, so the next leader need not wait for them.
-    await service.telemetry.recorder.drain()
-    await _cancel(ended_last)
 
 
 async def _elect(candidacy: Candidacy, service: PlacementService, address: str, lead: Lead, stopping: Stopping) -> None:

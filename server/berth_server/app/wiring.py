@@ -238,6 +238,7 @@ def build_parts(
     scheme = Scheme(kinds.followed, kinds.decoder)
     replica = Replica(instance, leader=settings.role == "scheduler" and not settings.elects, elects=settings.elects)
     cluster = cluster or build_cluster(settings, scheme, metrics, clock, replica, log, tracer)
+    frozen_at = None if cluster.frozen_at is None else micros(format_time(cluster.frozen_at))
     service = PlacementService(
         Dependencies(
             store=cluster.store,
@@ -249,7 +250,7 @@ def build_parts(
             log=log,
             jitter=random.random,
             replica=replica,
-            frozen_at=None if cluster.frozen_at is None else micros(format_time(cluster.frozen_at)),
+            frozen_at=frozen_at,
             partial_timeout=config.groups.partial_timeout,
             preemption=preemption_of(settings, config) if may_evict else replace(config.preemption, enabled=False),
             reservations=config.reservations,
@@ -257,17 +258,7 @@ def build_parts(
             tracer=NoTracer() if tracer is None else tracer,
         )
     )
-    background = {
-        "ingest": service.follow,
-        "time": service.timers.keep,
-        "settler": service.binding.settler.run,
-        "upkeep": lambda: upkeep(service, config.queue, rescues=settings.rescue_scheduled),
-        **cluster.background,
-    }
-    if cluster.connection is not None:
-        background |= _rival_watch(settings, config, cluster.connection, clock, log)
-    if settings.log_decisions:
-        background["decision log"] = lambda: log_decisions(service, log)
+    background = _background_tasks(settings, config, service, cluster, log)
     return Parts(
         service,
         Inspector(
@@ -283,6 +274,24 @@ def build_parts(
         cluster.candidacy,
         _access_control(settings, config, cluster.connection, clock, log),
     )
+
+
+def _background_tasks(
+    settings: Settings, config: Config, service: PlacementService, cluster: ClusterAccess, log: Log
+) -> dict[str, Callable[[], Coroutine[Any, Any, None]]]:
+    """Return what runs for as long as the server does, by name."""
+    tasks: dict[str, Callable[[], Coroutine[Any, Any, None]]] = {
+        "ingest": service.follow,
+        "time": service.timers.keep,
+        "settler": service.binding.settler.run,
+        "upkeep": lambda: upkeep(service, config.queue, rescues=settings.rescue_scheduled),
+        **cluster.background,
+    }
+    if cluster.connection is not None:
+        tasks |= _rival_watch(settings, config, cluster.connection, service.clock, log)
+    if settings.log_decisions:
+        tasks["decision log"] = lambda: log_decisions(service, log)
+    return tasks
 
 
 def user_agent() -> str:
@@ -409,8 +418,8 @@ def _tracer(settings: Settings) -> OtelTracer | None:
 
 
 def _load(settings: Settings, scheme: Scheme, log: Log) -> LoadedCluster:
-    as_of = settings.as_of
-    text = "" if as_of is None else as_of if isinstance(as_of, str) else format_time(as_of)
+    as_of = settings.as_of or ""
+    text = as_of if isinstance(as_of, str) else format_time(as_of)
     loaded = load_cluster(settings.cluster, scheme, as_of=text, reporter=LoadReporter(note=log.warning))
     # Shift all timestamps by the same amount, so that stale heartbeats stay stale.
     return brought_to(loaded, datetime.now(UTC)) if settings.play is not None else loaded

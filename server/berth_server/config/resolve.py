@@ -54,7 +54,7 @@ def _unsupported(settings: Settings, config: Config) -> Iterator[str]:
         )
 
 
-def _contradictions(values: Mapping[str, Any]) -> Iterator[str]:
+def _flags_of_another_source(values: Mapping[str, Any]) -> Iterator[str]:
     if values.get("cluster", KUBERNETES) == KUBERNETES:
         for name in ("as_of", "play"):
             if values.get(name) is not None:
@@ -63,6 +63,10 @@ def _contradictions(values: Mapping[str, Any]) -> Iterator[str]:
         for name in ("kubeconfig", "context", "lease_name", "lease_namespace"):
             if values.get(name) is not None:
                 yield f"{flag_of(name)}: applies only to a real cluster: leave out --cluster, or set it to {KUBERNETES}"
+
+
+def _contradictions(values: Mapping[str, Any]) -> Iterator[str]:
+    yield from _flags_of_another_source(values)
     if ("tls_cert_file" in values) != ("tls_key_file" in values):
         yield "--tls-cert-file and --tls-key-file: set both or neither"
     elif "tls_client_ca_file" in values and "tls_cert_file" not in values:

@@ -101,7 +101,8 @@ class ProfileTranslator:
         self._check_points()
         self._check_arguments()
         sets = self._entry.plugins.values()
-        others = dict.fromkeys(plugin.name for point in sets for plugin in point.enabled if plugin.name not in _IN_TREE)
+        enabled = [plugin.name for point in sets for plugin in point.enabled]
+        others = dict.fromkeys(name for name in enabled if name not in _IN_TREE)
         # A plugin that was ported to Berth under its old name runs, so that the file need not change.
         installed = entry_points(group=PLUGIN_GROUP).names if others else set()
         plugins = [self._plugin(name, self._arguments(name, ignored_resources)) for name in _SAME_NAME]

@@ -39,8 +39,8 @@ def _switch(raw: Any) -> bool:
 
 
 def _listen(raw: Any) -> tuple[ListenAddress, ...]:
-    texts = raw.split(",") if isinstance(raw, str) else list(raw) if isinstance(raw, (list, tuple)) else []
-    if not texts:
+    texts = raw.split(",") if isinstance(raw, str) else raw
+    if not isinstance(texts, (list, tuple)) or not texts:
         raise ValueError("must be an address or a list of them")
     return tuple(parse_listen_address(parse_text(text).strip()) for text in texts)
 

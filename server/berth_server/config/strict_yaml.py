@@ -15,11 +15,18 @@ _TIMESTAMP: Final = "tag:yaml.org,2002:timestamp"
 _BOOL: Final = "tag:yaml.org,2002:bool"
 
 
+def _is_resolved(tag: str, first: str) -> bool:
+    """Whether a plain scalar that starts with this character may get this tag: `true` is a boolean, `yes` is text."""
+    if tag == _BOOL:
+        return first in "tTfF"
+    return tag != _TIMESTAMP
+
+
 class _Loader(settings_yaml.Loader):
     """The safe loader with the booleans of YAML 1.2 and without timestamps."""
 
     yaml_implicit_resolvers = {  # noqa: RUF012 - as the base class has it
-        first: [(tag, pattern) for tag, pattern in resolvers if tag != _TIMESTAMP and (tag != _BOOL or first in "tTfF")]
+        first: [(tag, pattern) for tag, pattern in resolvers if _is_resolved(tag, first)]
         for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
     }
 

@@ -176,7 +176,8 @@ def _identity(certificate: Mapping[str, Any] | None) -> str:
     """Return the identity of a connection as gRPC does: the common name, or else the first alternative name."""
     if not certificate:
         return LOCAL_IDENTITY
-    common = [value for part in certificate.get("subject", ()) for key, value in part if key == "commonName"]
+    attributes = [attribute for part in certificate.get("subject", ()) for attribute in part]
+    common = [value for key, value in attributes if key == "commonName"]
     names: list[str] = [*common, *(value for _, value in certificate.get("subjectAltName", ()))]
     return CERTIFICATE + names[0] if names else LOCAL_IDENTITY
 

@@ -107,11 +107,19 @@ class ClassCache:
                 cycle.cycle_state = assemble(profile, {**stable.prepared, **fresh}) if is_volatile else stable
                 return _on_only_row(cycle, fixed) if is_tied else None
             self._keep(slot, known)
+        known = self._brought_up_to_date(slot, known, cycle)
+        return _best_row(cycle, known, fresh, is_volatile=is_volatile)
+
+    def _brought_up_to_date(self, slot: Hashable, known: _Class, cycle: Cycle) -> _Class:
+        """Return the class with the rows recomputed that have changed since it was last used."""
+        view = cycle.view
         changed = view.pool.changed_since(known.position)
         if changed is None:
             # The pool bounds its log, and has dropped changes that this class has not seen.
-            known = _compute(cycle, known.cycle_state, fixed_filter_codes(profile, known.cycle_state, view))
-            assert known is not None
+            fixed = fixed_filter_codes(cycle.profile, known.cycle_state, view)
+            recomputed = _compute(cycle, known.cycle_state, fixed)
+            assert recomputed is not None
+            known = recomputed
             self._keep(slot, known)
         elif changed:
             try:
@@ -121,19 +129,7 @@ class ClassCache:
                 del self._classes[slot]
                 raise
         self._classes.move_to_end(slot)
-        if known.cycle_state.beside is not None:
-            # The other scores may depend on where other items are, so the cycle prepares them afresh.
-            return cycle.best(known.codes, known.measures), known.counts
-        if known.scored is not None and is_volatile:
-            cycle.cycle_state = assemble(profile, {**known.cycle_state.prepared, **fresh})
-            return _with_volatile(cycle, known, known.scored, fresh)
-        # The caller goes on to Reserve and to explain rejections. With the class's values it need not prepare again.
-        cycle.cycle_state = known.cycle_state
-        if known.scored is not None:
-            return known.scored.best(), known.counts
-        assert known.leading is not None
-        plugin, prepared = known.leading
-        return guarded(plugin.NAME, plugin.leader, prepared, view, known.measures), known.counts
+        return known
 
     def _find(self, cycle: Cycle, volatile: Container[str]) -> tuple[Hashable, _Class | None]:
         """Return the cache slot for the item's class, and the class if it is cached.
@@ -339,3 +335,22 @@ def _chain(
 def _measure(view: View, leading: tuple[ArgmaxScore, Prepared], rows: Rows | slice, codes: Codes) -> list[NDArray[Any]]:
     plugin, prepared = leading
     return list(guarded(plugin.NAME, plugin.measure, prepared, view, rows, codes == 0))
+
+
+def _best_row(
+    cycle: Cycle, known: _Class, fresh: dict[str, Prepared], *, is_volatile: bool
+) -> tuple[int, Sequence[int]] | None:
+    """Pick a row from a class that is up to date. `fresh` has what the volatile plugins prepared for this item."""
+    if known.cycle_state.beside is not None:
+        # The other scores may depend on where other items are, so the cycle prepares them afresh.
+        return cycle.best(known.codes, known.measures), known.counts
+    if known.scored is not None and is_volatile:
+        cycle.cycle_state = assemble(cycle.profile, {**known.cycle_state.prepared, **fresh})
+        return _with_volatile(cycle, known, known.scored, fresh)
+    # The caller goes on to Reserve and to explain rejections. With the class's values it need not prepare again.
+    cycle.cycle_state = known.cycle_state
+    if known.scored is not None:
+        return known.scored.best(), known.counts
+    assert known.leading is not None
+    plugin, prepared = known.leading
+    return guarded(plugin.NAME, plugin.leader, prepared, cycle.view, known.measures), known.counts

@@ -218,72 +218,102 @@ def build(
     known = {_name_of(factory): factory for factory in registry}
     if len(known) != len(registry):
         raise ProfileError("the registry lists one plugin twice")
+    chosen = _choices_by_name(choices, known, custom)
+    enabled = _EnabledPlugins()
+    for plugin_name, factory in known.items():
+        enabled.create(factory, chosen.get(plugin_name, PluginConfig(plugin_name)))
+    for added in custom:
+        if isinstance(added, CustomFilter):
+            _check_reasons(added, chosen[added.NAME].path, enabled.filters)
+        enabled.add(added, chosen[added.NAME], added.arguments)
+    return _profile_of(name, enabled, custom, chosen)
+
+
+def _choices_by_name(
+    choices: Iterable[PluginConfig], known: Mapping[str, Factory], custom: Sequence[Custom]
+) -> dict[str, PluginConfig]:
     chosen: dict[str, PluginConfig] = {}
     for choice in choices:
         if choice.name not in known and all(choice.name != plugin.NAME for plugin in custom):
             raise ProfileError(f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {', '.join(known)}")
         chosen[choice.name] = choice
-    filters: list[Filter] = []
-    scores: list[tuple[Score, int]] = []
-    arguments: dict[str, Mapping[str, object]] = {}
+    return chosen
 
-    disabled_filters: list[str] = []
 
-    def add(plugin: object, choice: PluginConfig, given: Mapping[str, object]) -> None:
-        if choice.weight is not None and not _implements(plugin, Score):
-            raise ProfileError(f"{choice.path}.weight: plugin {choice.name!r} does not score, so it has no weight")
-        arguments[choice.name] = given
-        if _implements(plugin, Filter) and choice.filter:
-            filters.append(plugin)
-        # A Reserve plugin scores what its filter has chosen on each row, so it cannot score without that filter.
-        if _implements(plugin, Score) and choice.score and (choice.filter or not _implements(plugin, Reserve)):
-            scores.append((plugin, _weight(plugin, choice)))
+class _EnabledPlugins:
+    """The filters and scores of a profile that is being built, in the order in which they run."""
 
-    for plugin_name, factory in known.items():
-        choice = chosen.get(plugin_name, PluginConfig(plugin_name))
+    def __init__(self) -> None:
+        self.filters: list[Filter] = []
+        self.scores: list[tuple[Score, int]] = []
+        self.arguments: dict[str, Mapping[str, object]] = {}
+        self.disabled_filters: list[str] = []
+
+    def create(self, factory: Factory, choice: PluginConfig) -> None:
+        """Create a built-in plugin and add it, unless the configuration disables it."""
         given = _arguments(factory, choice)
         if hasattr(factory, "REASONS") and not (choice.enabled and choice.filter):
-            disabled_filters.append(plugin_name)
+            self.disabled_filters.append(choice.name)
         if not choice.enabled:
-            continue
+            return
         try:
             plugin = factory(**given)
         except ArgumentError as error:
             raise ProfileError(choice.path_of(str(error))) from None
-        add(plugin, choice, given)
+        self.add(plugin, choice, given)
         if _implements(plugin, Configurable):
-            disabled_filters += plugin.disabled_checks
-    for added in custom:
-        if isinstance(added, CustomFilter):
-            _check_reasons(added, chosen[added.NAME].path, filters)
-        add(added, chosen[added.NAME], added.arguments)
-    leaders = tuple(plugin if _implements(plugin, ArgmaxScore) else None for plugin, _ in scores)
-    patched = tuple(plugin if _implements(plugin, IncrementalScore) else None for plugin, _ in scores)
+            self.disabled_filters += plugin.disabled_checks
+
+    def add(self, plugin: object, choice: PluginConfig, given: Mapping[str, object]) -> None:
+        """Add a plugin at each extension point that it implements and that `choice` leaves on."""
+        if choice.weight is not None and not _implements(plugin, Score):
+            raise ProfileError(f"{choice.path}.weight: plugin {choice.name!r} does not score, so it has no weight")
+        self.arguments[choice.name] = given
+        if _implements(plugin, Filter) and choice.filter:
+            self.filters.append(plugin)
+        # A Reserve plugin scores what its filter has chosen on each row, so it cannot score without that filter.
+        if _implements(plugin, Score) and choice.score and (choice.filter or not _implements(plugin, Reserve)):
+            self.scores.append((plugin, _weight(plugin, choice)))
+
+
+def _profile_of(
+    name: str, enabled: _EnabledPlugins, custom: Sequence[Custom], chosen: Mapping[str, PluginConfig]
+) -> Profile:
+    """Index the plugins by the optional protocols that they implement, so that no cycle has to ask again."""
+    filters = enabled.filters
+    scorers = [plugin for plugin, _ in enabled.scores]
+    leaders = tuple(plugin if _implements(plugin, ArgmaxScore) else None for plugin in scorers)
+    patched = tuple(plugin if _implements(plugin, IncrementalScore) else None for plugin in scorers)
     fixed = frozenset(plugin.NAME for plugin in filters if _implements(plugin, Fixed) and plugin.FIXED)
     customs = {plugin.NAME: plugin for plugin in custom}
     volatile: list[Plugin] = [plugin for plugin in filters if not plugin.ROW_LOCAL and plugin.NAME not in customs]
-    volatile += [plugin for plugin, _ in scores if plugin not in patched]
+    volatile += [plugin for plugin in scorers if plugin not in patched]
     return Profile(
         name=name,
         filters=tuple(filters),
-        scores=tuple(scores),
+        scores=tuple(enabled.scores),
         leaders=leaders,
         patched=patched,
         fixed=fixed,
         volatile={} if any(leaders) else {plugin.NAME: plugin for plugin in volatile},
-        skippable={plugin.NAME: plugin for plugin in filters if _implements(plugin, Skippable)},
-        repeatable={plugin.NAME: plugin for plugin in filters if _implements(plugin, Repeatable)},
-        row_filters={plugin.NAME: plugin for plugin in filters if _implements(plugin, RowFilter)},
-        capacity_filters={plugin.NAME: plugin for plugin in filters if _implements(plugin, CapacityFilter)},
-        row_scores={plugin.NAME: plugin for plugin, _ in scores if _implements(plugin, RowScore)},
-        row_leaders={plugin.NAME: plugin for plugin, _ in scores if _implements(plugin, RowArgmaxScore)},
+        skippable=_implementing(filters, Skippable),
+        repeatable=_implementing(filters, Repeatable),
+        row_filters=_implementing(filters, RowFilter),
+        capacity_filters=_implementing(filters, CapacityFilter),
+        row_scores=_implementing(scorers, RowScore),
+        row_leaders=_implementing(scorers, RowArgmaxScore),
         reservers=tuple(plugin for plugin in filters if _implements(plugin, Reserve)),
-        arguments=arguments,
+        arguments=enabled.arguments,
         custom=customs,
-        custom_filters={plugin.NAME: plugin for plugin in filters if _implements(plugin, CustomFilter)},
+        custom_filters=_implementing(filters, CustomFilter),
         queue_order=_queue_order(custom, chosen),
-        disabled_filters=tuple(disabled_filters),
+        disabled_filters=tuple(enabled.disabled_filters),
     )
+
+
+def _implementing(plugins: Iterable[Plugin], protocol: Callable[..., _P]) -> dict[str, _P]:
+    """Return the plugins that implement a protocol, by name."""
+    return {plugin.NAME: plugin for plugin in plugins if _implements(plugin, protocol)}
 
 
 def build_all(

@@ -193,6 +193,8 @@ def scored(profile: Profile, cycle_state: CycleState, view: View, fixed_codes: C
     by_score = row_scores(profile, moving)
     # Patches write into the codes and the moving keys. Without copies, those could be `fixed_codes` or a plugin's own.
     codes = merge_codes(filters, view, _ALL, fixed_codes, profile.custom).copy()
+    is_scaled = any(plugin.SCALED for plugin, _, _ in scores)
+    moves_ends = any(plugin.SCALED for plugin, _, _ in moving)
     result = Scored(
         moving_filters=filters,
         fixed=fixed,
@@ -204,8 +206,8 @@ def scored(profile: Profile, cycle_state: CycleState, view: View, fixed_codes: C
         base=np.zeros(len(codes), np.int64),
         base_ends=None,
         total=np.zeros(len(codes), np.int64),
-        is_scaled=any(plugin.SCALED for plugin, _, _ in scores),
-        moves_ends=any(plugin.SCALED for plugin, _, _ in moving),
+        is_scaled=is_scaled,
+        moves_ends=moves_ends,
         by_row=None if by_row is None or by_score is None else (by_row, by_score),
         custom=profile.custom,
     )

@@ -42,15 +42,17 @@ def _summary(reader: Reader, group: Group, faults: dict[str, str]) -> GroupSumma
     since = _since(group, state, first)
     # Use a set, because the walk repeats groups whose parents form a cycle.
     leaves = [headcount(reader.state, leaf) for leaf in set(Trees(reader).below(group)) if leaf.kind == POD_GROUP]
+    state_age = None if since is None else max(reader.clock.wall() - since, 0) / SECOND
+    created_at = instant(group.arrival) if group.arrival else None
     return GroupSummary(
         group=group,
         state=state,
         message=message,
-        state_age=None if since is None else max(reader.clock.wall() - since, 0) / SECOND,
+        state_age=state_age,
         assigned=sum(leaf.active for leaf in leaves),
         reserved=sum(leaf.coming for leaf in leaves),
         pending=sum(leaf.waiting for leaf in leaves),
-        created_at=instant(group.arrival) if group.arrival else None,
+        created_at=created_at,
     )
 
 

@@ -328,16 +328,18 @@ class Inspector(Inspection):
         kind = self._service.kinds[candidate.pool.kind]
         use = state.occupancy.ledger.use(candidate.uid)
         capacity = candidate.capacity or {}
+        resources = {name: (amount, min(use.get(name, 0), MAX_UNITS)) for name, amount in sorted(capacity.items())}
+        is_overcommitted = any(use.get(name, 0) > amount for name, amount in capacity.items())
         return results.CandidateSummary(
             candidate=candidate.ref,
             pool=candidate.pool,
             reason=kind.messages.unavailable[state.availability(candidate)],
             restriction=facts_of(candidate).restriction if candidate.pool == NODES else "",
             taints=list(map(str, facts_of(candidate).taints)) if candidate.pool == NODES else (),
-            resources={name: (amount, min(use.get(name, 0), MAX_UNITS)) for name, amount in sorted(capacity.items())},
+            resources=resources,
             node=candidate.node,
             labels=candidate.labels if query.include_labels else None,
-            overcommitted=any(use.get(name, 0) > amount for name, amount in capacity.items()),
+            overcommitted=is_overcommitted,
         )
 
 

@@ -190,11 +190,12 @@ def declaration_of_group(resource: ForeignGroup) -> Declaration:
     metadata = resource.metadata
     spec = resource.spec or ForeignGroupSpec()
     status = resource.status or ForeignGroupStatus()
+    # Both projects omit a minMember of 0, which asks for no gang.
+    minimum = max(spec.min_member, 1) if type(spec.min_member) is int else 1
     declaration = Declaration(
         resource.source,
         metadata.name,
-        # Both projects omit a minMember of 0, which asks for no gang.
-        minimum=max(spec.min_member, 1) if type(spec.min_member) is int else 1,
+        minimum=minimum,
         refusal=_malformed(spec) or _unsupported(spec),
         arrival=micros(metadata.creation_timestamp) or 0,
         phase=str(status.phase or ""),

@@ -157,14 +157,18 @@ def _merged(one: Followed, other: Followed) -> Followed:
     if not issubclass(one.struct, other.struct):
         structs = f"{one.struct.__name__} and as {other.struct.__name__}"
         raise TypeError(f"{one.kind} is read as {structs}: one must subclass the other")
+    selector = one.selector if one.selector == other.selector else ""
+    heartbeat = one.heartbeat if other.heartbeat is no_heartbeat else other.heartbeat
+    limitation = one.limitation if other.optional else ""
+    is_metadata_only = one.metadata_only and other.metadata_only
     return replace(
         one,
-        selector=one.selector if one.selector == other.selector else "",
-        metadata_only=one.metadata_only and other.metadata_only,
+        selector=selector,
+        metadata_only=is_metadata_only,
         moderation=max(one.moderation, other.moderation),
-        heartbeat=one.heartbeat if other.heartbeat is no_heartbeat else other.heartbeat,
+        heartbeat=heartbeat,
         writes=one.writes or other.writes,
         write_limitation=one.write_limitation or other.write_limitation,
         addon=one.addon and other.addon,
-        limitation=one.limitation if other.optional else "",
+        limitation=limitation,
     )

@@ -68,7 +68,9 @@ class QueueKey(Frozen):
     def level(self) -> int:
         """The priority combined with the rank. Higher levels go first."""
         level = 2 * self.priority
-        return level if self.rank is Rank.FRESH else level + (1 if self.rank is Rank.DEGRADED else _ABOVE_ALL)
+        if self.rank is Rank.FRESH:
+            return level
+        return level + (1 if self.rank is Rank.DEGRADED else _ABOVE_ALL)
 
     @property
     def order(self) -> tuple[int, int, str]:

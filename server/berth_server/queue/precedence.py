@@ -58,7 +58,8 @@ class Precedence:
         first = self._first(key) if self._woken else None
         if first is None or first.order >= key.order:
             return None
-        return first.uid if self.allowance(now) > (0 if first.level > key.level else BURST_SECONDS / 2) else None
+        needed_allowance = 0 if first.level > key.level else BURST_SECONDS / 2
+        return first.uid if self.allowance(now) > needed_allowance else None
 
     def above(self, key: QueueKey, now: float) -> str | None:
         """Return the UID of the first woken key of a higher priority than `key`, if time is left."""

@@ -146,10 +146,7 @@ class CallGuard:
             if authenticator is not None:
                 await self._admit(authenticator, context, request)
             with gate:
-                if method in READS:
-                    await self.turns.take()
-                elif method == SERVER_INFO:
-                    await self.turns.wait()
+                await self._wait_for_turn(method)
                 try:
                     return await behaviour(_decoded(handler, request), context)
                 except PlacementError as error:
@@ -165,6 +162,12 @@ class CallGuard:
             return await self._in_time(admitted, request, context)
 
         return work
+
+    async def _wait_for_turn(self, method: str) -> None:
+        if method in READS:
+            await self.turns.take()
+        elif method == SERVER_INFO:
+            await self.turns.wait()
 
     def _streaming(self, method: str, handler: Handler, authenticator: Authenticator | None) -> Behaviour:
         gate = self._open_streams if method.startswith(_OURS) else _OPEN

@@ -39,7 +39,8 @@ class Assumed(Generic[H]):
     def of_plugin(self, plugin: str, besides: AbstractSet[H]) -> Mapping[ClaimKey, Assumption]:
         """Return a plugin's assumptions by claim, except those that only the holders `besides` hold."""
         every = self._by_plugin.get(plugin, _NONE)
-        own = [one.claim for holder in besides for one in self.of_holder(holder) if one.plugin == plugin]
+        held = (assumption for holder in besides for assumption in self.of_holder(holder))
+        own = [assumption.claim for assumption in held if assumption.plugin == plugin]
         if not own:
             return every
         others = dict(every)

@@ -316,8 +316,10 @@ class ClusterState:
 
     def _reservation_of(self, item_uid: str) -> tuple[str, str] | None:
         uid = self.reserved.get(item_uid)
+        if uid is None:
+            return None
         name = self._reserved_names.get(item_uid)
-        return None if uid is None else (uid, "" if name is None else name[2])
+        return uid, "" if name is None else name[2]
 
     def _withdraw(self, uid: str) -> None:
         candidate = self.candidates.pop(uid)

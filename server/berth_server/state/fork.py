@@ -249,12 +249,10 @@ class Fork(ClusterState):
 
 def _all_of(state: ClusterState, namespaces: AbstractSet[str]) -> tuple[list[tuple[Candidate, int]], list[Item]]:
     """Return the candidates of the namespaces with their availability, and all items."""
-    candidates = [
-        pair
-        for key, pool in state.pools.items()
-        if key.namespace in namespaces
-        for pair in zip(pool.candidates(), pool.columns().availability.tolist(), strict=True)
-    ]
+    candidates: list[tuple[Candidate, int]] = []
+    for key, pool in state.pools.items():
+        if key.namespace in namespaces:
+            candidates += zip(pool.candidates(), pool.columns().availability.tolist(), strict=True)
     return candidates, list(state.items.values())
 
 

@@ -115,25 +115,26 @@ class HoldTable:
             return ()
         own = self.standing_of(item.uid)
         priority = self._groups.priority_of(item)
-        return tuple(
-            standing
-            for standing in self.standings
-            if item.pool in standing.pools
-            and standing.priority >= priority
-            and (own is None or standing.order < own.order)
-            and not (item.max_run_time and item.max_run_time <= standing.window)
-        )
+        against = []
+        for standing in self.standings:
+            if item.pool not in standing.pools or standing.priority < priority:
+                continue
+            is_ahead = own is None or standing.order < own.order
+            ends_in_time = item.max_run_time and item.max_run_time <= standing.window
+            if is_ahead and not ends_in_time:
+                against.append(standing)
+        return tuple(against)
 
     def members_of(self, standings: Iterable[Standing], columns: Columns, besides: Container[str]) -> list[HeldRow]:
         """Return the members of standing reservations on the rows of `columns`, except those in `besides`."""
         items = self._items
         row_of = columns.row_of_uid
-        return [
-            (row_of[candidate], items[uid])
-            for standing in standings
-            for uid, candidate in standing.assignments
-            if candidate in row_of and uid in items and uid not in besides
-        ]
+        members: list[HeldRow] = []
+        for standing in standings:
+            for uid, candidate in standing.assignments:
+                if candidate in row_of and uid in items and uid not in besides:
+                    members.append((row_of[candidate], items[uid]))
+        return members
 
     # --- nominees -------------------------------------------------------------------------------------------------
 
@@ -185,13 +186,14 @@ class HoldTable:
         last = self._last
         version = self._groups.version
         if last is None or last.columns is not columns or (last.priority, last.groups_version) != (priority, version):
-            by_uid = {
-                uid: (row, other)
-                for name, items in self._by_name.items()
-                if (row := _row_of(columns, name)) is not None
-                for uid, other in items.items()
-                if self._groups.priority_of(other) >= priority
-            }
+            by_uid: dict[str, HeldRow] = {}
+            for name, items in self._by_name.items():
+                row = _row_of(columns, name)
+                if row is None:
+                    continue
+                for uid, other in items.items():
+                    if self._groups.priority_of(other) >= priority:
+                        by_uid[uid] = (row, other)
             held = summed(columns, ((row, item.requests) for row, item in by_uid.values()))
             last = self._last = _Counted(columns, priority, version, by_uid, held)
         return last
@@ -211,7 +213,8 @@ class HoldTable:
         held = counted.held.copy()
         for name in names:
             held[:, _row_of(counted.columns, name)] = 0
-        nominees = (by_uid[uid] for name in names for uid in self._by_name.get(name, ()) if uid in by_uid)
+        uids = (uid for name in names for uid in self._by_name.get(name, ()))
+        nominees = (by_uid[uid] for uid in uids if uid in by_uid)
         return summed(counted.columns, ((row, item.requests) for row, item in nominees), held)
 
     def nominees_on(self, candidate: Candidate) -> list[Item]:

@@ -209,13 +209,19 @@ class Trial:
                     layer.targets[presence.place] = Targets()
                 layer.targets[presence.place].add(presence.target, candidate)
         if isinstance(key, str):
-            item = self._state.items.get(key) if key in self._removed.items else None
-            if item is not None and (item.holds_capacity or key in self._state.reserved):
-                self._evicted[key] = item
-            else:
-                self._evicted.pop(key, None)
-            known = key in self._placed.items or key in self._removed.items
-            (self._uids.add if known else self._uids.discard)(key)
+            self._index_item(key)
+
+    def _index_item(self, uid: str) -> None:
+        """Bring the sets of evicted and of changed items in line with the layers."""
+        item = self._state.items.get(uid) if uid in self._removed.items else None
+        if item is not None and (item.holds_capacity or uid in self._state.reserved):
+            self._evicted[uid] = item
+        else:
+            self._evicted.pop(uid, None)
+        if uid in self._placed.items or uid in self._removed.items:
+            self._uids.add(uid)
+        else:
+            self._uids.discard(uid)
 
     def _charge(self, candidate: str, presence: Presence, sign: int) -> None:
         delta = _plus(self._delta.setdefault(candidate, {}), presence, sign)

@@ -284,7 +284,8 @@ class View:
         Plugins that evaluate each row independently may use this view after an await.
         """
         self.pool = self.pool.snapshot()
-        self.columns, self.used = self.pool.columns(), self.used.copy()
+        self.columns = self.pool.columns()
+        self.used = self.used.copy()
         return self
 
     def related(self, kind: str, namespace: str, name: str) -> Any:

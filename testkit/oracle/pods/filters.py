@@ -178,6 +178,10 @@ def affinity_problem(world: World, pod: Json, node: Json) -> str:
         first = not anywhere and all(matches(world, pod, term, pod) for term in wanted)
         if not labelled or not (met or first):
             return "PodAffinity"
+    return _anti_affinity_problem(world, pod, node)
+
+
+def _anti_affinity_problem(world: World, pod: Json, node: Json) -> str:
     for each in world.nodes:
         for other in world.on(each):
             for _, term in terms(pod, "podAntiAffinity", required=True):

@@ -46,6 +46,11 @@ def pod(rng: Random, name: str, claims: Sequence[Json] = (), *, on: str = "") ->
         spec["nodeName"] = on
         _live(rng, found)
         return found
+    _add_rules_of_pending_pod(rng, spec)
+    return found
+
+
+def _add_rules_of_pending_pod(rng: Random, spec: Json) -> None:
     choose_nodes(rng, spec)
     if rng.random() < 0.6:
         spec["topologySpreadConstraints"] = constraints(rng)
@@ -55,7 +60,6 @@ def pod(rng: Random, name: str, claims: Sequence[Json] = (), *, on: str = "") ->
             "exitCodes": {"operator": "In", "values": [1]},
         }
         spec["containers"][-1] |= {"restartPolicy": "Never", "restartPolicyRules": [rule]}
-    return found
 
 
 def _live(rng: Random, found: Json) -> None:

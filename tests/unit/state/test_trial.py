@@ -182,9 +182,14 @@ def test_removals_and_undo_equal_a_state_built_that_way(seed: int) -> None:
                 trial.undo(mark)
             elif there.pop(old, None):
                 state.remove_item(old)
-            twin = state_of(*pods, *(each for uid, each in there.items() if uid not in removed))
-            for each, where in placed.values():
-                twin.put_item(each)
-                twin.reserve(each, where)
+            twin = _built_anew(pods, [each for uid, each in there.items() if uid not in removed], placed)
             for asker in (item("z"), one, there.get(old, one)):
                 assert _seen(trial.view(asker)) == _seen(twin.view(asker))
+
+
+def _built_anew(pods, running, placed):
+    state = state_of(*pods, *running)
+    for each, where in placed.values():
+        state.put_item(each)
+        state.reserve(each, where)
+    return state

@@ -109,7 +109,9 @@ def _nearest(group: pb.GroupResult) -> list[pb.DomainResult]:
 
 def _outcome(value: int) -> tuple[str, str]:
     """Return an outcome as words, and its style."""
-    is_good = value in (pb.GROUP_OUTCOME_FITS, pb.GROUP_OUTCOME_SCHEDULED)
-    is_neutral = value in (pb.GROUP_OUTCOME_HELD, pb.GROUP_OUTCOME_NOT_TRIED)
     words = columns.word(pb.GroupOutcome, value).replace("_", " ").capitalize()
-    return words, "good" if is_good else "idle" if is_neutral else "bad"
+    if value in (pb.GROUP_OUTCOME_FITS, pb.GROUP_OUTCOME_SCHEDULED):
+        return words, "good"
+    if value in (pb.GROUP_OUTCOME_HELD, pb.GROUP_OUTCOME_NOT_TRIED):
+        return words, "idle"
+    return words, "bad"

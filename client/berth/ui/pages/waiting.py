@@ -75,12 +75,7 @@ async def _read(source: Source, namespace: str, selector: str, only: str) -> Wai
     pending = sorted(answer.causes, key=lambda cause: (not cause.unschedulable, cause.kind != "Pod"))
     causes = [cause for cause in (*pending, *answer.unready_causes) if only in ("", _key(cause))]
     notes = list(answer.notes)
-    ages = {}
-    now = await source.now()
-    for kind, rows in (("Pod", listing.pods), ("Run", listing.runs)):
-        if names := sorted({key.name for cause in causes if cause.kind == kind for key in cause.items})[:_MANY]:
-            async for row in rows(client, namespace=namespace, names=names):
-                ages[row.key.uid] = columns.age(row.created_at, now)
+    ages = await _ages(source, namespace, causes)
     queue: dict[str, pb.PendingItem] = {}
     has_queue = source.session.kubernetes is None
     if has_queue:
@@ -101,6 +96,18 @@ async def _read(source: Source, namespace: str, selector: str, only: str) -> Wai
             section = "Not ready"
         shown.append(Cause(_key(cause), cause, outline(pending_text.advice(cause, ())), items, section))
     return Waiting(answer, shown, notes)
+
+
+async def _ages(source: Source, namespace: str, causes: list[pb.PendingCause]) -> dict[str, str]:
+    """Return the age of each item that the causes name, by UID."""
+    ages = {}
+    now = await source.now()
+    for kind, rows in (("Pod", listing.pods), ("Run", listing.runs)):
+        of_kind = [cause for cause in causes if cause.kind == kind]
+        if names := sorted({key.name for cause in of_kind for key in cause.items})[:_MANY]:
+            async for row in rows(source.client, namespace=namespace, names=names):
+                ages[row.key.uid] = columns.age(row.created_at, now)
+    return ages
 
 
 def _key(cause: pb.PendingCause) -> str:

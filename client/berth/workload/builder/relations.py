@@ -29,10 +29,9 @@ def parents_of(root: WorkloadItem, above: Above | None = None) -> Mapping[str, A
     """Return each item's nearest `gang` and `all` ancestors, by item name. The tree must have passed `check_tree`."""
     here = above or Above()
     config = resolve(root)
-    below = Above(
-        gang=root.name if config.policy is not None and config.policy.gang is not None else here.gang,
-        all=root.name if config.disruption_mode is not None and config.disruption_mode.all is not None else here.all,
-    )
+    is_gang = config.policy is not None and config.policy.gang is not None
+    is_all = config.disruption_mode is not None and config.disruption_mode.all is not None
+    below = Above(gang=root.name if is_gang else here.gang, all=root.name if is_all else here.all)
     places = {root.name: here}
     for child in root.children:
         places |= parents_of(child, below)

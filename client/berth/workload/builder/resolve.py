@@ -50,13 +50,11 @@ def said(blocks: WorkloadInput) -> SchedulingConfig:
 
 
 def _over(default: SchedulingConfig, user: SchedulingConfig) -> SchedulingConfig:
-    return replace(
-        default,
-        policy=user.policy or default.policy,
-        constraints=user.constraints or default.constraints,
-        disruption_mode=user.disruption_mode or default.disruption_mode,
-        resource_claims=user.resource_claims or default.resource_claims,
-    )
+    policy = user.policy or default.policy
+    constraints = user.constraints or default.constraints
+    mode = user.disruption_mode or default.disruption_mode
+    claims = user.resource_claims or default.resource_claims
+    return replace(default, policy=policy, constraints=constraints, disruption_mode=mode, resource_claims=claims)
 
 
 def policy_of(data: PolicyData | None) -> PodGroupSchedulingPolicy | None:

@@ -74,12 +74,9 @@ class Play:
 
     async def _beat(self) -> None:
         now = self._now()
-        alive = [
-            _ref(pod)
-            async for page in self._store.list(BasePod.kind)
-            for pod in page.resources
-            if isinstance(pod, BasePod) and _is_fresh(pod, now)
-        ]
+        alive: list[ObjectRef] = []
+        async for page in self._store.list(BasePod.kind):
+            alive += [_ref(pod) for pod in page.resources if isinstance(pod, BasePod) and _is_fresh(pod, now)]
         while True:
             for ref in alive:
                 with suppress(NotFoundError):
@@ -89,9 +86,10 @@ class Play:
     async def _give_heartbeat(self, ref: ObjectRef) -> None:
         raw = self._store.get(ref)
         stamp = format_time(self._now())
+        status = raw.get("status") or {}
         conditions = [
             {**condition, "lastProbeTime": stamp} if condition.get("type") == RUNTIMED_READY else condition
-            for condition in (raw.get("status") or {}).get("conditions") or ()
+            for condition in status.get("conditions") or ()
         ]
         await self._store.patch_status(ref, {"conditions": conditions}, version=_version(raw))
 

@@ -86,21 +86,24 @@ class Gaps:
             if subject != _MEMBERS and (problem := self._problem(subject)):
                 raise GapError(problem)
         if subjects and all(subject in _LISTS for subject in subjects):
-            followed = [self._kinds.followed[_LISTS[subject]] for subject in subjects]
-            if "groups" in subjects:
-                followed += [*self._groups(), *(self._kinds.followed[kind.name] for kind in self._kinds)]
-            return list(self._incomplete(followed))
+            return self._warnings_of_lists()
+        return self._warnings_of_placement()
+
+    def _warnings_of_lists(self) -> list[str]:
+        followed = [self._kinds.followed[_LISTS[subject]] for subject in self._subjects]
+        if "groups" in self._subjects:
+            followed += [*self._groups(), *(self._kinds.followed[kind.name] for kind in self._kinds)]
+        return list(self._incomplete(followed))
+
+    def _warnings_of_placement(self) -> list[str]:
+        subjects = self._subjects
         served = [kind.name for kind in self._kinds if self._listed[kind.name].absent is not Absence.NOT_SERVED]
         asked = served if not subjects or _MEMBERS in subjects else [name for name in served if name in subjects]
         problems = {name: self._problem(name) for name in asked if name in self._affecting}
         if all(problems.values()):
             raise GapError(self._problem(_POD))
-        usable = [
-            followed
-            for name, problem in problems.items()
-            if not problem
-            for followed in self._kinds[name].decoding.follows
-        ]
+        readable = [name for name, problem in problems.items() if not problem]
+        usable = [followed for name in readable for followed in self._kinds[name].decoding.follows]
         wrong = [f"what is shown of {name}s may be wrong: {problem}" for name, problem in problems.items() if problem]
         if self.is_blind and _POD in asked:
             # Such a user lacks nearly every right outside the namespace, and one line says what that means.

@@ -202,7 +202,11 @@ class Answers(ABC):
             amounts.append(0 if index is None else max(columns.capacity.item(index, row), 0))
         for resource in self._reads.candidate_used:
             index = columns.resources.get(resource)
-            used = 0 if index is None else view.used.item(index, row) + (0 if held is None else held.item(index, row))
+            used = 0
+            if index is not None:
+                used = view.used.item(index, row)
+                if held is not None:
+                    used += held.item(index, row)
             amounts.append(min(used, MAX_UNITS))
         return tuple(amounts)
 

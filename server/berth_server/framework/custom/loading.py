@@ -75,11 +75,15 @@ def _class_problem(cls: Any) -> str:
     if not _is_list(cls.kinds) or not set(cls.kinds) <= set(_KINDS):
         return f"must set kinds to a list of {' or '.join(_KINDS)} or both"
     if issubclass(cls, plugins.Filter | plugins.ArrayFilter):
-        reasons = cls.reasons
-        if not _is_list(reasons) or not all(map(_REASON.fullmatch, reasons)) or len(set(reasons)) < len(reasons):
-            return 'must set reasons to a list of distinct CamelCase words, such as ["UnderMaintenance"]'
-        if len(reasons) > MAX_REASONS:
-            return f"has {len(reasons)} reasons; the limit is {MAX_REASONS}"
+        return _reasons_problem(cls.reasons)
+    return ""
+
+
+def _reasons_problem(reasons: Any) -> str:
+    if not _is_list(reasons) or not all(map(_REASON.fullmatch, reasons)) or len(set(reasons)) < len(reasons):
+        return 'must set reasons to a list of distinct CamelCase words, such as ["UnderMaintenance"]'
+    if len(reasons) > MAX_REASONS:
+        return f"has {len(reasons)} reasons; the limit is {MAX_REASONS}"
     return ""
 
 

@@ -28,7 +28,9 @@ def prospect(minimum: int, scheduled: int, remaining: int) -> Prospect:
 def is_finished(group: Tree) -> bool:
     """Whether a group has only succeeded members, and so needs no domain."""
     below = list(leaves(group))
-    return any(leaf.succeeded for leaf in below) and not any(leaf.pending or leaf.seats for leaf in below)
+    has_succeeded = any(leaf.succeeded for leaf in below)
+    has_live_members = any(leaf.pending or leaf.seats for leaf in below)
+    return has_succeeded and not has_live_members
 
 
 def is_all_or_nothing(tree: Tree) -> bool:

@@ -45,12 +45,8 @@ def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outco
 
     `objects` holds the evaluated groups by UID. The members that the outcome places are not checked here.
     """
-    for group in objects.values():
-        now = state.groups.get(group.uid)
-        if now is None or replace(now, version=group.version) != group:
-            return False
-        if any(child.uid not in objects for child in state.groups.children(group)):
-            return False
+    if not all(_is_unchanged(state, group, objects) for group in objects.values()):
+        return False
     ours = {member.item.uid for member in outcome.placed}
     needed = {leaf.group.uid: leaf.group.minimum - len(leaf.placed) for leaf in placed_leaves(outcome)}
     regions = {leaf.group.uid: leaf.region for leaf in placed_leaves(outcome)}
@@ -63,6 +59,14 @@ def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outco
         if not all(_is_within(state, seat or "", regions.get(leaf.uid, ())) for seat in seats):
             return False
     return True
+
+
+def _is_unchanged(state: ClusterState, group: Group, evaluated: Mapping[str, Group]) -> bool:
+    """Whether a group still has the spec that was evaluated, and has gained no child since."""
+    now = state.groups.get(group.uid)
+    if now is None or replace(now, version=group.version) != group:
+        return False
+    return all(child.uid in evaluated for child in state.groups.children(group))
 
 
 def _is_within(state: ClusterState, uid: str, region: Region) -> bool:

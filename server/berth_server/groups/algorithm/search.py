@@ -97,13 +97,9 @@ class _Searcher:
         """Whether placing a member can only take candidates away from the others, so that order does not matter."""
         # Labels often differ in each Pod, as an index does. Comparing them would give every member its own class, and
         # the search would try all their orders. So they count only if a term can select them.
-        labels_matter = (
-            not self._is_monotone
-            or any(item.terms for item in members)
-            or any(
-                context.trial.view(item).bears_anywhere for item in {member.pool: member for member in members}.values()
-            )
-        )
+        one_of_each_pool = {member.pool: member for member in members}.values()
+        labels_matter = not self._is_monotone or any(item.terms for item in members)
+        labels_matter = labels_matter or any(context.trial.view(item).bears_anywhere for item in one_of_each_pool)
         self._alike = {leaf.name: _classes(leaf, by_labels=labels_matter) for leaf in leaves(root)}
         # With two anti-affinity keys, one choice can block more candidates than another, so even equal members need
         # the search.

@@ -87,15 +87,12 @@ def declared_group(
     terms = _newest_terms(members)
     whole_jobs = _whole_jobs(related, run, members)
     minimum = max(own.minimum, terms.minimum, whole_jobs.minimum)
-    # A PodGroup that does not exist yet is no reason to split: some operators create it after the first Pod.
-    is_awaited = not own.minimum and not own.refusal and sources[0] != LABEL
-    is_awaited = is_awaited or (own is not given and _is_unavailable(related, sources[0]))
     refusal = own.refusal or _refusal(members, sources) or whole_jobs.refusal
-    refusal = refusal or (_lacking(sources[0]) if is_awaited or not minimum else "")
-    is_awaited = is_awaited or refusal == _JOB_NOT_SEEN
-    waiting = [member for member in members if member.waits]
-    if not waiting or (not is_awaited and all(member.declaration.accepts_split for member in waiting)):
-        refusal = ""
+    is_awaited = _is_awaited(related, own, given, sources[0])
+    refusal = _deciding_refusal(members, refusal, sources[0], minimum, is_awaited=is_awaited)
+    # With the lowest priority, no member gains the right to evict by joining. Its own priority still protects it.
+    priority = min((member.priority for member in members), default=0)
+    arrival = own.arrival or min((member.arrival for member in members), default=0)
     return Group(
         uid=uid_of(namespace, name),
         kind=POD_GROUP,
@@ -105,17 +102,42 @@ def declared_group(
         minimum=minimum or 1,
         gang=minimum > 1,
         key=own.key or terms.key,
-        # With the lowest priority, no member gains the right to evict by joining. Its own priority still protects it.
-        priority=min((member.priority for member in members), default=0),
+        priority=priority,
         has_priority=False,
         all_together=(own.disruption_mode or terms.disruption_mode) == "all",
-        arrival=own.arrival or min((member.arrival for member in members), default=0),
+        arrival=arrival,
         source=sources[0],
         refusal=refusal,
-        jobs=frozenset(job.owner.title.removeprefix(f"{JOB}/") for job in run.jobs),
+        jobs=_job_names(run),
         tasks=own.tasks,
         hint=_hint(run, members, minimum),
     )
+
+
+def _job_names(run: GangRun) -> frozenset[str]:
+    return frozenset(job.owner.title.removeprefix(f"{JOB}/") for job in run.jobs)
+
+
+def _deciding_refusal(
+    members: Collection[Membership], refusal: str, source: str, minimum: int, *, is_awaited: bool
+) -> str:
+    """Return why the run cannot be placed as a gang, or "" if it can or if that keeps no member waiting."""
+    if not refusal and (is_awaited or not minimum):
+        refusal = _lacking(source)
+    waiting = [member for member in members if member.waits]
+    if not waiting:
+        return ""
+    # A PodGroup or Job that does not exist yet is no reason to split: some operators create it after the first Pod.
+    if is_awaited or refusal == _JOB_NOT_SEEN:
+        return refusal
+    return "" if all(member.declaration.accepts_split for member in waiting) else refusal
+
+
+def _is_awaited(related: _RelatedObjects, own: Declaration, given: Declaration | None, source: str) -> bool:
+    """Whether the members name a PodGroup that Berth has not seen, or cannot read."""
+    if not own.minimum and not own.refusal and source != LABEL:
+        return True
+    return own is not given and _is_unavailable(related, source)
 
 
 def _up_to_date(related: _RelatedObjects, namespace: str, members: list[Membership]) -> list[Membership]:

@@ -8,7 +8,7 @@ from berth_server.groups.model.assembly import seat_of
 from berth_server.groups.model.declared import declared_group, membership_of, stored_minimum
 from berth_server.groups.model.runs import GangRun, Membership, runs_of
 from berth_server.objects.declarations import Declaration
-from berth_server.objects.gang_owners import JobProgress
+from berth_server.objects.gang_owners import GangOwner, JobProgress
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.workload import owner_of, revision_name
@@ -26,19 +26,13 @@ def drafted_group(
     """Return the group of the run that the `new` members would be part of, or None if nothing declares one."""
     replaced = {item.name for item in new}
     kept = [item for item in stored if item.name not in replaced or seat_of(state, item) is not None]
-    # A manifest has no UID. It updates the controller of that name, if that has members.
-    existing = {member.owner.title: member.owner for member in map(membership_of, stored) if member and member.is_live}
-    added = [
-        member._replace(owner=existing.get(member.owner.title, member.owner))
-        for member in filter(None, map(membership_of, new))
-    ]
+    added = _memberships_of_manifests(new, stored)
     members = {*added, *filter(None, map(membership_of, kept))}
     if not members and pod_group is None:
         return None
 
     sizes = Counter(member.owner for member in added)
-    now = max((member.arrival for member in added), default=0)
-    jobs = {owner: JobProgress("", owner, size, created=now) for owner, size in sizes.items() if owner.is_job}
+    jobs = _drafted_jobs(added)
     gang = next((member.declaration.name for member in members), name)
     minimum = pod_group.minimum if pod_group else stored_minimum(state.related, namespace, gang, members)
     ours = GangRun()
@@ -50,6 +44,22 @@ def drafted_group(
     # The manifests' own templates count, and not those that are stored.
     ours.members = [_detached(member) if member.owner in sizes else member for member in ours.members]
     return replace(declared_group(state.related, namespace, name, ours, pod_group), past_runs=others)
+
+
+def _memberships_of_manifests(new: Sequence[Item], stored: Sequence[Item]) -> list[Membership]:
+    """A manifest has no UID. It updates the controller of that name, if that has members."""
+    existing = {member.owner.title: member.owner for member in map(membership_of, stored) if member and member.is_live}
+    return [
+        member._replace(owner=existing.get(member.owner.title, member.owner))
+        for member in filter(None, map(membership_of, new))
+    ]
+
+
+def _drafted_jobs(added: Sequence[Membership]) -> dict[GangOwner, JobProgress]:
+    """Return each Job among the owners as if it had just been created, with as many Pods as the manifests give it."""
+    sizes = Counter(member.owner for member in added)
+    now = max((member.arrival for member in added), default=0)
+    return {owner: JobProgress("", owner, size, created=now) for owner, size in sizes.items() if owner.is_job}
 
 
 def _detached(member: Membership) -> Membership:

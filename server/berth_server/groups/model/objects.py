@@ -89,7 +89,14 @@ def group_of(resource: GroupResource) -> Group:
     counted = "minCount" if isinstance(resource, PodGroup) else "minGroupCount"
     gang, minimum, fault = _policy(spec.scheduling_policy or {}, counted)
     key, wrong = _key(spec.scheduling_constraints or {})
-    workload = (spec.workload_ref or (spec.pod_group_template_ref or {}).get("workload") or {}).get("workloadName")
+    reference = spec.workload_ref or (spec.pod_group_template_ref or {}).get("workload")
+    workload = (reference or {}).get("workloadName")
+    if not isinstance(workload, str):
+        workload = ""
+    parent = spec.parent_composite_pod_group_name or ""
+    arrival = micros(metadata.creation_timestamp) or 0
+    labels = metadata.labels or {}
+    claims = tuple(filter(None, map(ClaimEntry.of, spec.resource_claims or ())))
     return Group(
         uid=metadata.uid,
         kind=resource.kind,
@@ -99,17 +106,17 @@ def group_of(resource: GroupResource) -> Group:
         minimum=minimum,
         gang=gang,
         key=key,
-        parent=spec.parent_composite_pod_group_name or "",
-        workload=workload if isinstance(workload, str) else "",
+        parent=parent,
+        workload=workload,
         priority=spec.priority or 0,
         has_priority=spec.priority is not None,
         all_together=_is_all(spec.disruption_mode),
         preemption_policy=spec.preemption_policy or "",
-        arrival=micros(metadata.creation_timestamp) or 0,
+        arrival=arrival,
         fault=fault or wrong,
         conditions=resource.raw_conditions(),
-        labels=metadata.labels or {},
-        claims=tuple(filter(None, map(ClaimEntry.of, spec.resource_claims or ()))),
+        labels=labels,
+        claims=claims,
     )
 
 

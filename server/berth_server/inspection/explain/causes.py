@@ -232,6 +232,10 @@ class CauseFinder:
         if unjudged is not None:
             blockers = kind.eligibility.blockers(item, evaluation.cycle.view, evaluation.cycle.profile)
             return WaitCause((unjudged.reason,), f"Berth cannot evaluate {', '.join(blockers)}", verdict=unjudged)
+        return self._waiting_in_queue(item)
+
+    def _waiting_in_queue(self, item: Item) -> WaitCause:
+        """Return the cause of an item that fits and that Berth may schedule."""
         wait = self._wait_of(item)
         if wait is not None and is_left_to_caller(wait):
             return WaitCause((WAITING_FOR_CALLER,), f"fits, but {wait.message}")

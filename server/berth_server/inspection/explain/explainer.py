@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from berth_server.api.explanation import ExplainRequest, ExplainResult, Matrix, MatrixRow, NearestCandidate, QueuePlace
 from berth_server.api.requests import ExistingItem
-from berth_server.api.results import Fits, ScoredCandidate, Unschedulable
+from berth_server.api.results import Fits, PlanResult, ScoredCandidate, Unschedulable
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.cycle import Cycle
@@ -92,35 +92,42 @@ class Explainer:
             ineligibility = self._reader.ineligibility(item)
             brake = self._health.reason_for(item)
             status = replace(status, ineligibility=ineligibility, place=place, brake=brake, wait=self.wait_of(item))
-        reason, message = reason_of(kind, item, plan, status)
-        group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
-        if isinstance(status.ineligibility, Member) and group is not None and group.refusal:
-            reason = IneligibleReason.NOT_JUDGED.value
-            message = f"{refusal_of(group)}."
+        reason, message = self._reason(item, plan, status)
         if wait.cause is None and is_known and (isinstance(plan.result, Fits) or plan.verdict.reason == RESERVED):
             word, predicate = wait_of(item, plan, status)
             wait = replace(wait, cause=Cause(word, f"it {predicate}"))
         is_foreign = reason == IneligibleReason.OTHER_SCHEDULER.value
-        is_judged = isinstance(plan.result, Fits | Unschedulable)
         is_rejected = isinstance(plan.result, Unschedulable)
-        # Capacity for one member does not place its group.
-        gets_hints = is_rejected and not kind.advice.proposes and not item.group
         answer = ExplainResult(
             reason=reason,
             message=message,
             plan=plan,
             now=instant(now),
             phase=(item.phase or "Pending") if is_known else "",
-            created_at=instant(item.arrival) if is_known and item.arrival else None,
+            created_at=_created_at(item, is_stored=is_known),
             queue=place,
-            would_fit_if=hints(self._reader.state, kind, cycle) if gets_hints else (),
-            matrix=matrix(cycle, request.matrix_rows) if is_judged and request.matrix_rows else None,
-            nearest=_nearest(kind, cycle, wait.nearest, now) if is_rejected else None,
+            matrix=_matrix(cycle, plan, request.matrix_rows),
             notes=[] if is_foreign else list(self._notes(item, wait.cause, now, is_rejected=is_rejected)),
         )
+        if is_rejected:
+            answer = replace(answer, would_fit_if=self._hints(cycle), nearest=_nearest(kind, cycle, wait.nearest, now))
         if plan.result == Unschedulable() and status.ineligibility is None and not status.is_unjudged:
             answer = replace(answer, expected_start=await expected_start(self._reader, cycle, now, queued=is_known))
         return item, wait, answer
+
+    def _reason(self, item: Item, plan: PlanResult, status: ItemStatus) -> tuple[str, str]:
+        """Return the reason and the message. The refusal of a member's group decides, whatever the plan says."""
+        group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
+        if isinstance(status.ineligibility, Member) and group is not None and group.refusal:
+            return IneligibleReason.NOT_JUDGED.value, f"{refusal_of(group)}."
+        return reason_of(self._reader.kind(item), item, plan, status)
+
+    def _hints(self, cycle: Cycle) -> Sequence[str]:
+        kind = self._reader.kind(cycle.item)
+        # Capacity for one member does not place its group.
+        if kind.advice.proposes or cycle.item.group:
+            return ()
+        return hints(self._reader.state, kind, cycle)
 
     def _notes(self, item: Item, cause: Cause | None, now: int, *, is_rejected: bool) -> Iterator[str]:
         yield from standing_notes(self._reader.state, item, now)
@@ -222,3 +229,12 @@ def _rejected(cycle: Cycle, verdicts: NDArray[np.uint8], rows: Sequence[int]) ->
     for row in rows:
         rejections = [rejection_at(cycle, row, code) for code in verdicts[:, row].tolist() if code]
         yield MatrixRow(ScoredCandidate(candidate_at(cycle, row)), rejections)
+
+
+def _created_at(item: Item, *, is_stored: bool) -> datetime | None:
+    return instant(item.arrival) if is_stored and item.arrival else None
+
+
+def _matrix(cycle: Cycle, plan: PlanResult, rows: int) -> Matrix | None:
+    was_evaluated = isinstance(plan.result, Fits | Unschedulable)
+    return matrix(cycle, rows) if was_evaluated and rows else None

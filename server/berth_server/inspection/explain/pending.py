@@ -154,10 +154,11 @@ class PendingExplainer:
             items = [item for item, _ in with_causes[start:]]
             detail, *other_details = {other.cause.detail if other.cause else "" for _, other in with_causes}
             workloads = Counter(map(_controller_ref, items)).most_common(request.max_names)
+            summary = detail if detail and not other_details else cause.summary
             return PendingCause(
                 kind=first.kind,
                 reasons=cause.reasons,
-                summary=detail if detail and not other_details else cause.summary,
+                summary=summary,
                 count=len(items),
                 items=[_ref(item) for item in items[: request.max_names]],
                 workloads=[PendingWorkload(*name, count) for name, count in workloads],

@@ -178,14 +178,7 @@ class CurrentRollout:
         running = {pod for pod in model.active if pod.node}
         is_unchanged = proposal.remedy.kind is RemedyKind.WAIT
         is_edit = proposal.edit is not None
-        if self._stated:
-            model.apply(replace(self._stated, is_paused=False), model.wanted, model.target)
-        if proposal.edit is not None:
-            owner.factory.derive(NEW, model.target, proposal.edit)
-            # The ReplicaSets show maxSurge, but not maxUnavailable, so the remedy has to work with the lowest.
-            is_known = self._is_ordinal or self._stated is not None
-            policy = model.policy if is_known else replace(model.policy, max_unavailable=IntOrPercent(0))
-            model.apply(policy, model.wanted, NEW)
+        self._apply(owner, proposal)
         await rehearsal.settle()
 
         # Do what a user would do next, as long as the rollout is stuck.
@@ -205,6 +198,19 @@ class CurrentRollout:
         if not (model.is_complete or (has_helped and not must_complete)):
             return None
         return _Outcome(partition, deleted, max_unavailable, nodes)
+
+    def _apply(self, owner: Participant, proposal: Proposal) -> None:
+        """Give the controller its stated policy, and the template that the proposal edits."""
+        model = owner.model
+        if self._stated:
+            model.apply(replace(self._stated, is_paused=False), model.wanted, model.target)
+        if proposal.edit is None:
+            return
+        owner.factory.derive(NEW, model.target, proposal.edit)
+        # The ReplicaSets show maxSurge, but not maxUnavailable, so the remedy has to work with the lowest.
+        is_known = self._is_ordinal or self._stated is not None
+        policy = model.policy if is_known else replace(model.policy, max_unavailable=IntOrPercent(0))
+        model.apply(policy, model.wanted, NEW)
 
     def _worded(self, remedy: Remedy, outcome: _Outcome) -> Remedy:
         partition, deleted, max_unavailable, nodes = outcome

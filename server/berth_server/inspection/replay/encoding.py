@@ -108,6 +108,11 @@ def decode(raw: Any, registry: Registry, shared: Sequence[object] = ()) -> Any:
         if name not in registry.by_name:
             raise UnknownNameError("record", name)
         return _construct(registry.by_name[name], values)
+    return _untagged(values, shared)
+
+
+def _untagged(values: dict[str, Any], shared: Sequence[object]) -> Any:
+    """Return the value that an object such as `{"$set": [1, 2]}` stands for. Any other object stands for itself."""
     match values:
         case {"$ref": number}:
             return shared[number]

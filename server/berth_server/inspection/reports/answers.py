@@ -1,7 +1,7 @@
 """Adds the reports of one namespace to the answer for a Pod or for a workload that lacks Pods."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -50,13 +50,7 @@ class NamespaceReports:
             return answer
         around = subjects.around(self._state, pod)
         listed = await self._reading.events(around)
-        reports = [
-            events.report_of(event, self._now)
-            for subject, of_subject in zip(around, listed, strict=True)
-            for event in events.current(of_subject, self._now)
-            if not (autoscalers.is_of_autoscaler(event) or events.is_outdated(event, subject, pod))
-            and not _repeats(event, answer, pod)
-        ]
+        reports = self._reports_of_events(pod, answer, zip(around, listed, strict=True))
         cause = answer.cause
         if cause and any(report.kind == PersistentVolumeClaim.kind for report in reports):
             # The answer now has what that command would show.
@@ -71,12 +65,21 @@ class NamespaceReports:
         elif is_waiting(pod):
             answer = _led_by_scheduler(answer, pod, reports)
             reports = [*await self._decisions(pod, listed[0]), *reports]
-            others = [report for report in reports if report.meaning is not ReportMeaning.NODE_COMING]
-            if not _needs_node(answer, pod):
-                reports = others
-            elif answer.cause and others != reports:
-                answer = autoscalers.led_by_coming_node(answer, answer.cause, "its group" if pod.group else "it")
+            answer, reports = _with_coming_nodes(answer, pod, reports)
         return replace(answer, reports=self._bounded(reports))
+
+    def _reports_of_events(
+        self, pod: Item, answer: ExplainResult, listed: Iterable[tuple[subjects.ReportSubject, Sequence[Event]]]
+    ) -> list[Report]:
+        """Quote the current Events of the Pod and its objects, except those that add nothing to the answer."""
+        reports = []
+        for subject, of_subject in listed:
+            for event in events.current(of_subject, self._now):
+                if autoscalers.is_of_autoscaler(event) or events.is_outdated(event, subject, pod):
+                    continue
+                if not _repeats(event, answer, pod):
+                    reports.append(events.report_of(event, self._now))
+        return reports
 
     async def of_cause(self, pending: PendingCause) -> PendingCause:
         """Complete the example of a cause. Its summary must stay true of the other items, which are not read."""
@@ -181,3 +184,13 @@ def _repeats(event: Event, answer: ExplainResult, pod: Item) -> bool:
 def _gated_by(held: kueue.Unadmitted, cause: Cause, pod: Item) -> Cause:
     facts = [*held.facts, f"It has the scheduling gate {', '.join(pod.gates)}.", *cause.facts]
     return replace(cause, message=held.message, facts=facts, public=cause.public and held.message)
+
+
+def _with_coming_nodes(answer: ExplainResult, pod: Item, reports: list[Report]) -> tuple[ExplainResult, list[Report]]:
+    """Lead with a Node that an autoscaler is adding for the Pod, or drop that report if the Pod needs no new Node."""
+    others = [report for report in reports if report.meaning is not ReportMeaning.NODE_COMING]
+    if not _needs_node(answer, pod):
+        return answer, others
+    if answer.cause and others != reports:
+        answer = autoscalers.led_by_coming_node(answer, answer.cause, "its group" if pod.group else "it")
+    return answer, reports

@@ -77,8 +77,10 @@ def _ended_by(event: Event) -> tuple[str, ...]:
 
 def _part(event: Event) -> str:
     """Return the container or the volume that the Event is about, or "" for the whole object."""
+    if event.about.field_path:
+        return event.about.field_path
     volume = _VOLUME.search(event.text)
-    return event.about.field_path or (volume[1] if volume and "Attach" in (event.reason or "") else "")
+    return volume[1] if volume and "Attach" in (event.reason or "") else ""
 
 
 def _topic(event: Event) -> Hashable:

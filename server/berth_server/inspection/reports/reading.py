@@ -195,9 +195,10 @@ class NamespaceReading:
 
 
 def _owned(page: _Page[KueueWorkload], owners: Sequence[ReportSubject]) -> list[KueueWorkload]:
-    return [
-        workload
-        for owner in owners
-        for workload in page.by_name.get(owner.name, ())
-        if any(map(owner.is_named_by, workload.metadata.owner_references or ())) and not workload.condition("Finished")
-    ]
+    owned = []
+    for owner in owners:
+        for workload in page.by_name.get(owner.name, ()):
+            is_owned = any(map(owner.is_named_by, workload.metadata.owner_references or ()))
+            if is_owned and not workload.condition("Finished"):
+                owned.append(workload)
+    return owned

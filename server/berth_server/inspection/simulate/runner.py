@@ -69,11 +69,7 @@ class Runner:
         existing = self._existing
         each = self._limits.pause.each
         await existing.name_workloads([] if request.repeats else [step for step, _ in steps])
-        for daemon, candidates in editor.daemons:
-            if not (request.update and existing.owns(daemon)):
-                await self._items.place_daemon(daemon, candidates)
-        daemon_sets = [] if request.update else [pair for pair in steps if pair[0].per_candidate]
-        results = {step.field: await self._step(step, subject) for step, subject in daemon_sets}
+        results = await self._place_daemons(request, steps, editor)
         await existing.find_existing(updates=request.update)
         forecasts = await self._forecast(request, steps, editor) if request.update or editor.evicted else []
         moved = [result for result in forecasts if not result.step.field]
@@ -85,18 +81,37 @@ class Runner:
             fits = all(result.passes for result in ordered)
             copies = 0
         else:
-            last, copies = await self._rounds(request, [pair for pair in steps if not pair[0].per_candidate])
-            fits = all(result.fits for result in results.values()) and (
-                copies > 0 if request.fill else all(result.fits for result in last)
-            )
-            results |= {result.step.field: result for result in last}
-            ordered = [existing.with_existing(results[step.field]) async for step, _ in each(steps)]
+            ordered, fits, copies = await self._place_others(request, steps, results)
         fits = fits and all(result.passes for result in moved) and not self._refused
         ordered = [self._preemptor.described(result, self._snapshot) async for result in each(ordered)]
         moved = [self._preemptor.described(result, self._snapshot) async for result in each(moved)]
         return SimulateResult(
             self._snapshot, ordered, fits, moved, copies=copies if request.repeats else 0, refused=self._refused
         )
+
+    async def _place_daemons(
+        self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], editor: Editor
+    ) -> dict[str, StepResult]:
+        """Place the Pods of DaemonSets, which reach a Node before other Pods. Return the steps' results by field."""
+        for daemon, candidates in editor.daemons:
+            if not (request.update and self._existing.owns(daemon)):
+                await self._items.place_daemon(daemon, candidates)
+        if request.update:
+            return {}
+        return {step.field: await self._step(step, subject) for step, subject in steps if step.per_candidate}
+
+    async def _place_others(
+        self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], of_daemons: dict[str, StepResult]
+    ) -> tuple[list[StepResult], bool, int]:
+        """Place the other steps. Return the results of all steps, whether all fit, and how many copies were placed."""
+        others = [(step, subject) for step, subject in steps if not step.per_candidate]
+        last, copies = await self._rounds(request, others)
+        daemons_fit = all(result.fits for result in of_daemons.values())
+        others_fit = copies > 0 if request.fill else all(result.fits for result in last)
+        results = of_daemons | {result.step.field: result for result in last}
+        each = self._limits.pause.each
+        ordered = [self._existing.with_existing(results[step.field]) async for step, _ in each(steps)]
+        return ordered, daemons_fit and others_fit, copies
 
     async def _rounds(
         self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]]

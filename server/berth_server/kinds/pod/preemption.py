@@ -23,7 +23,7 @@ from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
-from berth_server.objects.selectors import NOTHING, compile_selector
+from berth_server.objects.selectors import NOTHING, Selector, compile_selector
 from berth_server.objects.writes import PatchObject
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import View
@@ -181,23 +181,33 @@ def budget_of(resource: PodDisruptionBudget) -> Related:
     """Translate a budget. An empty selector selects every Pod, and a missing or invalid one selects none."""
     metadata = resource.metadata
     status = resource.status or BudgetStatus()
-    faults = Faults()
     spec = resource.spec or BudgetSpec()
-    selector = None if spec.selector is None else compile_selector(spec.selector, "spec.selector", faults)
     # These two rules are the Eviction API's.
     is_outdated = 0 < (status.observed_generation or 0) < (metadata.generation or 0)
-    is_healthy = 0 < (status.desired_healthy or 0) <= (status.current_healthy or 0)
+    healthy = status.current_healthy or 0
+    is_healthy = 0 < (status.desired_healthy or 0) <= healthy
     needed = None if is_outdated else status.desired_healthy
-    has_spare_pods = needed is not None and (status.current_healthy or 0) > needed
+    allowed = 0 if is_outdated else status.disruptions_allowed or 0
+    has_spare_pods = needed is not None and healthy > needed
+    is_failing = status.expected_pods == 0 or (has_spare_pods and status.disruptions_allowed == 0)
+    evicts_unready = spec.unhealthy_pod_eviction_policy == "AlwaysAllow"
     value = Budget(
         metadata.namespace,
-        NOTHING if selector is None or faults.first() else selector,
-        0 if is_outdated else status.disruptions_allowed or 0,
+        _selector_of(spec),
+        allowed,
         frozenset(status.disrupted_pods or ()),
-        covers_unready=spec.unhealthy_pod_eviction_policy != "AlwaysAllow" and not is_healthy,
+        covers_unready=not (evicts_unready or is_healthy),
         min_available=spec.min_available if needed is None else needed,
         max_unavailable=spec.max_unavailable,
-        evicts_unready=spec.unhealthy_pod_eviction_policy == "AlwaysAllow",
-        is_failing=status.expected_pods == 0 or (has_spare_pods and status.disruptions_allowed == 0),
+        evicts_unready=evicts_unready,
+        is_failing=is_failing,
     )
     return Related(NODES, BUDGET, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
+
+
+def _selector_of(spec: BudgetSpec) -> Selector:
+    if spec.selector is None:
+        return NOTHING
+    faults = Faults()
+    selector = compile_selector(spec.selector, "spec.selector", faults)
+    return NOTHING if selector is None or faults.first() else selector

@@ -32,6 +32,8 @@ def candidate_of(pod: BasePod) -> Candidate | None:
     down = None if is_ready else Availability.NOT_READY
     if metadata.deletion_timestamp is not None:
         down = Availability.TERMINATING
+    availability = Availability.INVALID_CAPACITY if capacity is None else Availability.AVAILABLE
+    node = "" if pod.spec is None else pod.spec.node_name or ""
     return Candidate(
         uid=metadata.uid,
         kind=pod.kind,
@@ -39,13 +41,13 @@ def candidate_of(pod: BasePod) -> Candidate | None:
         name=metadata.name,
         version=metadata.version,
         capacity=capacity,
-        unavailable=down or (Availability.INVALID_CAPACITY if capacity is None else Availability.AVAILABLE),
+        unavailable=down or availability,
         stamp=stamp,
         # Terminating and NotReady take precedence over heartbeat problems, which take precedence over invalid capacity.
         silent=(down, down) if down else _HEARD,
         # Each Runtime Pod is its own topology domain, under the key that kruntimes uses for affinity.
         labels={**(metadata.labels or {}), TOPOLOGY_KEY: metadata.name},
-        node=(pod.spec.node_name or "") if pod.spec is not None else "",
+        node=node,
     )
 
 

@@ -62,6 +62,13 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
     conditions = b"" if status.conditions is None else bytes(status.conditions)
     stage = stage_of(phase)
     pool = shared_pool(RUN, metadata.namespace, spec.runtime)
+    retry = _retry(conditions, attempt, monotonic, before) if stage is Stage.PENDING and attempt > 1 else None
+    labels = metadata.labels or {}
+    group = (metadata.annotations or {}).get(GROUP_ANNOTATION)
+    message = (status.message or "").removesuffix(WAITING_SUFFIX)  # or it would differ from every diagnosis
+    arrival = micros(metadata.creation_timestamp) or 0
+    # Until runtimed (the agent in a Runtime Pod) claims the Run, startTime belongs to an earlier execution attempt.
+    started = micros(status.start_time) if spec.timeout_seconds and phase in ("Running", "Ready") else None
     return Item(
         uid=metadata.uid,
         kind=RUN,
@@ -70,25 +77,24 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
         version=metadata.version,
         pool=pool,
         requests=spec.requests,
-        labels=metadata.labels or {},
+        labels=labels,
         stage=stage,
         spec=spec,
-        status=_retry(conditions, attempt, monotonic, before) if stage is Stage.PENDING and attempt > 1 else None,
+        status=retry,
         phase=phase,
         attempt=attempt,
-        arrival=micros(metadata.creation_timestamp) or 0,
+        arrival=arrival,
         terminating=metadata.deletion_timestamp is not None,
         cancelled=spec.cancel_requested,
         assigned_name=status.assigned_pod or "",
         assigned_uid=status.assigned_pod_uid or "",
-        group=(metadata.annotations or {}).get(GROUP_ANNOTATION),
+        group=group,
         terms=spec.required_anti,
-        message=(status.message or "").removesuffix(WAITING_SUFFIX),  # or it would differ from every diagnosis
+        message=message,
         conditions=conditions,
         generation=metadata.generation,
         max_run_time=spec.timeout_seconds,
-        # Until runtimed (the agent in a Runtime Pod) claims the Run, startTime belongs to an earlier execution attempt.
-        started=micros(status.start_time) if spec.timeout_seconds and phase in ("Running", "Ready") else None,
+        started=started,
     )
 
 

@@ -1,6 +1,6 @@
 """Translates a PersistentWorkspace to the fields that placement uses."""
 
-from berth_server.kinds.run.objects import RUN, PersistentWorkspace
+from berth_server.kinds.run.objects import RUN, PersistentWorkspace, WorkspaceStatus
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.related import Related
@@ -19,13 +19,14 @@ class Workspace(Frozen):
 def workspace_of(workspace: PersistentWorkspace) -> Related:
     """Translate a PersistentWorkspace."""
     metadata = workspace.metadata
-    status = workspace.status
+    status = workspace.status or WorkspaceStatus()
+    runtime = "" if workspace.spec is None else workspace.spec.runtime or ""
     value = Workspace(
         name=metadata.name,
-        runtime=((workspace.spec.runtime if workspace.spec is not None else None) or ""),
-        phase=(status.phase if status is not None else None) or "",
-        bound_pod=(status.bound_pod if status is not None else None) or "",
-        bound_pod_uid=(status.bound_pod_uid if status is not None else None) or "",
+        runtime=runtime,
+        phase=status.phase or "",
+        bound_pod=status.bound_pod or "",
+        bound_pod_uid=status.bound_pod_uid or "",
     )
     near = PoolKey(RUN, metadata.namespace, "")
     return Related(near, workspace.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)

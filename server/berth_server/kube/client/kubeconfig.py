@@ -194,11 +194,15 @@ def load_context(paths: Iterable[Path], name: str = "") -> Context:
         for named in file.users
     )
     user, entry = users.get(context.user, (KubeconfigUser(), None))  # without a user, requests are anonymous
-    if not user.as_user and (user.as_uid or user.as_groups or user.as_user_extra):
-        raise KubeconfigError(f"user {context.user!r}: as-uid, as-groups and as-user-extra need a user name: set as")
-    if user.exec is not None and not (user.exec.command and user.exec.api_version):
-        raise KubeconfigError(f"user {context.user!r}: set exec.command and exec.apiVersion")
+    _check_user(context.user, user)
     return Context(name, context.namespace, cluster, user, entry)
+
+
+def _check_user(name: str, user: KubeconfigUser) -> None:
+    if not user.as_user and (user.as_uid or user.as_groups or user.as_user_extra):
+        raise KubeconfigError(f"user {name!r}: as-uid, as-groups and as-user-extra need a user name: set as")
+    if user.exec is not None and not (user.exec.command and user.exec.api_version):
+        raise KubeconfigError(f"user {name!r}: set exec.command and exec.apiVersion")
 
 
 def existing_files(files: str) -> list[Path]:

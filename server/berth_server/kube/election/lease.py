@@ -122,16 +122,19 @@ def _record(answer: Response) -> LeaseRecord:
     except (msgspec.DecodeError, RecursionError) as error:
         raise UnavailableError(f"not a Lease: {error}") from None
     spec = lease.spec or _Spec()
+    annotations = lease.metadata.annotations or {}
+    duration = float(spec.lease_duration_seconds or 0)
+    transitions = spec.lease_transitions or 0
     return LeaseRecord(
         holder=spec.holder_identity or "",
-        duration=float(spec.lease_duration_seconds or 0),
+        duration=duration,
         renewed=spec.renew_time or "",
         acquired=spec.acquire_time or "",
-        transitions=spec.lease_transitions or 0,
-        address=(lease.metadata.annotations or {}).get(ADDRESS_ANNOTATION, ""),
+        transitions=transitions,
+        address=annotations.get(ADDRESS_ANNOTATION, ""),
         version=lease.metadata.resource_version,
-        extender=(lease.metadata.annotations or {}).get(EXTENDER_ANNOTATION, ""),
-        tls_name=(lease.metadata.annotations or {}).get(TLS_NAME_ANNOTATION, ""),
+        extender=annotations.get(EXTENDER_ANNOTATION, ""),
+        tls_name=annotations.get(TLS_NAME_ANNOTATION, ""),
     )
 
 

@@ -204,8 +204,10 @@ class BundleReader:
 
     def _has_objects(self, value: Any, implied: JSON) -> bool:
         if isinstance(value, list):
+            if not value:
+                return bool(implied)
             objects = (entry for entry in value if isinstance(entry, dict) and "metadata" in entry)
-            return any(implied or entry.get("kind") for entry in objects) or bool(implied and not value)
+            return any(implied or entry.get("kind") for entry in objects)
         if not isinstance(value, dict) or not isinstance(kind := value.get("kind") or implied.get("kind"), str):
             return False
         metadata = value.get("metadata")

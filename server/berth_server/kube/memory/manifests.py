@@ -93,17 +93,27 @@ def load_cluster(
     merged = _merged(files, scheme, reader.reporter)
     if not merged:
         raise ManifestError(f"{'stdin' if source == '-' else source}: there is no Kubernetes object in it")
-    told = given or _newest(_heartbeats(merged)) or _newest(_creations(merged))
-    moment = told or _AsOf(now, "now, the input has no timestamp")
+    moment = given or _time_of(merged, now)
     created = format_time(moment.instant)
     objects = [_completed(one, created) for one in with_priorities(merged, reader.reporter.note)]
     _check_uids(one for one in merged if one.kind in scheme.followed)
     if warning := next(_doubtful_quantities(merged), None):
         reader.reporter.note(FileWarning(warning))
     lacking = frozenset(scheme.followed.keys() - reader.unpacker.listed - {one.kind for one in merged})
-    if "Pod" in lacking and any(_is_real_node(one, scheme) for one in merged):
-        reader.reporter.note("the dump contains no Pods, so all Nodes seem empty: add `pods -A` to kubectl get")
+    if "Pod" in lacking:
+        _warn_of_empty_nodes(merged, scheme, reader.reporter)
     return LoadedCluster(objects, moment.instant, moment.origin, moment.live, lacking)
+
+
+def _warn_of_empty_nodes(objects: list[ManifestObject], scheme: Scheme, reporter: LoadReporter) -> None:
+    if any(_is_real_node(one, scheme) for one in objects):
+        reporter.note("the dump contains no Pods, so all Nodes seem empty: add `pods -A` to kubectl get")
+
+
+def _time_of(objects: list[ManifestObject], now: datetime) -> _AsOf:
+    """Return the time at which the objects were probably dumped."""
+    newest = _newest(_heartbeats(objects)) or _newest(_creations(objects))
+    return newest or _AsOf(now, "now, the input has no timestamp")
 
 
 def _doubtful_quantities(objects: Iterable[ManifestObject]) -> Iterator[str]:

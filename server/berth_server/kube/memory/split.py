@@ -107,13 +107,7 @@ def _yaml_values(
                     source = encoded(start, end)
                     values.append((_heads.decode(source), source))
                 continue
-            starts = [items.end()]
-            for match in _UNINDENTED.finditer(data, items.end(), end):
-                starts.append(match.end())
-                if not data.startswith(b"- ", match.end()):
-                    break
-            else:
-                starts.append(end)
+            starts = _starts_of_items(data, items.end(), end)
             rest = _yaml((data[start : items.start()] + b"items: []\n" + data[starts[-1] : end]).decode(), aliases)
             head = _heads.decode(msgspec.json.encode(rest))
             if not (head.kind or "").endswith("List") or head.items != []:
@@ -123,6 +117,16 @@ def _yaml_values(
     except (UnreadableError, msgspec.MsgspecError, UnicodeError, OverflowError):
         return None  # for example, an alias of an anchor in another item
     return values
+
+
+def _starts_of_items(data: bytes, first: int, end: int) -> list[int]:
+    """Return the offset of each entry of the list that starts at `first`, and then the offset at which it ends."""
+    starts = [first]
+    for match in _UNINDENTED.finditer(data, first, end):
+        starts.append(match.end())
+        if not data.startswith(b"- ", match.end()):
+            return starts
+    return [*starts, end]
 
 
 def _yaml(text: str, aliases: Aliases) -> Any:

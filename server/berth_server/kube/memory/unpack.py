@@ -143,21 +143,21 @@ class Unpacker:
             value = _parsed(where, value)
         if not isinstance(value, dict):
             raise ManifestError(f"{where}: {_type(value)} is not a Kubernetes object")
-        if implied and not value.get("kind") and "items" in value:
-            value = {**value, "kind": "List"}
-        if not value.get("kind") or value["kind"] == implied.get("kind"):
-            value = {**value, **{key: default for key, default in implied.items() if default and not value.get(key)}}
+        value = _with_implied_type(value, implied)
         kind = _text(value, "kind", where)
         if not kind:
             raise ManifestError(f"{where}: kind is missing")
-        if kind != "List" and not (kind.endswith("List") and "items" in value):
-            try:
-                yield _checked(where, kind, value, self)
-            except ManifestError as error:
-                if self.may_need(str(value.get("apiVersion") or ""), kind):
-                    raise
-                self._skip(str(error))
+        if kind == "List" or (kind.endswith("List") and "items" in value):
+            yield from self._unpack_list(where, kind, value, implied)
             return
+        try:
+            yield _checked(where, kind, value, self)
+        except ManifestError as error:
+            if self.may_need(str(value.get("apiVersion") or ""), kind):
+                raise
+            self._skip(str(error))
+
+    def _unpack_list(self, where: str, kind: str, value: JSON, implied: JSON) -> Iterator[ManifestObject]:
         items = value.get("items")
         of_items = self._item_type(value, implied)
         if not isinstance(items, list | None):
@@ -181,7 +181,7 @@ class Unpacker:
         if not metadata.name or (metadata.namespace and not is_namespaced):
             return None
         # An API server has checked an object that has a version.
-        if not version and ((created and not parse_time(created)) or _LARGE_FLOAT.search(source)):
+        if not version and _needs_checks(source, created):
             return None
         namespace = metadata.namespace or (_DEFAULT_NAMESPACE if is_namespaced else "")
         name = metadata.name
@@ -290,3 +290,19 @@ def _type(value: Any) -> str:
         case int() | float():
             return "a number"
     return f"a {type(value).__name__}"
+
+
+def _with_implied_type(value: JSON, implied: JSON) -> JSON:
+    """Fill in the kind and apiVersion that the enclosing list or the file's name implies."""
+    if implied and not value.get("kind") and "items" in value:
+        value = {**value, "kind": "List"}
+    if value.get("kind") and value["kind"] != implied.get("kind"):
+        return value
+    return {**value, **{key: default for key, default in implied.items() if default and not value.get(key)}}
+
+
+def _needs_checks(source: msgspec.Raw, created: str) -> bool:
+    """Whether an object has a malformed creation time, or a number that may have lost digits."""
+    if created and not parse_time(created):
+        return True
+    return _LARGE_FLOAT.search(source) is not None

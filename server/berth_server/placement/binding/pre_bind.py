@@ -158,15 +158,14 @@ class PreBinder:
             if not steps:
                 reservation.waiting_for = ""
                 return None
-            if failed := next((step for step in steps if isinstance(step, Fail)), None):
-                return failed
+            for step in steps:
+                if isinstance(step, Fail):
+                    return step
             waits = [step for step in steps if isinstance(step, Await)]
             writes = self._writes(reservation, [step for step in steps if isinstance(step, Send)])
             reservation.waiting_for = f"the write of {writes[0].title}" if writes else waits[0].message
             if clock.monotonic() >= reservation.held_until:
-                message = f"timed out after {TIMEOUT_SECONDS:.0f} s waiting for {reservation.waiting_for}"
-                devices = [device for step in waits for device in step.devices]
-                return Fail(message, is_refusal=not writes, devices=devices)
+                return _timed_out(reservation, waits, is_refusal=not writes)
             # If the same writes come twice in a row, they had no effect on the view, so pause before the next try.
             if writes and writes != last:
                 last = writes
@@ -175,7 +174,7 @@ class PreBinder:
                     return Fail(self._refused(refusal))
             else:
                 last = None
-                await self._changes.wait([reservation.id, *(uid for step in waits for uid in step.uids)], POLL_SECONDS)
+                await self._changes.wait([reservation.id, *_awaited_uids(waits)], POLL_SECONDS)
         return None
 
     async def _outcome(self, reservation: Reservation, batch: Batch) -> WriteRefusal | None:
@@ -233,3 +232,13 @@ def waiting_for_claims(title: str) -> PlacementError:
     """Return the answer to a driver whose bind continues in the background."""
     message = f"{title} waits for its claims, and is bound when they are ready: call Done."
     return PlacementError(Reason.BIND_IN_PROGRESS, message, metadata={"state": State.PRE_BINDING.value})
+
+
+def _timed_out(reservation: Reservation, waits: list[Await], *, is_refusal: bool) -> Fail:
+    message = f"timed out after {TIMEOUT_SECONDS:.0f} s waiting for {reservation.waiting_for}"
+    devices = [device for step in waits for device in step.devices]
+    return Fail(message, is_refusal=is_refusal, devices=devices)
+
+
+def _awaited_uids(waits: list[Await]) -> list[str]:
+    return [uid for step in waits for uid in step.uids]

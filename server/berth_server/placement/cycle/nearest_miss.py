@@ -49,7 +49,12 @@ def group_miss_text(
     for rejected in others:
         words.append(_ruled_out(kind, rejected, follows_others=bool(words)))
     causes = "; ".join(words) or f"there are no {kind.messages.candidates.title()}"
-    count = "1 member" if members == 1 else f"{'' if exact else 'up to '}{members} members"
+    if members == 1:
+        count = "1 member"
+    elif exact:
+        count = f"{members} members"
+    else:
+        count = f"up to {members} members"
     return f"lacks {count}: {causes}"
 
 

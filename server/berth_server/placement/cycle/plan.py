@@ -143,14 +143,8 @@ class Planner:
         cycle = self._snapshot(item, request.read.profile)
 
         # 2. Stop if the item is not eligible, is reserved, is left to a caller, or cannot be evaluated.
-        if why := self._reader.ineligibility(item):
-            return self._ineligible(cycle, why)
-        if held := self._reservations.of_item(item.uid):
-            return self._already_reserved(cycle, held, request)
-        if request.attempt_id and (wait := caller_wait(self._reader, [item])):
-            return left_alone(item.title, wait)
-        if why := unjudged(self._reader.kind(item), item, cycle.view, cycle.profile):
-            return self._ineligible(cycle, why)
+        if stopped := self._stopped_early(cycle, request):
+            return stopped
 
         # 3. PreFilter, Filter and Score.
         try:
@@ -164,17 +158,39 @@ class Planner:
         if row < 0:
             return self._unschedulable(cycle, diagnosis, request.owner)
 
-        # 5. An attempt gives way if another scheduler may be binding to the same capacity.
-        placed = [Placed(item, cycle.view.columns.uids[row])]
-        if request.attempt_id and (postponed := self._rivals.postponed(item.uid, placed, request.read.profile)):
-            return postponed
+        # 5. The attempt of a driver may have to leave the place to someone else.
+        if request.attempt_id and (yielded := self._yield_place(cycle, row, diagnosis, request)):
+            return yielded
 
-        # 6. Reserve, for the caller that waits in line if there is one. Binding is a separate call.
-        if request.attempt_id and (waiter := self._reader.waiters.present.get(item.uid)):
-            return self._reserve_for(waiter, cycle, row, diagnosis, request)
-        if request.attempt_id and (kept := kept_for_expected(self._context, item.uid, placed)):
-            return kept
+        # 6. Reserve. Binding is a separate call.
         return self._reserve(cycle, row, diagnosis, request)
+
+    def _stopped_early(self, cycle: Cycle, request: PlanRequest) -> _Result | None:
+        """Return the result for an item that needs no evaluation, or None for any other item."""
+        item = cycle.item
+        if why := self._reader.ineligibility(item):
+            return self._ineligible(cycle, why)
+        if held := self._reservations.of_item(item.uid):
+            return self._already_reserved(cycle, held, request)
+        if request.attempt_id and (wait := caller_wait(self._reader, [item])):
+            return left_alone(item.title, wait)
+        if why := unjudged(self._reader.kind(item), item, cycle.view, cycle.profile):
+            return self._ineligible(cycle, why)
+        return None
+
+    def _yield_place(
+        self, cycle: Cycle, row: int, diagnosis: results.Diagnosis, request: PlanRequest
+    ) -> _Result | None:
+        """Return the result if a driver must not reserve the chosen row for itself, or else None."""
+        item = cycle.item
+        placed = [Placed(item, cycle.view.columns.uids[row])]
+        # Another scheduler may be binding to the same capacity.
+        if postponed := self._rivals.postponed(item.uid, placed, request.read.profile):
+            return postponed
+        # A caller waits in line for this item, so the reservation is the caller's.
+        if waiter := self._reader.waiters.present.get(item.uid):
+            return self._reserve_for(waiter, cycle, row, diagnosis, request)
+        return kept_for_expected(self._context, item.uid, placed)
 
     def _snapshot(self, item: Item, profile: str) -> Cycle:
         with self._telemetry.tracer.span("snapshot"):

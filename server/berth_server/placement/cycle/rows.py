@@ -36,7 +36,9 @@ def best_rows(cycle: Cycle, ranked: Ranked, limit: int) -> list[results.ScoredCa
 def filter_row(cycle: Cycle, codes: Codes, row: int, *, all_plugins: bool) -> results.FilterRow:
     """Return a row with its first rejection. With `all_plugins`, include the rejections of all plugins."""
     code = int(codes[row])
-    rejections = cycle.filter_all(row) if all_plugins and code else [code] if code else []
+    if not code:
+        return results.FilterRow(candidate_at(cycle, row), [])
+    rejections = cycle.filter_all(row) if all_plugins else [code]
     return results.FilterRow(candidate_at(cycle, row), [rejection_at(cycle, row, code) for code in rejections])
 
 

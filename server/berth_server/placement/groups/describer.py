@@ -143,8 +143,10 @@ class GroupDescriber:
             elif item.uid in refused:
                 diagnosis: Diagnosis = refused[item.uid].diagnosis
                 yield _member(item, message=diagnosis.message, diagnosis=diagnosis)
+            elif fits:
+                yield _member(item, message=_SURPLUS)
             else:
-                yield _member(item, message=_SURPLUS if fits else _WOULD_FIT if number < tried else _NOT_TRIED)
+                yield _member(item, message=_WOULD_FIT if number < tried else _NOT_TRIED)
 
     def _why_aside(self, item: Item) -> str:
         if item.holds_capacity and is_leaving(self._state, item):

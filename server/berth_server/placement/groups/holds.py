@@ -71,7 +71,8 @@ class GroupHolds:
     async def release(self, request: ReleaseGroupRequest) -> int:
         """Release the reservations of a group tree, and return how many there were."""
         root = self._trees.root(await self._trees.find(request.what, request.read))
-        held = [] if root is None else self.own(root, None if request.of_others else request.owner)
+        owner = None if request.of_others else request.owner
+        held = [] if root is None else self.own(root, owner)
         self._reservations.drop_all(held, End.RELEASED)
         return len(held)
 

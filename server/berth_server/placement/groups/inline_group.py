@@ -69,61 +69,84 @@ def shown_uid(uid: str) -> str:
     return "" if uid.startswith(_MADE_UP) else uid
 
 
+class _DraftObjects:
+    """The groups and members that the manifests of one request define, collected one manifest at a time."""
+
+    def __init__(self, reader: Reader, pause: ShortSteps) -> None:
+        self._reader = reader
+        self._pause = pause
+        self._now = reader.clock.wall()
+        self._created_bytes = 0
+        self._foreign: dict[str, Declaration] = {}  # the PodGroups of other projects, by name
+        self._generated: dict[str, str] = {}  # for each existing Job, the real name of its PodGroup
+        self.groups: dict[_Name, Group] = {}
+        self.members: dict[_Name, Item] = {}
+        self.fields: dict[_Name, str] = {}  # for each group, the first manifest that defines or names it
+        self.new_groups: list[Admitted] = []
+
+    async def add(self, given: InlineObject, pods: Sequence[Item]) -> None:
+        """Add one manifest. If the manifest belongs to a Job that exists, `pods` are the Pods of that Job."""
+        if given.what.kind in FOREIGN_KINDS:
+            declaration = _foreign_group(self._reader, given)
+            self._foreign[declaration.name] = declaration
+            self.fields.setdefault((POD_GROUP, declaration.name), given.field)
+        elif given.what.kind in (POD_GROUP, COMPOSITE_POD_GROUP):
+            self._add_group(given, pods)
+        else:
+            await self._add_members(given, pods)
+
+    def _add_group(self, given: InlineObject, pods: Sequence[Item]) -> None:
+        group, admissions = _group(self._reader, given)
+        self.new_groups += admissions
+        self._created_bytes = _counted(self._created_bytes, admissions, given.field)
+        if pods:
+            self._generated[given.job] = pods[0].group or ""
+            group = replace(group, name=self._generated[given.job])
+        _add(self.groups, group, group.name, self._now, given.field)
+        self.fields.setdefault((group.kind, group.name), given.field)
+
+    async def _add_members(self, given: InlineObject, pods: Sequence[Item]) -> None:
+        item = _member(self._reader, given)
+        # Copies share their manifest, but the terms, ports and claims of each are indexed, and undone in one step.
+        self._created_bytes += (given.copies or 1) * len(item.terms) * SMALLEST_OBJECT
+        self._created_bytes = _counted(self._created_bytes, [item.admitted], given.field)
+        item = replace(item, group=self._generated.get(given.job, item.group))
+        item = _in_its_job(item, pods)
+        self.fields.setdefault((POD_GROUP, item.group or ""), given.field)
+        names = [item.name] if given.copies is None else names_of_copies(item, given.copies, pods)
+        for index, name in enumerate(names):
+            await self._pause()
+            member = item
+            if retained := _with_retained_claims(self._reader, given, index):
+                self._created_bytes = _counted(self._created_bytes, [retained.admitted], given.field)
+                member = replace(retained, group=item.group)
+            _add(self.members, member, name, self._now, given.field)
+
+    async def derive_groups(self, namespace: str) -> None:
+        """Add the groups that members name but no manifest defines, such as a gang that a label declares."""
+        undefined = [name for kind, name in self.fields if kind == POD_GROUP and (kind, name) not in self.groups]
+        for name in undefined:
+            await self._pause()
+            if derived := _derived(self._reader.state, namespace, name, self.members, self._foreign.get(name)):
+                _add(self.groups, derived, name, self._now, self.fields[POD_GROUP, name])
+
+
 async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
     """Overlay the manifests on the current cluster state. Raises PlacementError INVALID_FIELD."""
-    groups: dict[_Name, Group] = {}
-    members: dict[_Name, Item] = {}
-    fields: dict[_Name, str] = {}  # for each group, the first manifest that defines or names it
-    new_groups: list[Admitted] = []
-    foreign: dict[str, Declaration] = {}  # the PodGroups of other projects, by name
     pause = ShortSteps(reader.clock)
-    now = reader.clock.wall()
+    drafted = _DraftObjects(reader, pause)
     jobs = await pods_of_jobs(reader.state, inline, pause)
-    generated: dict[str, str] = {}  # for each existing Job, the real name of its PodGroup
-    created = 0
-    for inline_object in inline.objects:
+    for given in inline.objects:
         await pause()
-        pods = jobs.get(inline_object.job, [])
-        if inline_object.what.kind in FOREIGN_KINDS:
-            declaration = _foreign_group(reader, inline_object)
-            foreign[declaration.name] = declaration
-            fields.setdefault((POD_GROUP, declaration.name), inline_object.field)
-            continue
-        if inline_object.what.kind in (POD_GROUP, COMPOSITE_POD_GROUP):
-            group, admissions = _group(reader, inline_object)
-            new_groups += admissions
-            created = _counted(created, admissions, inline_object.field)
-            if pods:
-                generated[inline_object.job] = pods[0].group or ""
-                group = replace(group, name=generated[inline_object.job])
-            _add(groups, group, group.name, now, inline_object.field)
-            fields.setdefault((group.kind, group.name), inline_object.field)
-            continue
-        item = _member(reader, inline_object)
-        # Copies share their manifest, but the terms, ports and claims of each are indexed, and undone in one step.
-        created += (inline_object.copies or 1) * len(item.terms) * SMALLEST_OBJECT
-        created = _counted(created, [item.admitted], inline_object.field)
-        item = _in_its_job(replace(item, group=generated.get(inline_object.job, item.group)), pods)
-        fields.setdefault((POD_GROUP, item.group or ""), inline_object.field)
-        for index, name in enumerate(
-            [item.name] if inline_object.copies is None else names_of_copies(item, inline_object.copies, pods)
-        ):
-            await pause()
-            retained = _with_retained_claims(reader, inline_object, index)
-            if retained:
-                created = _counted(created, [retained.admitted], inline_object.field)
-            _add(members, replace(retained, group=item.group) if retained else item, name, now, inline_object.field)
-    for kind, name in [key for key in fields if key[0] == POD_GROUP and key not in groups]:
-        await pause()
-        if derived := _derived(reader.state, inline.namespace, name, members, foreign.get(name)):
-            _add(groups, derived, name, now, fields[kind, name])
+        await drafted.add(given, jobs.get(given.job, []))
+    await drafted.derive_groups(inline.namespace)
     state = copy(reader.state)
-    state.groups = _groups(reader.state.groups, inline.namespace, groups, list(fields))
-    state.items = _items(reader.state, state.groups, members)
+    state.groups = _groups(reader.state.groups, inline.namespace, drafted.groups, list(drafted.fields))
+    state.items = _items(reader.state, state.groups, drafted.members)
     for item in state.items.values():
         state.groups.follow(None, item)
     new_members = [item for item in state.items.values() if item.admitted is not None]
-    return Draft(state, _root(state, inline.namespace, fields), new_groups, new_members)
+    return Draft(state, _root(state, inline.namespace, drafted.fields), drafted.new_groups, new_members)
 
 
 async def check_size(context: PlacementContext, root: Tree, field: str) -> None:

@@ -155,48 +155,84 @@ class GroupPlacer:
             return CycleResult(wait, ReserveGroupResult(plan))
         if ready.runs and not member:
             return await try_each_run(ready.runs, partial(self._cycle, top, request))
-        if error := self._foreign_member(ready):
-            return CycleResult(Wait(WaitReason.NOT_ELIGIBLE, error.message, reasons=(error.metadata["why"],)), error)
-        if attempt and (left := self._left_alone(ready)):
+        if left := self._not_ours_to_place(ready, attempt):
             return left
 
         # 3. Filter and Score the members, on a trial.
         profile = request.read.profile
-        planner = self._planner
         members = _pending(ready)
         context = self._trees.context(profile, pause)
         await context.warm_up(members, indexes_only=True)
-        if attempt and members and (postponed := self._warm_ups.postponed(attempt.uid, members[0].namespace, members)):
+        if postponed := self._postponed_for_warm_up(members, attempt):
             return postponed
         rejections = Rejections(reader.kinds, self._planner.explain if request.explained else None)
         outcome = await evaluate(context, ready.tree, rejections, skip=not request.explained)
-        if unjudged := await if_unjudged(reader, outcome.placed, profile, pause):
-            return self._not_judged(ready, unjudged.message)
-        is_rejected = attempt is not None and outcome.verdict is OutcomeCode.UNSCHEDULABLE
-        if is_rejected and (unjudged := await if_any_unjudged(reader, members, profile, pause)):
-            # More capacity would only get the tree as far as the check above, so no autoscaler must add a Node for it.
-            return self._not_judged(ready, unjudged.message, rejections.reasons(ready, outcome))
+        if refused := await self._unsupported(ready, members, outcome, rejections, profile, pause, attempt):
+            return refused
         self._attempts.of(request.attempt_id)
-        plan = planner.evaluated(ready, outcome, profile) if request.explained else planner.briefly(ready, outcome)
+        plan = self._described(ready, outcome, request)
         decision = GroupDecision(request, ready, outcome, generation, began)
 
         # 4. Without a placement, the tree waits. PostFilter may preempt for it.
         if not outcome.fits:
             return await self._failed(decision, plan, rejections, attempt)
 
-        # 5. An attempt gives way if another scheduler may be binding to the same capacity.
-        if attempt and (postponed := self._rivals.postponed(attempt.uid, outcome.placed, request.read.profile)):
-            return postponed
+        # 5. Reserve all placed members, or none.
+        return await self._reserve(decision, plan, pause, attempt)
 
-        # 6. Reserve all placed members, or none if the cluster changed meanwhile.
-        if attempt and (for_caller := await self._for_caller(decision, plan, pause)):
-            return for_caller
+    def _postponed_for_warm_up(self, members: Sequence[Item], attempt: Attempt | None) -> _Result | None:
+        if attempt is None or not members:
+            return None
+        return self._warm_ups.postponed(attempt.uid, members[0].namespace, members)
+
+    async def _unsupported(
+        self,
+        ready: ReadyTree,
+        members: Sequence[Item],
+        outcome: Outcome,
+        rejections: Rejections,
+        profile: str,
+        pause: Pause,
+        attempt: Attempt | None,
+    ) -> _Result | None:
+        """Return the refusal if a member has a constraint that Berth cannot evaluate, or else None."""
+        if unjudged := await if_unjudged(self._reader, outcome.placed, profile, pause):
+            return self._not_judged(ready, unjudged.message)
+        is_rejected = attempt is not None and outcome.verdict is OutcomeCode.UNSCHEDULABLE
+        if is_rejected and (unjudged := await if_any_unjudged(self._reader, members, profile, pause)):
+            # More capacity would only get the tree as far as the check above, so no autoscaler must add a Node for it.
+            return self._not_judged(ready, unjudged.message, rejections.reasons(ready, outcome))
+        return None
+
+    def _described(self, ready: ReadyTree, outcome: Outcome, request: ReserveGroupRequest) -> PlanGroupResult:
+        if request.explained:
+            return self._planner.evaluated(ready, outcome, request.read.profile)
+        return self._planner.briefly(ready, outcome)
+
+    async def _reserve(
+        self, decision: GroupDecision, plan: PlanGroupResult, pause: Pause, attempt: Attempt | None
+    ) -> _Result:
+        """Reserve a placement that fits, unless the cluster has changed since the evaluation."""
+        request = decision.request
+        if attempt:
+            # Another scheduler may be binding to the same capacity.
+            if postponed := self._rivals.postponed(attempt.uid, decision.outcome.placed, request.read.profile):
+                return postponed
+            # A caller waits in line for this tree, so the reservations are the caller's.
+            if for_caller := await self._for_caller(decision, plan, pause):
+                return for_caller
         held = await self._commit(decision, pause)
         if held is None:
-            return CycleResult(Wait(WaitReason.CONFLICT, size=_size(ready)), ReserveGroupResult(plan))
-        self._decided(ready, outcome)
+            return CycleResult(Wait(WaitReason.CONFLICT, size=_size(decision.ready)), ReserveGroupResult(plan))
+        self._decided(decision.ready, decision.outcome)
         answer = self._held_by(plan, held, request)
         return CycleResult(Done.RESERVED, answer, decision_id=held[0].decision_id)
+
+    def _not_ours_to_place(self, ready: ReadyTree, attempt: Attempt | None) -> _Result | None:
+        """Return the result if another scheduler or a caller must place the tree, or else None."""
+        if error := self._foreign_member(ready):
+            return CycleResult(Wait(WaitReason.NOT_ELIGIBLE, error.message, reasons=(error.metadata["why"],)), error)
+        return self._left_alone(ready) if attempt else None
 
     def _left_alone(self, ready: ReadyTree) -> _Result | None:
         wait = caller_wait(self._reader, [*ready.objects.values(), *_pending(ready)])

@@ -39,7 +39,8 @@ async def try_each_run(runs: Sequence[Sequence[str]], cycle: Callable[[str], Awa
         if wait.reason in _MAKES_ROOM:
             break  # a key has one preemption at a time, and another run would take what it frees
     first = min(failed, key=lambda wait: _PRECEDENCE.index(wait.reason))
-    rejections = [reason for wait in failed if wait.reason in REJECTED for reason in wait.reasons]
+    rejected = [wait for wait in failed if wait.reason in REJECTED]
+    rejections = [reason for wait in rejected for reason in wait.reasons]
     reasons = tuple(dict.fromkeys((*first.reasons, *rejections)))
     until = min((wait.until for wait in failed if wait.until is not None), default=None)
     of_key = replace(first, reasons=reasons, until=until, shared=False)

@@ -297,6 +297,10 @@ class Actuator:
             return why
         if self._is_current(ongoing):
             self._reservations.drop_all(self._validator.revoked(ongoing.plan), End.YIELDED)
+        return "" if await self._remove_victims(ongoing) else None
+
+    async def _remove_victims(self, ongoing: Ongoing) -> bool:
+        """Evict the victims for as long as the preemptor needs all of them. Return whether all writes succeeded."""
         size = len(ongoing.waiting)
 
         def is_wanted() -> bool:
@@ -309,7 +313,7 @@ class Actuator:
                 ongoing.result = "failed"
             return is_done
 
-        return "" if await for_each(evictions, remove) else None
+        return await for_each(ongoing.evictions, remove)
 
     async def _objection(self, ongoing: Ongoing) -> str:
         pause = ShortSteps(self._reader.clock)
@@ -322,10 +326,8 @@ class Actuator:
         """Retry, call off or await a preemption. `why` is the result of `_try_writes`."""
         is_refused = any(eviction.is_refused for eviction in ongoing.evictions)
         has_evicted = any(eviction.is_committed for eviction in ongoing.evictions)
-        if (is_refused or has_evicted) and not (ongoing.is_counted or ongoing.has_progress):
-            ongoing.is_counted = True
-            if ongoing.uid in self._reader.state.items or self._reader.state.groups.get(ongoing.uid):
-                self._limits.count_repeat(ongoing.uid, self._reader.clock.monotonic())
+        if is_refused or has_evicted:
+            self._count_repeat(ongoing)
         if why is None and self._is_current(ongoing) and not is_refused and ongoing.failures < len(RETRY_SECONDS):
             self._set_timer(ongoing, RETRY_SECONDS[ongoing.failures])
             ongoing.failures += 1
@@ -348,6 +350,14 @@ class Actuator:
             self._telemetry.metrics.preemption_budget_violations.inc(ongoing.plan.cost.violations)
         self._displace(ongoing)
         self._wake_if_drained(ongoing)
+
+    def _count_repeat(self, ongoing: Ongoing) -> None:
+        """Count a preemption once against its preemptor's limit, unless the preemptor has made progress or is gone."""
+        if ongoing.is_counted or ongoing.has_progress:
+            return
+        ongoing.is_counted = True
+        if ongoing.uid in self._reader.state.items or self._reader.state.groups.get(ongoing.uid):
+            self._limits.count_repeat(ongoing.uid, self._reader.clock.monotonic())
 
     def _is_ahead_of_heir(self, ongoing: Ongoing) -> bool:
         """Whether a higher priority counts on its victims, but is behind it in the queue.
@@ -435,20 +445,24 @@ class Actuator:
         if self.ongoing and after and not (before and before.assigned) and is_foreign(self._reader, after):
             self._note_intruder(after)
         if change.group and self._reader.state.groups.get(change.group) is None:
-            self._limits.forget(change.group)
-            if ongoing := self.ongoing.get(change.group):
-                self.end(ongoing, "its group was deleted", "cancelled")
+            self._group_deleted(change.group)
         # No event reports that an item has grown.
         is_resized = before is not None and after is not None and before.requests != after.requests
         if self.ongoing and (is_resized or any(event.change not in _HARMLESS for event in change.events)):
             self._review_soon()
         removed = {event.subject for event in change.events if event.change is ChangeKind.CANDIDATE_REMOVED}
-        if not removed:
-            return
+        if removed:
+            self._end_those_nominated_to(removed)
+
+    def _group_deleted(self, uid: str) -> None:
+        self._limits.forget(uid)
+        if ongoing := self.ongoing.get(uid):
+            self.end(ongoing, "its group was deleted", "cancelled")
+
+    def _end_those_nominated_to(self, removed: set[str]) -> None:
         for ongoing in list(self.ongoing.values()):
-            if any(
-                member.candidate in removed and member.item.uid in ongoing.waiting for member in ongoing.plan.placed
-            ):
+            waiting = (member for member in ongoing.plan.placed if member.item.uid in ongoing.waiting)
+            if any(member.candidate in removed for member in waiting):
                 self.end(ongoing, "its nominated place is gone", "cancelled")
                 self._wake(ongoing.uid)
 

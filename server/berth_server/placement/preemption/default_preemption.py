@@ -261,6 +261,11 @@ class DefaultPreemption(PostFilter):
             plan = await planner.for_tree(preemptor, profile=profile, pause=pause)
         if isinstance(plan, NoPreemption):
             return self._no_plan(request, plan)
+        return await self._start_if_allowed(request, plan)
+
+    async def _start_if_allowed(self, request: PostFilterRequest, plan: Preemption) -> _Ending | None:
+        """Start a plan, unless a limit forbids it or the cluster has changed while it was made."""
+        preemptor = request.preemptor
         # A plan that takes over another's victims makes that one call them off, and must then evict them itself.
         evicts = plan.victims or not self._departures.evicting.isdisjoint(item.uid for item in plan.awaited)
         if (evicts or self._validator.revoked(plan)) and (limited := self._limited(request)):
@@ -268,7 +273,7 @@ class DefaultPreemption(PostFilter):
         if refusal := self._bind_check.objection(subject_of(preemptor).uid, plan):
             return _Ending(refusal, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, own=True)
         generation = self._reader.state.generation
-        why = await self._validator.objection(preemptor, plan, profile, pause)
+        why = await self._validator.objection(preemptor, plan, request.profile, request.pause)
         if why or not self._reader.replica.leader or not self._is_available(plan) or not self._is_wanted(preemptor):
             return _Ending(why or "the cluster has changed", WaitReason.PREEMPTION_BLOCKED, SOON_SECONDS, own=True)
         return self._start(request, plan, is_exact=generation == self._reader.state.generation)

@@ -53,7 +53,8 @@ class Departures:
     def on(self, candidates: Iterable[str]) -> set[str]:
         """Return the UIDs of the items that are leaving these candidates."""
         ledger = self._reader.state.occupancy.ledger
-        return {uid for candidate in set(candidates) for uid in ledger.items_on(candidate) if self.is_leaving(uid)}
+        present = (uid for candidate in set(candidates) for uid in ledger.items_on(candidate))
+        return set(filter(self.is_leaving, present))
 
     def evicted(self, uid: str) -> None:
         """Record that the API server has accepted an eviction. The watch has until the timeout to show it."""

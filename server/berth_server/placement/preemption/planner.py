@@ -7,6 +7,7 @@ plan is computed in short steps, so the cluster can change before the caller act
 from collections.abc import Callable, Iterable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
+from functools import partial
 from math import inf
 from typing import Final
 
@@ -280,13 +281,17 @@ class PreemptionPlanner:
         yielding = {uid for uid in flight.pre_binding if state.groups.priority_of(state.items[uid]) < priority}
         latest_start = now - config.min_run_time * SECOND
 
-        def can_evict(item: Item) -> bool:
+        def is_young(item: Item) -> bool:
+            if config.min_run_time <= 0:
+                return False
             started = revocable[item.uid].created_at if item.uid in revocable else item.started or item.arrival
-            is_young = config.min_run_time > 0 and started > latest_start
+            return started > latest_start
+
+        def can_evict(item: Item) -> bool:
             kind = kinds.of(item)
             if kind.writes.can_unassign and not config.runs:
                 return False
-            if is_young or (item.assigned and not kind.eligibility.can_evict(item)) or flight.protects(item):
+            if is_young(item) or (item.assigned and not kind.eligibility.can_evict(item)) or flight.protects(item):
                 return False
             if item.grace_seconds > limits.seconds or not limits.allows(item):
                 return False
@@ -295,20 +300,21 @@ class PreemptionPlanner:
             # An unassignment fails if the item starts first, so a unit of such items could be split.
             return not (item.group and kind.writes.can_unassign and disruption_root(state, item))
 
-        def can_await(item: Item) -> bool:
-            return (
-                not (self.is_overdue(item) or item.uid in flight.stuck) and self._seconds_to_go(item) <= limits.seconds
-            )
-
         return VictimRules(
             blocking_keys=blocking_keys,
             blocking_candidates=blocking_nodes,
             blocking_filters=BLOCKING_FILTERS,
             can_evict=can_evict,
-            can_await=can_await,
+            can_await=partial(self._can_await, flight=flight, limits=limits),
             hard_budgets=config.hard_budgets,
             in_flight=replace(flight, evicting=yielding.union(flight.evicting), revocable=revocable),
         )
+
+    def _can_await(self, item: Item, flight: InFlight, limits: _Limits) -> bool:
+        """Whether an item that is leaving will be gone soon enough for a preemptor to count on its capacity."""
+        if self.is_overdue(item) or item.uid in flight.stuck:
+            return False
+        return self._seconds_to_go(item) <= limits.seconds
 
     def _has_group_priority(self, item: Item) -> bool:
         """Whether the item's PodGroup states a priority. If it does not, the item's own priority protects it."""

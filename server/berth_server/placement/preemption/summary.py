@@ -53,8 +53,11 @@ class EvictionSummary:
         victims = sorted(self._victims, key=_by_name)
         awaited = sorted(self._awaited, key=_by_name)
         evictions = Evictions(victims, len(victims), awaited, len(awaited), broken, len(broken), self._violations)
-        waits = awaited or self._awaits_release
-        outcome = PreviewOutcome.EVICTS if victims else PreviewOutcome.WAITS if waits else result.outcome
+        outcome = result.outcome
+        if victims:
+            outcome = PreviewOutcome.EVICTS
+        elif awaited or self._awaits_release:
+            outcome = PreviewOutcome.WAITS
         reason = "" if self.refusal is None else self.refusal.reason.value
         return replace(result, outcome=outcome, reason=reason, message=self._message(outcome), evictions=evictions)
 

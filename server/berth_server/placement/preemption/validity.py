@@ -174,7 +174,8 @@ class Validator(Frozen):
     async def _has_same_needs(self, then: ReadyTree, plan: Preemption, pause: Pause) -> bool:
         """Whether the plan's members still bring each group as close to its minimum as they did."""
         placed = {member.item.uid for member in plan.placed}
-        of_run = next((uid for run in then.runs for uid in run if uid in placed), "")
+        members = (uid for run in then.runs for uid in run)
+        of_run = next((uid for uid in members if uid in placed), "")
         now = await Trees(self.reader).assembled_in_steps(then.objects[then.tree.uid], pause, of_run)
         if not isinstance(now, ReadyTree) or _specs(now) != _specs(then):
             return False

@@ -260,12 +260,8 @@ class GroupKeys:
     def waiting(self, uid: str) -> list[Item]:
         """Return the pending, unreserved members under the key with this UID, in no particular order."""
         state = self._reader.state
-        return [
-            state.items[member]
-            for uids in self._waiting_by_leaf(uid)
-            for member in uids
-            if member not in state.reserved
-        ]
+        members = (member for uids in self._waiting_by_leaf(uid) for member in uids)
+        return [state.items[member] for member in members if member not in state.reserved]
 
     def _waiting_by_leaf(self, uid: str) -> list[Collection[str]]:
         top = self._reader.state.groups.get(uid)

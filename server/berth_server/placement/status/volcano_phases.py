@@ -60,13 +60,17 @@ class VolcanoPhases:
         if undecided and self._has_scheduler():
             self._since = {}
             undecided = []
+        self._due = {group.uid: group for group in self._due_among(undecided, groups, now)}
+        for uid in self._due:
+            self._reconciler.reconcile(("the phase of a PodGroup", uid), partial(self._desired, uid), Lane.URGENT)
+
+    def _due_among(self, undecided: list[Related], groups: list[Related], now: float) -> list[Related]:
+        """Return the PodGroups that are Berth's, and those that no scheduler has claimed for a long time."""
         due = [group for group in undecided if self._is_ours(group)]
         if len(due) < len(undecided) and not self._has_traces(groups):
             old = [group for group in undecided if now >= self._since[group.uid] + UNCLAIMED_SECONDS]
             due += self._without_pods([group for group in old if not self._is_ours(group)])
-        self._due = {group.uid: group for group in due}
-        for uid in self._due:
-            self._reconciler.reconcile(("the phase of a PodGroup", uid), partial(self._desired, uid), Lane.URGENT)
+        return due
 
     def _has_scheduler(self) -> bool:
         items = self._reader.state.items

@@ -3,6 +3,7 @@
 A new field of a response needs nothing here if the result in `api` has an attribute of the same name.
 """
 
+from operator import itemgetter
 from typing import Any, Final
 
 from berth_server.api.preemption import MAX_LISTED
@@ -26,9 +27,47 @@ def _missing_kinds(result: Any) -> list[str]:
     return sorted({caveat.kind for caveat in result.caveats if isinstance(caveat, MissingObject)})
 
 
+def _observed_version(named: Any) -> str:
+    return str(getattr(named, "version", ""))
+
+
+def _capacity(amounts: tuple[int, int]) -> int:
+    capacity, _ = amounts
+    return min(capacity, _MAX_AMOUNT)
+
+
+def _used(amounts: tuple[int, int]) -> int:
+    _, used = amounts
+    return min(used, _MAX_AMOUNT)
+
+
+def _backoff_left(row: Any) -> Any:
+    return row.not_before and row.backoff_left
+
+
+def _absence(view: Any) -> Any:
+    return view.absent and view.absent.value
+
+
+def _if_failure(result: Any) -> Failure | None:
+    return result if isinstance(result, Failure) else None
+
+
+def _unless_failure(result: Any) -> Any:
+    return None if isinstance(result, Failure) else result
+
+
+def _plan_verdict(plan: Any) -> Any:
+    return plan.left_out or plan.verdict
+
+
+def _placements(step: Any) -> list[tuple[str, int]]:
+    return sorted(step.placements.items())
+
+
 _LISTS: Final[dict[str, dict[str, Source]]] = {
     # A listed key has the observed resourceVersion, for use in a follow-up request.
-    "ObjectKey": {"min_resource_version": lambda named: str(getattr(named, "version", ""))},
+    "ObjectKey": {"min_resource_version": _observed_version},
     "ListRunsResponse": {"runs": "rows"},
     "RunSummary": {"key": _itself, "runtime": "pool.name"},
     "ListPodsResponse": {"pods": "rows"},
@@ -45,20 +84,17 @@ _LISTS: Final[dict[str, dict[str, Source]]] = {
         "available": lambda candidate: not candidate.reason,
         **_within("pool", "namespace", "kind"),
     },
-    "ResourceUse": {
-        "capacity": lambda amounts: min(amounts[0], _MAX_AMOUNT),
-        "used": lambda amounts: min(amounts[1], _MAX_AMOUNT),
-    },
+    "ResourceUse": {"capacity": _capacity, "used": _used},
     "ListReservationsResponse": {"reservations": "rows"},
     "ListPendingResponse": {"items": "rows"},
-    "PendingItem": {"item": _itself, "backoff_left": lambda row: row.not_before and row.backoff_left},
+    "PendingItem": {"item": _itself, "backoff_left": _backoff_left},
     "ViewInfo": {
         "resource_version": lambda view: str(view.version),
-        "absent": lambda view: view.absent and view.absent.value,
+        "absent": _absence,
     },
 }
 _GROUPS: Final[dict[str, dict[str, Source]]] = {
-    "PlanGroupResponse": {"verdict": lambda plan: plan.left_out or plan.verdict},
+    "PlanGroupResponse": {"verdict": _plan_verdict},
     "GroupResult": {
         **_within("group", "kind", "namespace", "name", "uid"),
         **_within("counts", "minimum", "scheduled", "pending", "placed"),
@@ -67,18 +103,15 @@ _GROUPS: Final[dict[str, dict[str, Source]]] = {
     "MemberResult": {"item": _itself, "caveats": lambda member: map(encode.caveat_text, member.caveats)},
     "MemberBinding": {
         "kind": "item.kind",
-        "bound": lambda member: None if isinstance(member.result, Failure) else member.result,
-        "failure": lambda member: member.result if isinstance(member.result, Failure) else None,
+        "bound": lambda member: _unless_failure(member.result),
+        "failure": lambda member: _if_failure(member.result),
     },
 }
 _ANSWERS: Final[dict[str, dict[str, Source]]] = {
     "RenewReservationsResponse": {"failures": _itself},
     "TransferReservationResponse": {"reservation": _itself},
     "PlanBatchResponse": {"results": _itself},
-    "PlanBatchResult": {
-        "response": lambda result: None if isinstance(result, Failure) else result,
-        "failure": lambda result: result if isinstance(result, Failure) else None,
-    },
+    "PlanBatchResult": {"response": _unless_failure, "failure": _if_failure},
     "ExplainResponse": {"verdict": "plan.verdict"},
     "MatrixRow": _within("scored", "candidate", "scores", "total"),
     "PreviewPreemptionResponse": {
@@ -95,11 +128,11 @@ _ANSWERS: Final[dict[str, dict[str, Source]]] = {
         "missing_kinds": _missing_kinds,
         "per_node": "step.per_candidate",
         "items_requested": "items",
-        "placements": lambda step: sorted(step.placements.items()),
+        "placements": _placements,
         **_within("name", "title", "kind", "namespace", "name"),
         **_within("obstacle", "reason", "message"),
     },
-    "CandidateCount": {"candidate": lambda pair: pair[0], "count": lambda pair: pair[1]},
+    "CandidateCount": {"candidate": itemgetter(0), "count": itemgetter(1)},
     "AddedCandidates": {"daemon_pods": "daemons"},
 }
 

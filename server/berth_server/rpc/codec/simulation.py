@@ -1,6 +1,6 @@
 """Decodes the request of Simulate. Raises PlacementError INVALID_FIELD with all violations."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import Final
 
@@ -86,13 +86,17 @@ def _check_counts(request: pb.SimulateRequest, check: Violations) -> None:
     repeats_a_step = any(step.count or step.fill for step in request.steps[:MAX_STEPS])
     if request.update and (request.copies or request.fill_copies or repeats_a_step or request.preempt):
         check.add("update", "cannot be combined with preempt, or with copies of a step or of all steps")
+    _check_sizes_of_changes(changes, check)
+    check.passed(None)
+
+
+def _check_sizes_of_changes(changes: Sequence[pb.ClusterChange], check: Violations) -> None:
     if sum(change.add.count for change in changes) > MAX_ADDED:
         check.add("changes", f"must add at most {MAX_ADDED} candidates")
     capacities = [change.add.capacity or change.resize.capacity for change in changes]
     resources = {name for capacity in capacities for name in islice(capacity, MAX_RESOURCES + 1)}
     if len(resources) > MAX_RESOURCES:
         check.add("changes", f"must name at most {MAX_RESOURCES} resources")
-    check.passed(None)
 
 
 async def _step(step: pb.SimulationStep, field: str, check: Violations, pause: ShortSteps, *, updates: bool) -> Step:
@@ -155,15 +159,20 @@ def _change(change: pb.ClusterChange, path: str, check: Violations) -> Change | 
         case "without_candidate":
             return Without(field, _candidate(change.without_candidate, field, check))
         case "without_item":
-            item = parts.item_ref(change.without_item, field, check)
-            if isinstance(item, ExistingItem):
-                return Without(field, item)
-            check.add(field, "must be a run or a pod of the cluster")
+            return _without_item(change, field, check)
         case None:
             check.add(path, "must hold a change that this server knows")
         case _:
             kind = _GROUPS[which.removeprefix("without_")]
             return Without(field, parts.group_ref(kind, getattr(change, which), field, check))
+    return None
+
+
+def _without_item(change: pb.ClusterChange, field: str, check: Violations) -> Without | None:
+    item = parts.item_ref(change.without_item, field, check)
+    if isinstance(item, ExistingItem):
+        return Without(field, item)
+    check.add(field, "must be a run or a pod of the cluster")
     return None
 
 

@@ -156,7 +156,9 @@ class StreamSession:
                     self._begin([call])
 
     def _begin(self, calls: Sequence[Call]) -> None:
-        subjects = [subject for call in calls for subject in self._lanes.subjects(call.verb, call.message) if subject]
+        subjects: list[str] = []
+        for call in calls:
+            subjects += filter(None, self._lanes.subjects(call.verb, call.message))
         waits_for = {task for subject in subjects if (task := self._lanes.before(subject)) is not None}
         task = asyncio.create_task(self._ask_all(deque(calls), waits_for))
         self._tasks.add(task)

@@ -49,50 +49,50 @@ def _queue_verbs(service: Service, clock: Clock) -> Mapping[str, Verb[Any, Any]]
         wait = max(min(asked.wait, deadline - clock.monotonic() - ANSWER_SECONDS), 0.0)
         return await service.pop(max_items=asked.max_items, wait=wait, lease=asked.lease)
 
-    return {
-        "pop": Verb(
-            lambda call, deadline: (queue.pop_arguments(call.pop), deadline),
-            pop,
-            lambda into, popped: into.pop.CopyFrom(queue.pop_response(popped, clock)),
-        ),
-        "done": Verb(
-            lambda call, _: queue.attempt_of(call.done),
-            service.done,
-            lambda into, _: into.done.SetInParent(),
-        ),
-    }
+    verbs: dict[str, Verb[Any, Any]] = {}
+    verbs["pop"] = Verb(
+        lambda call, deadline: (queue.pop_arguments(call.pop), deadline),
+        pop,
+        lambda into, popped: into.pop.CopyFrom(queue.pop_response(popped, clock)),
+    )
+    verbs["done"] = Verb(
+        lambda call, _: queue.attempt_of(call.done),
+        service.done,
+        lambda into, _: into.done.SetInParent(),
+    )
+    return verbs
 
 
 def _placement_verbs(service: Service, identity: str) -> Mapping[str, Verb[Any, Any]]:
-    return {
-        "filter": Verb(
-            lambda call, deadline: decode.filter_question(call.filter, deadline=deadline),
-            service.filter,
-            lambda into, answer: into.filter.CopyFrom(encode.filter_response(answer)),
-        ),
-        "score": Verb(
-            lambda call, deadline: decode.score_question(call.score, deadline=deadline),
-            service.score,
-            lambda into, answer: into.score.CopyFrom(encode.score_response(answer)),
-        ),
-        PLAN: Verb(
-            lambda call, deadline: decode.plan_question(call.plan, identity=identity, deadline=deadline),
-            service.plan,
-            lambda into, answer: encode.put_plan(into.plan, answer),
-        ),
-        "reserve": Verb(
-            lambda call, deadline: decode.reserve_question(call.reserve, identity=identity, deadline=deadline),
-            service.reserve,
-            lambda into, answer: into.reserve.CopyFrom(encode.reserve_response(answer)),
-        ),
-        "release": Verb(
-            lambda call, _: decode.release_question(call.release, identity=identity),
-            service.release,
-            lambda into, released: into.release.CopyFrom(ReleaseResponse(released=released)),
-        ),
-        "bind": Verb(
-            lambda call, deadline: decode.bind_question(call.bind, identity=identity, deadline=deadline),
-            service.bind,
-            lambda into, answer: into.bind.CopyFrom(encode.bind_response(answer)),
-        ),
-    }
+    verbs: dict[str, Verb[Any, Any]] = {}
+    verbs["filter"] = Verb(
+        lambda call, deadline: decode.filter_question(call.filter, deadline=deadline),
+        service.filter,
+        lambda into, answer: into.filter.CopyFrom(encode.filter_response(answer)),
+    )
+    verbs["score"] = Verb(
+        lambda call, deadline: decode.score_question(call.score, deadline=deadline),
+        service.score,
+        lambda into, answer: into.score.CopyFrom(encode.score_response(answer)),
+    )
+    verbs[PLAN] = Verb(
+        lambda call, deadline: decode.plan_question(call.plan, identity=identity, deadline=deadline),
+        service.plan,
+        lambda into, answer: encode.put_plan(into.plan, answer),
+    )
+    verbs["reserve"] = Verb(
+        lambda call, deadline: decode.reserve_question(call.reserve, identity=identity, deadline=deadline),
+        service.reserve,
+        lambda into, answer: into.reserve.CopyFrom(encode.reserve_response(answer)),
+    )
+    verbs["release"] = Verb(
+        lambda call, _: decode.release_question(call.release, identity=identity),
+        service.release,
+        lambda into, released: into.release.CopyFrom(ReleaseResponse(released=released)),
+    )
+    verbs["bind"] = Verb(
+        lambda call, deadline: decode.bind_question(call.bind, identity=identity, deadline=deadline),
+        service.bind,
+        lambda into, answer: into.bind.CopyFrom(encode.bind_response(answer)),
+    )
+    return verbs

@@ -120,10 +120,8 @@ class Attempt:
                 await harness.change("Run", "a", {"spec": {"timeout": 5}})
             case "ineligible", "Pod":
                 await harness.change("Pod", "a", {"spec": pod_json(cpu="much")["spec"]})
-            case "hold expired", _:
-                await harness.advance(2.0)
-            case "lease expired", _:
-                await harness.advance(10.0)
+            case "hold expired" | "lease expired", _:
+                await harness.advance(2.0 if change == "hold expired" else 10.0)
         if seen:
             harness.pump()
         return await self.bind()

@@ -69,12 +69,7 @@ class Forecaster:
     async def forecast(self) -> list[StepResult]:
         """Return the results of the evicted items, which have no field, and of all steps."""
         await self._survey.take()
-        endings = [await self._rehearse(0, self._steps, in_full=True)]
-        while len(endings) < _wanted(endings) and self._has_time():
-            ending = await self._rehearse(len(endings), self._steps)
-            if ending.is_broken_off:
-                break
-            endings.append(ending)
+        endings = await self._rehearse_several_times()
         shown = next((ending for ending in endings if not ending.failed), endings[0])
         failures = {key: ending for ending in reversed(endings) for key in ending.failed}
         fixes = await self._better_strategies(failures)
@@ -93,6 +88,16 @@ class Forecaster:
                 result = replace(result, forecast=replace(result.forecast, fix=fixes[key], public_fix=""))
             results.append(result)
         return results
+
+    async def _rehearse_several_times(self) -> list[Ending]:
+        """Play the steps in different orders of events, until there are enough endings or the time is up."""
+        endings = [await self._rehearse(0, self._steps, in_full=True)]
+        while len(endings) < _wanted(endings) and self._has_time():
+            ending = await self._rehearse(len(endings), self._steps)
+            if ending.is_broken_off:
+                break
+            endings.append(ending)
+        return endings
 
     def _has_time(self) -> bool:
         """Keep enough for one more rehearsal, and to repeat the one that is reported."""

@@ -98,7 +98,7 @@ class PodFactory:
         census = self._census
         items = census.by_revision.get(new.revision, [])
         if census.key.kind == "StatefulSet":
-            named = items if census.stored else census.live if items else []
+            named = census.live if items and not census.stored else items
             if same := next((item for item in named if item.name.endswith(f"-{new.slot}")), None):
                 return same
         # Such a Pod is tied to its Node, or to the claims of its ordinal.

@@ -81,7 +81,8 @@ def selector_fixes(rejections: NodeRejections) -> Iterator[Ladder]:
     needs = rejections.needs
     view = rejections.view
     rows = np.flatnonzero(rejections.of(["NodeAffinity"]) & ~rejections.besides(["NodeAffinity", _SOON]))
-    rules = [rule for term in needs.nodes or () for rule in term.requirements if rule.operator is NodeOperator.IN]
+    requirements = [rule for term in needs.nodes or () for rule in term.requirements]
+    rules = [rule for rule in requirements if rule.operator is NodeOperator.IN]
     wanted = [*((key, (value,)) for key, value in needs.selector), *((rule.key, rule.values) for rule in rules)]
     if not len(rows):
         return

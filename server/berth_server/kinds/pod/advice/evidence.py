@@ -121,14 +121,19 @@ def _of_node(rejections: NodeRejections, row: int, reason: str) -> Iterator[str]
             limit = drivers.limits[driver]
             yield f"{node.name} can attach at most {counted(limit, 'volume')} of {driver}."
     elif reason == TAINT:
-        if any(taint.key == _UNINITIALIZED for taint in rejections.taints(row)):
-            yield "The cloud controller manager removes that taint: check that it runs."
-        if len(view.columns) > 1 and with_shared_defect(rejections)[row]:
-            group = node_group_of(node)
-            peer = f"Node of group {group}" if group else "worker"
-            yield f"Every {peer} has this defect, so a new one may have it too."
-        elif is_being_set_up(node):
-            yield f"Karpenter is still starting {node.name}."
+        yield from _of_tainted_node(rejections, row)
+
+
+def _of_tainted_node(rejections: NodeRejections, row: int) -> Iterator[str]:
+    node = rejections.view.pool.candidates()[row]
+    if any(taint.key == _UNINITIALIZED for taint in rejections.taints(row)):
+        yield "The cloud controller manager removes that taint: check that it runs."
+    if len(rejections.view.columns) > 1 and with_shared_defect(rejections)[row]:
+        group = node_group_of(node)
+        peer = f"Node of group {group}" if group else "worker"
+        yield f"Every {peer} has this defect, so a new one may have it too."
+    elif is_being_set_up(node):
+        yield f"Karpenter is still starting {node.name}."
 
 
 def _origins(rejections: NodeRejections, lack: Lack) -> Iterator[str]:

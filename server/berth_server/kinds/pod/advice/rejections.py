@@ -44,10 +44,12 @@ class NodeRejections:
         self.verdicts = verdicts
         self.nothing = np.zeros(len(self.view.columns), np.bool_)
         self.nothing.flags.writeable = False
-        self.by_code = {
-            code: line == code for line in verdicts if line.any() for code in np.flatnonzero(np.bincount(line)).tolist()
-        }
+        self.by_code: dict[int, Mask] = {}
         """The Nodes with each code that occurs, in the order of the filters."""
+        for line in verdicts:
+            if line.any():
+                for code in np.flatnonzero(np.bincount(line)).tolist():
+                    self.by_code[code] = line == code
         self.by_code.pop(0, None)
 
     def reason(self, code: int) -> str:
@@ -94,7 +96,8 @@ class NodeRejections:
 
     def by_defect(self) -> list[Mask]:
         """Return, for each taint that reports a defect and keeps the Pod away, the Nodes that have it."""
-        defects = {taint for taints in self._untolerated for taint in taints if taint.is_defect}
+        untolerated = {taint for taints in self._untolerated for taint in taints}
+        defects = {taint for taint in untolerated if taint.is_defect}
         return [self.tainted_by(defect.__eq__) for defect in defects]
 
     def tainted_by(self, matches: Callable[[Taint], bool]) -> Mask:

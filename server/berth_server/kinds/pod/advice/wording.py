@@ -264,6 +264,10 @@ def _what(rejections: NodeRejections, ruled: RuledOut, row: int) -> str:
         return listed(rule.topology_key for rule in needs.spreads if not view.domains(rule.topology_key).present[row])
     if reason == "MissingFeature":
         return listed(sorted(needs.features - facts_of(view.pool.candidates()[row]).features))
+    return _nearest_miss_note(rejections, row, reason)
+
+
+def _nearest_miss_note(rejections: NodeRejections, row: int, reason: str) -> str:
     nearest = _miss_at(rejections, row, reason)
     if reason == "NodeAffinity" and (nearest is None or nearest.row >= 0):
         return "no Node meets all conditions of the node selector and affinity"
@@ -271,6 +275,16 @@ def _what(rejections: NodeRejections, ruled: RuledOut, row: int) -> str:
 
 
 def _facts(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[str]:
+    reason = last.reason
+    yield from _about_nearest_node(rejections, last, row)
+    if reason == "TopologySpread" or (reason == INSUFFICIENT and rejections.of(["TopologySpread"]).any()):
+        yield from _spread_counts(rejections)
+    if further := listed(_further(rejections, last, row), "; "):
+        node = rejections.view.pool.candidates()[row]
+        yield f"Also in the way on {node.name}: {further}."
+
+
+def _about_nearest_node(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[str]:
     view = rejections.view
     reason = last.reason
     node = view.pool.candidates()[row]
@@ -278,8 +292,7 @@ def _facts(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[str
         free = " and ".join(_free_extended(rejections, row))
         yield f"{node.name} has {free and f'{free} free, and '}the taint {listed(map(str, rejections.taints(row)))}."
     elif reason == OTHER_PLATFORM:
-        platform = "/".join(filter(None, map((node.labels or {}).get, (OS, ARCHITECTURE))))
-        yield f"{node.name} runs {platform or 'another platform'}. A Pod that is built for it must select it."
+        yield f"{node.name} runs {_platform_of(node)}. A Pod that is built for it must select it."
     elif reason == UNHEALTHY:
         yield from conditions_of(node) or [f"{node.name} has the taint {listed(map(str, rejections.taints(row)))}."]
     elif reason == TOO_SMALL:
@@ -292,10 +305,6 @@ def _facts(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[str
         nearest = culprit(rejections.needs, view, np.array([row]), reason)
         if nearest is not None and nearest.row >= 0:
             yield f"{node.name} comes nearest, and {nearest.note}."
-    if reason == "TopologySpread" or (reason == INSUFFICIENT and rejections.of(["TopologySpread"]).any()):
-        yield from _spread_counts(rejections)
-    if further := listed(_further(rejections, last, row), "; "):
-        yield f"Also in the way on {node.name}: {further}."
 
 
 def _further(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[str]:
@@ -357,3 +366,8 @@ def _amount(resource: str, units: int) -> str:
 
 def _available(resource: str, units: int) -> str:
     return f"{rounded(POD, resource, units)} {resource}"
+
+
+def _platform_of(node: Candidate) -> str:
+    labels = node.labels or {}
+    return "/".join(filter(None, (labels.get(OS), labels.get(ARCHITECTURE)))) or "another platform"

@@ -96,7 +96,8 @@ class Census:
     def unpulled(self) -> set[frozenset[str]]:
         """For each Pod that cannot pull an image, those of its images that no running Pod has."""
         pods = [item for item in self.live if item.kind == POD]
-        pulled = {image for pod in pods if pod.phase == "Running" for image in needs_of(pod).images}
+        running = [pod for pod in pods if pod.phase == "Running"]
+        pulled = {image for pod in running for image in needs_of(pod).images}
         return {frozenset(needs_of(pod).images) - pulled for pod in pods if lacks_image(pod)} - {frozenset()}
 
     def revision_of(self, item: Item) -> str:

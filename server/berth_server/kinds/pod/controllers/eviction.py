@@ -27,7 +27,8 @@ class BudgetModel:
     def pods(self) -> list[OwnedPod]:
         """The Pods that it selects now. Follows `getPodsForPdb`."""
         selects = self.budget.selector.matches
-        return [pod for workload in self._workloads for pod in workload.active if selects(pod.item.labels)]
+        active = (pod for workload in self._workloads for pod in workload.active)
+        return [pod for pod in active if selects(pod.item.labels)]
 
     @property
     def healthy(self) -> int:

@@ -90,9 +90,11 @@ def _without_hash(selector: Selector | None) -> set[Requirement]:
 def _claim(template: Any) -> JSON:
     metadata = at(template, "metadata")
     spec = at(template, "spec")
+    from_metadata = {key: metadata.get(key) or None for key in ("name", "labels", "annotations")}
+    from_spec = {key: spec.get(key) or None for key in ("accessModes", "selector", "dataSource", "volumeName")}
     return {
-        **{key: metadata.get(key) or None for key in ("name", "labels", "annotations")},
-        **{key: spec.get(key) or None for key in ("accessModes", "selector", "dataSource", "volumeName")},
+        **from_metadata,
+        **from_spec,
         "storageClassName": spec.get("storageClassName"),
         "volumeMode": spec.get("volumeMode") or "Filesystem",
         "size": parse_quantity(str(at(spec, "resources", "requests").get("storage"))),

@@ -61,7 +61,8 @@ class StatefulSetModel(SlottedModel):
         if not self.policy.is_parallel:
             return self._in_order() if self._unsettled else self._update()
         slots = sorted(self._unsettled)
-        surplus = [pod for slot in slots if not self._is_wanted(slot) for pod in self._by_slot[slot]]
+        unwanted = [slot for slot in slots if not self._is_wanted(slot)]
+        surplus = [pod for slot in unwanted for pod in self._by_slot[slot]]
         if active := [pod for pod in surplus if not pod.is_terminating]:
             return NextStep(delete=active)
         missing = [self._new_pod(slot) for slot in slots if not self._by_slot[slot]]

@@ -22,7 +22,8 @@ def allocation_for(claim: Claim, picks: Sequence[Pick], node: str) -> Allocation
 def chosen_options(claim: Claim, allocation: Allocation) -> list[Option]:
     """Return the option that the allocation satisfies for each request."""
     names = {result.request for result in allocation.results}
-    return [option for options in claim.requests.options for option in options if option.name in names]
+    every_option = (option for options in claim.requests.options for option in options)
+    return [option for option in every_option if option.name in names]
 
 
 def as_status(claim: Claim, allocation: Allocation, classes: Mapping[str, Class], timestamp: str) -> dict[str, Any]:
@@ -41,6 +42,8 @@ def _result(claim: Claim, pick: Pick) -> AllocatedDevice:
     option = pick.option
     consumed = {device.capacity[name].name: format_amount(amount) for name, amount in (pick.share or {}).items()}
     share = f"{claim.uid}/{claim.namespace}/{claim.name}/{option.name}/{device.title}"
+    share_id = None if pick.share is None else str(uuid5(NAMESPACE_OID, share))
+    skipped_operations = list(device.skipped_operations) or None
     return AllocatedDevice(
         option.name,
         *device.id,
@@ -48,9 +51,9 @@ def _result(claim: Claim, pick: Pick) -> AllocatedDevice:
         tolerations=list(option.tolerations) or None,
         binding_conditions=device.spec.binding_conditions,
         binding_failure_conditions=device.spec.binding_failure_conditions,
-        share_id=str(uuid5(NAMESPACE_OID, share)) if pick.share is not None else None,
+        share_id=share_id,
         consumed_capacity={**consumed} or None,
-        skip_node_operations=list(device.skipped_operations) or None,
+        skip_node_operations=skipped_operations,
     )
 
 

@@ -354,14 +354,13 @@ class DeviceSearch:
             options = [option for _, options in self._requests for option in options]
             constraints = [constraint for claim in self._claims for constraint in claim.spec.constraints or ()]
             verdicts = [self.selects(option, device) for option in options]
-            self._traits[device] = (
-                # The text of an error names its device, so it would tell equal devices apart.
-                tuple(verdict if isinstance(verdict, bool) else None for verdict in verdicts),
-                tuple(self._share(option, device, ()) is None for option in options),
-                tuple(device.properties.values(constraint.attribute) for constraint in constraints),
-                (device.id[:2], *device.counters.items()) if device.counters else None,
-                (device.taints, device.unsupported, device.skipped_operations, device.id in self._uses),
-            )
+            # The text of an error names its device, so it would tell equal devices apart.
+            selected = tuple(verdict if isinstance(verdict, bool) else None for verdict in verdicts)
+            unshared = tuple(self._share(option, device, ()) is None for option in options)
+            attributes = tuple(device.properties.values(constraint.attribute) for constraint in constraints)
+            counters = (device.id[:2], *device.counters.items()) if device.counters else None
+            others = (device.taints, device.unsupported, device.skipped_operations, device.id in self._uses)
+            self._traits[device] = (selected, unshared, attributes, counters, others)
         return self._traits[device]
 
     def _is_ruled_out(self, request: int, option: Option, count: int, start: int) -> bool:

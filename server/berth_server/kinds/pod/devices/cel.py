@@ -176,7 +176,9 @@ def _semver(text: str, normalize: bool = False) -> _Boxed:  # noqa: FBT001, FBT0
 
 def _compare(one: Any, other: Any) -> int:
     if isinstance(one, _Boxed):
-        one, other = _unbox(one, one.root), _unbox(other, one.root)
+        root = one.root
+        one = _unbox(one, root)
+        other = _unbox(other, root)
     return int(one > other) - int(one < other)
 
 

@@ -200,51 +200,65 @@ class _Estimate:
         return _union([owner.item, _computed(owner.text)]) if owner.text else owner.item or _NOTHING
 
 
+def _first_three(arguments: Sequence[_Size]) -> list[_Size]:
+    """Return three sizes, also for a function that has fewer arguments."""
+    return [*arguments, _NOTHING, _NOTHING, _NOTHING][:3]
+
+
 def _applied(function: str, arguments: Sequence[_Size]) -> tuple[_Size, float]:
     """Return the size of a function's result, and its steps beyond reading the arguments and writing the result."""
-    first, second, third, *_ = (*arguments, _NOTHING, _NOTHING)
-    # Parsing a version in Python takes far longer than copying it.
-    in_python = _PYTHON_CALL + 10 * sum(max(size.text - _QUANTITY_TEXT, 0) for size in arguments)
-    result = _NOTHING
-    steps = 0.0
+    first, second, _ = _first_three(arguments)
     if function in _CHOICES:
-        result = _union(arguments)
-    elif function in _SEARCHES:
-        weights = [size.weight for size in arguments]
-        result = _computed(0)
-        steps = sum(weights[1:]) * max(weights)
-        if function == "includes" or (function in ("indexOf", "lastIndexOf") and first.count):
-            steps += _PYTHON_CALL + _PYTHON_VALUE * (first.values + second.values)
-    elif function == "matches":
-        steps = _matching(first, second)
-    elif function in _MATCHES:
-        # Every match may scan the rest of the text again.
-        steps = _PYTHON_CALL + _matching(first, second) * (1 + first.text / 64) + 10 * first.text
-        result = _replaced(first, third, 2) if function == "regex.replace" else _parts(first)
-    elif function in _MAKE_QUANTITIES:
-        result = _computed(max(first.text + 4, _QUANTITY_TEXT))
-        steps = in_python
-    elif function in _READ_QUANTITIES:
-        result = _computed(0)
-        steps = in_python
-    elif function in ("sum", "min", "max", "isSorted"):
-        result = _union([first.item, _computed(0)])
-        steps = _PYTHON_CALL + 30 * first.weight
-    elif function in _SORTS:
-        result = _union(arguments)
-        steps = first.count * sum(size.weight for size in arguments)
-    elif function.startswith("get"):  # a part of a timestamp, for which the library may load a time zone
-        result = _computed(0)
-        steps = 10 * _PYTHON_CALL
-    elif function not in _PREDICATES:
-        result = _built(function, arguments)
-        steps = first.weight * second.weight if function in ("replace", "split") else 0
+        return _union(arguments), 0
+    if function in _SEARCHES:
+        return _computed(0), _search_steps(function, arguments)
+    if function == "matches" or function in _MATCHES:
+        return _regex_applied(function, arguments)
+    if function in _MAKE_QUANTITIES or function in _READ_QUANTITIES:
+        return _quantity_applied(function, arguments)
+    if function in ("sum", "min", "max", "isSorted"):
+        return _union([first.item, _computed(0)]), _PYTHON_CALL + 30 * first.weight
+    if function in _SORTS:
+        return _union(arguments), first.count * sum(size.weight for size in arguments)
+    if function.startswith("get"):  # a part of a timestamp, for which the library may load a time zone
+        return _computed(0), 10 * _PYTHON_CALL
+    if function in _PREDICATES:
+        return _NOTHING, 0
+    steps = first.weight * second.weight if function in ("replace", "split") else 0
+    return _built(function, arguments), steps
+
+
+def _search_steps(function: str, arguments: Sequence[_Size]) -> float:
+    first, second, _ = _first_three(arguments)
+    weights = [size.weight for size in arguments]
+    steps = sum(weights[1:]) * max(weights)
+    if function == "includes" or (function in ("indexOf", "lastIndexOf") and first.count):
+        steps += _PYTHON_CALL + _PYTHON_VALUE * (first.values + second.values)
+    return steps
+
+
+def _regex_applied(function: str, arguments: Sequence[_Size]) -> tuple[_Size, float]:
+    text, pattern, replacement = _first_three(arguments)
+    if function == "matches":
+        return _NOTHING, _matching(text, pattern)
+    # Every match may scan the rest of the text again.
+    steps = _PYTHON_CALL + _matching(text, pattern) * (1 + text.text / 64) + 10 * text.text
+    result = _replaced(text, replacement, 2) if function == "regex.replace" else _parts(text)
     return result, steps
+
+
+def _quantity_applied(function: str, arguments: Sequence[_Size]) -> tuple[_Size, float]:
+    # Parsing a version in Python takes far longer than copying it.
+    steps = _PYTHON_CALL + 10 * sum(max(size.text - _QUANTITY_TEXT, 0) for size in arguments)
+    if function in _READ_QUANTITIES:
+        return _computed(0), steps
+    first, _, _ = _first_three(arguments)
+    return _computed(max(first.text + 4, _QUANTITY_TEXT)), steps
 
 
 def _built(function: str, arguments: Sequence[_Size]) -> _Size:
     """Return the size of the result of a function that takes time in proportion to its arguments and result."""
-    first, second, third, *_ = (*arguments, _NOTHING, _NOTHING)
+    first, second, third = _first_three(arguments)
     match function:
         case "_+_":
             text = first.text + second.text
@@ -257,6 +271,17 @@ def _built(function: str, arguments: Sequence[_Size]) -> _Size:
         case "range":
             length = arguments[-1].number
             return _Size(count=length, item=_Size(number=length))
+        case "flatten":
+            return _Size(count=first.weight, item=_union(_descendants(first)))
+        case "cel.@mapInsert":
+            is_one_entry = len(arguments) == 3
+            return _Size(count=1, key=second, item=third) if is_one_entry else second
+    return _built_from_text(function, arguments)
+
+
+def _built_from_text(function: str, arguments: Sequence[_Size]) -> _Size:
+    first, second, third = _first_three(arguments)
+    match function:
         case "replace":
             return _replaced(first, third, 1)
         case "split":
@@ -267,11 +292,6 @@ def _built(function: str, arguments: Sequence[_Size]) -> _Size:
             return _computed(first.text + _NUMBER_TEXT * second.weight)
         case "string" | "quote":
             return _computed(4 * arguments[-1].text + 40)
-        case "flatten":
-            return _Size(count=first.weight, item=_union(_descendants(first)))
-        case "cel.@mapInsert":
-            is_one_entry = len(arguments) == 3
-            return _Size(count=1, key=second, item=third) if is_one_entry else second
     # No other function of the library returns more than it was given.
     return replace(_union(arguments), number=inf, pattern=inf)
 

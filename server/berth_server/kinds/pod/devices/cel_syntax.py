@@ -74,6 +74,13 @@ def with_lenient_domains(expression: str) -> str:
 
     Kubernetes has a type of map for that, and the library has none. The expression must be free of syntax errors.
     """
+    for position, text in reversed(_lenient_insertions(expression)):
+        expression = expression[:position] + text + expression[position:]
+    return expression
+
+
+def _lenient_insertions(expression: str) -> list[tuple[int, str]]:
+    """Return the positions and texts that turn each lookup of a domain into an optional lookup with a default."""
     tokens = [token for token in _TOKENS.finditer(expression) if not token[0].startswith("//")]
     words = ["", *(token[0] for token in tokens), "", "", "", "", ""]
     aliases: set[str] = set()
@@ -101,9 +108,7 @@ def with_lenient_domains(expression: str) -> str:
                 insertions.append((token.end(), closings.pop()))
             case [".", _, "." | "["] if is_map(at - 1):  # a domain without dots can be written as a field
                 insertions += [(token.end(), "?"), (tokens[at].end(), _OR_EMPTY)]
-    for position, text in reversed(insertions):
-        expression = expression[:position] + text + expression[position:]
-    return expression
+    return insertions
 
 
 def _node(data: bytes) -> Node:

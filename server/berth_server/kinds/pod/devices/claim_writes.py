@@ -55,7 +55,8 @@ def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int
         else _step(item, row, by_key.get(assumption.claim), assumption, view, wall)
         for assumption in assumed
     ]
-    writes = [write for step in steps if isinstance(step, Send) for write in step.writes]
+    sends = [step for step in steps if isinstance(step, Send)]
+    writes = [write for step in sends for write in step.writes]
     failure = next((step for step in steps if isinstance(step, Fail)), None)
     if failure is not None:
         return failure

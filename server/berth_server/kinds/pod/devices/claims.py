@@ -171,11 +171,12 @@ def allocation_of(text: str) -> Allocation:
 def _parse(data: bytes) -> Requests:
     spec = _requests.decode(data)
     requests = spec.requests or ()
-    alpha = any(not constraint.attribute for constraint in spec.constraints or ()) or any(
-        raw.alpha_attributes or raw.allocation_mode not in ("", "ExactCount", _ALL) or _has_unknown(raw.selectors)
-        for request in requests
-        for _, raw in _alternatives(request)
-    )
+    alpha = any(not constraint.attribute for constraint in spec.constraints or ())
+    for request in requests:
+        for _, raw in _alternatives(request):
+            has_alpha_mode = raw.allocation_mode not in ("", "ExactCount", _ALL)
+            if raw.alpha_attributes or has_alpha_mode or _has_unknown(raw.selectors):
+                alpha = True
     try:
         return Requests(spec, tuple(map(_options, requests)), alpha=alpha)
     except ValueError as error:

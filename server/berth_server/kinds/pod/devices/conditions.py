@@ -59,12 +59,11 @@ def _reported(claim: Claim) -> Iterator[tuple[AllocatedDevice, set[str]]]:
     if claim.allocation is None:
         return
     for result in claim.allocation.results:
-        if result.binding_conditions:
-            conditions = [
-                condition
-                for device in claim.stored.status.devices or ()
-                if (device.driver, device.pool, device.device) == result.device_id
-                and device.share_id in (None, result.share_id)
-                for condition in device.conditions or ()
-            ]
-            yield result, {condition.type for condition in conditions if condition.status == "True"}
+        if not result.binding_conditions:
+            continue
+        true_conditions: set[str] = set()
+        for device in claim.stored.status.devices or ():
+            is_same_device = (device.driver, device.pool, device.device) == result.device_id
+            if is_same_device and device.share_id in (None, result.share_id):
+                true_conditions |= {found.type for found in device.conditions or () if found.status == "True"}
+        yield result, true_conditions

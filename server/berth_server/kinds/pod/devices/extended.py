@@ -110,25 +110,35 @@ def _claim(asked: Sequence[ExtendedRequest], classes: Collection[tuple[str, str]
     mappings: list[RequestMapping] = []
     for resource, owner in classes:
         own = [request for request in asked if request.resource == resource]
-        lasting = [request for request in own if not request.exits]
-        uses = [(request, request) for request in lasting]
-        # An init container borrows the devices of the containers that start after it. All init containers that need
-        # more share one request for the largest difference.
-        borrowed = {request: _borrowed(request, lasting) for request in own if request.exits}
-        short = {request: request.count - sum(other.count for other in others) for request, others in borrowed.items()}
-        extra = [replace(request, count=count) for request, count in short.items() if count > 0]
-        largest = [max(extra, key=lambda request: request.count)] if extra else []
-        for borrower, others in borrowed.items():
-            uses += [(borrower, other) for other in others]
-            if short[borrower] > 0:
-                uses += [(borrower, other) for other in largest]
+        needed, uses = _shared_between_containers(own)
         requests += [
             DeviceRequest(_name(request), ExactRequest("", owner, allocation_mode="ExactCount", count=request.count))
-            for request in (*lasting, *largest)
+            for request in needed
         ]
         mappings += [RequestMapping(user.container, resource, _name(request)) for user, request in uses]
     devices = DeviceClaim(sorted(requests, key=lambda request: request.name))
     return requests_of(devices), to_json(ExtendedClaim(devices, mappings))
+
+
+def _shared_between_containers(
+    asked: Sequence[ExtendedRequest],
+) -> tuple[list[ExtendedRequest], list[tuple[ExtendedRequest, ExtendedRequest]]]:
+    """Return the requests that a claim needs for one resource, and pairs of a container's request and one of those.
+
+    An init container borrows the devices of the containers that start after it. All init containers that need more
+    share one request for the largest difference.
+    """
+    lasting = [request for request in asked if not request.exits]
+    uses = [(request, request) for request in lasting]
+    borrowed = {request: _borrowed(request, lasting) for request in asked if request.exits}
+    short = {request: request.count - sum(other.count for other in others) for request, others in borrowed.items()}
+    extra = [replace(request, count=count) for request, count in short.items() if count > 0]
+    largest = [max(extra, key=lambda request: request.count)] if extra else []
+    for borrower, others in borrowed.items():
+        uses += [(borrower, other) for other in others]
+        if short[borrower] > 0:
+            uses += [(borrower, other) for other in largest]
+    return [*lasting, *largest], uses
 
 
 def _borrowed(init: ExtendedRequest, lasting: Sequence[ExtendedRequest]) -> list[ExtendedRequest]:

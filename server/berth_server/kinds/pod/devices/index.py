@@ -105,7 +105,8 @@ class DeviceIndex:
     def taints(self, device: DeviceId) -> list[DeviceTaint]:
         """Return the taints of a device, also if its pool is incomplete or no longer has it."""
         slices = newest_slices(self.slices(device[:2]))
-        specs = (spec for owner in slices for spec in owner.devices or () if spec.name == device[2])
+        published = (spec for owner in slices for spec in owner.devices or ())
+        specs = (spec for spec in published if spec.name == device[2])
         return [*(taint for spec in specs for taint in spec.taints or ()), *rule_taints(self._rules.values(), device)]
 
     def names_extended_resource(self) -> bool:

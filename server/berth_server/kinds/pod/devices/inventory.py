@@ -285,15 +285,12 @@ def _capacity(name: str, raw: Value) -> Capacity:
     total = amount_of(raw.value)
     policy = raw.request_policy or RequestPolicy()
     bounds = policy.valid_range or ValidRange()
-    return Capacity(
-        name,
-        total,
-        total if policy.default is None else amount_of(policy.default),
-        tuple(sorted(map(amount_of, policy.valid_values or ()))),
-        amount_of(bounds.min or 0),
-        None if bounds.max is None else amount_of(bounds.max),
-        amount_of(bounds.step or 0),
-    )
+    default = total if policy.default is None else amount_of(policy.default)
+    valid_values = tuple(sorted(map(amount_of, policy.valid_values or ())))
+    least = amount_of(bounds.min or 0)
+    most = None if bounds.max is None else amount_of(bounds.max)
+    step = amount_of(bounds.step or 0)
+    return Capacity(name, total, default, valid_values, least, most, step)
 
 
 def counters_of(sets: Iterable[CounterSet]) -> Counters:

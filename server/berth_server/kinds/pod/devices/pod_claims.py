@@ -67,12 +67,9 @@ def released_claims(view: View) -> frozenset[ClaimKey]:
 
 def freed_by(index: DeviceIndex, removed: Collection[str]) -> frozenset[ClaimKey]:
     """Return the claims that have consumers, all of which are among these UIDs."""
-    return frozenset(
-        claim.key
-        for uid in removed
-        for claim in index.linked(uid)
-        if claim.consumers and all(consumer.uid in removed for consumer in claim.consumers)
-    )
+    linked = (claim for uid in removed for claim in index.linked(uid))
+    in_use = (claim for claim in linked if claim.consumers)
+    return frozenset(claim.key for claim in in_use if all(consumer.uid in removed for consumer in claim.consumers))
 
 
 def unused_name(item: Item, suffix: str, assumed: Mapping[ClaimKey, Assumption]) -> str:

@@ -12,12 +12,13 @@ from berth_server.objects.assumptions import Assumptions, ReservedDevice
 
 def devices_in(assumed: Assumptions) -> tuple[ReservedDevice, ...]:
     """Return the devices that these assumptions keep."""
-    return tuple(
-        ReservedDevice(assumption.claim[1], result.driver, result.pool, result.device)
-        for assumption in assumed
-        if assumption.plugin == DYNAMIC_RESOURCES and (allocation := devices_of(assumption).allocation)
-        for result in allocation_of(allocation).results
-    )
+    devices: list[ReservedDevice] = []
+    for assumption in assumed:
+        if assumption.plugin == DYNAMIC_RESOURCES and (allocation := devices_of(assumption).allocation):
+            _, claim_name = assumption.claim
+            results = allocation_of(allocation).results
+            devices += [ReservedDevice(claim_name, result.driver, result.pool, result.device) for result in results]
+    return tuple(devices)
 
 
 def reserve_preferring(cycle: Cycle, row: int, devices: Sequence[ReservedDevice]) -> Assumptions:

@@ -29,7 +29,8 @@ class Version(NamedTuple):
 def parse_version(text: str, *, normalize: bool = False) -> Version:
     """Parse a version, or raise ValueError. `normalize` accepts a leading v, leading zeros and missing numbers."""
     if normalize and (loose := _LOOSE.fullmatch(text)):
-        text = ".".join((number or "").lstrip("0") or "0" for number in loose.groups()[:3]) + (loose[4] or "")
+        numbers = [(number or "").lstrip("0") or "0" for number in loose.groups()[:3]]
+        text = ".".join(numbers) + (loose[4] or "")
     match = _VERSION.fullmatch(text)
     if match is None:
         raise ValueError(f"{text!r} is not a semantic version, such as 1.2.3")

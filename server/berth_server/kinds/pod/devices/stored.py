@@ -191,14 +191,16 @@ def to_json(value: object) -> str:
 
 def _stored_claim(claim: ResourceClaim) -> StoredClaim:
     metadata = claim.metadata
+    annotations = metadata.annotations or {}
+    controller = next((reference.uid for reference in metadata.owner_references or () if reference.controller), "")
     return StoredClaim(
         claim.spec.devices.current(translate=claim.may_be_v1beta1),
         claim.status or DeviceClaimStatus(),
-        next((reference.uid for reference in metadata.owner_references or () if reference.controller), ""),
+        controller,
         metadata.finalizers,
         metadata.deletion_timestamp is not None,
-        (metadata.annotations or {}).get(EXTENDED_ANNOTATION) == "true",
-        (metadata.annotations or {}).get(_ENTRY_ANNOTATION, ""),
+        annotations.get(EXTENDED_ANNOTATION) == "true",
+        annotations.get(_ENTRY_ANNOTATION, ""),
     )
 
 

@@ -12,7 +12,7 @@ import numpy as np
 
 from berth_server.kinds.pod.devices import extended
 from berth_server.kinds.pod.devices.allocator import DeviceSearch, Site
-from berth_server.kinds.pod.devices.claims import Claim, Option
+from berth_server.kinds.pod.devices.claims import Claim, Option, Requests
 from berth_server.kinds.pod.devices.cost_limit import is_oversized, selectors_of
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.layout import ALL_DEVICES, COLD, FIRST_FREE
@@ -71,9 +71,7 @@ def _of_claims(claims: Sequence[Claim], current_view: Callable[[], View]) -> Ite
     if cost_limit.excess(claims, classes):
         return
 
-    # Without constraints, the search stops on a Node once each request has found this many free devices.
-    is_greedy = all(option.count for option in options) and not any(requests.spec.constraints for requests in shape)
-    enough = sum(options[0].count for requests in shape for options in requests.options) if is_greedy else inf
+    enough = _devices_that_end_the_search(shape, options)
     for number in cold:
         site = sites[number]
         search = DeviceSearch(shape, classes, site, index.usage.uses, steps=0)
@@ -81,6 +79,13 @@ def _of_claims(claims: Sequence[Claim], current_view: Callable[[], View]) -> Ite
         for option in options:
             yield from _of_option(search, site, option, wanted)
         warmth[number] = ALL_DEVICES if wanted == inf else FIRST_FREE
+
+
+def _devices_that_end_the_search(shape: Sequence[Requests], options: Sequence[Option]) -> float:
+    """Without constraints, the search stops on a Node once each request has found this many free devices."""
+    if not all(option.count for option in options) or any(requests.spec.constraints for requests in shape):
+        return inf
+    return sum(alternatives[0].count for requests in shape for alternatives in requests.options)
 
 
 def _of_option(search: DeviceSearch, site: Site, option: Option, enough: float) -> Iterator[None]:

@@ -141,13 +141,8 @@ def progress_of_job(job: Job) -> JobProgress:
     spec = job.spec or JobSpec()
     status = job.status or JobStatus()
     endings = [ending for ending in status.conditions or () if ending.type in _ENDING and ending.status == TRUE]
-    size = 1 if spec.parallelism is None else spec.parallelism
     done = _count_done(status)
-    if spec.completions is None:
-        owed = 0 if done else size  # a work queue creates no Pod after the first success
-    else:
-        size = min(size, spec.completions)
-        owed = max(min(size, spec.completions - done), 0)
+    size, owed = _size_and_owed(spec, done)
     if (done and not owed) or any(ending.type in _SUCCESS for ending in endings):
         done = max(done, size)
     created = micros(metadata.creation_timestamp) or 0
@@ -158,6 +153,15 @@ def progress_of_job(job: Job) -> JobProgress:
         owed = 0
     evictions = _evictions_left(spec, status)
     return JobProgress(target, _as_owner(metadata), size, owed, done, created, ended, declaration, evictions)
+
+
+def _size_and_owed(spec: JobSpec, done: int) -> tuple[int, int]:
+    """Return how many Pods a Job runs at once, and how many it still wants to run after `done` have finished."""
+    size = 1 if spec.parallelism is None else spec.parallelism
+    if spec.completions is None:
+        return size, 0 if done else size  # a work queue creates no Pod after the first success
+    size = min(size, spec.completions)
+    return size, max(min(size, spec.completions - done), 0)
 
 
 def _evictions_left(spec: JobSpec, status: JobStatus) -> int | None:

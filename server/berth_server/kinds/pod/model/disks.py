@@ -87,7 +87,9 @@ def translated_affinity(
     if not zone_key or terms == ():
         return terms
     keys = {requirement.key for term in terms or () for requirement in term.requirements}
-    zone = next((key for among in (keys, labels) for key in (ZONE, BETA_ZONE) if key in among), ZONE)
+    zone_keys = [key for key in (ZONE, BETA_ZONE) if key in keys]
+    zone_labels = [key for key in (ZONE, BETA_ZONE) if key in labels]
+    zone = (zone_keys or zone_labels or [ZONE])[0]
     renamed = {zone: zone_key, BETA_REGION: REGION} if zone == BETA_ZONE else {zone: zone_key}
     added: tuple[NodeRequirement, ...] = ()
     if zone not in keys and labels.get(zone):
@@ -122,13 +124,13 @@ def _inline(source: str, raw: Mapping[str, Any]) -> InlineDisk:
     elif source in (_EBS, _GCE):
         identity = (_text(raw, _MIGRATIONS[source].id_field),)
     monitors = raw.get("monitors")
+    if not isinstance(monitors, list):
+        monitors = []
     return InlineDisk(
         source,
         identity,
         raw.get("readOnly") is True,
-        frozenset(monitor for monitor in monitors if isinstance(monitor, str))
-        if isinstance(monitors, list)
-        else frozenset(),
+        frozenset(monitor for monitor in monitors if isinstance(monitor, str)),
         migration.driver if migration else "",
         _handle(source, raw, "") if migration else "",
     )

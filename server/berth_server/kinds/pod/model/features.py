@@ -51,21 +51,31 @@ def _has_ml_dsa_key(spec: PodSpec) -> bool:
     )
 
 
+def _has_cgroup_namespace(spec: PodSpec) -> bool:
+    return any(container.host_cgroup_namespace is not None for container in _containers(spec))
+
+
+def _has_cgroup_options(spec: PodSpec) -> bool:
+    return any(_field(context.cgroup_options, "mountMode") is not None for context in _contexts(spec))
+
+
+def _has_user_namespace_on_host_network(spec: PodSpec) -> bool:
+    return spec.host_network is True and spec.host_users is False
+
+
+def _has_bind_mount_options(spec: PodSpec) -> bool:
+    return any(mount.bind_mount_options for container in _containers(spec) for mount in container.volume_mounts or ())
+
+
 FEATURES: Final[Mapping[str, Callable[[PodSpec], bool]]] = {
-    "CgroupNamespacesSupport": lambda spec: any(
-        container.host_cgroup_namespace is not None for container in _containers(spec)
-    ),
-    "CgroupOptions": lambda spec: any(
-        _field(context.cgroup_options, "mountMode") is not None for context in _contexts(spec)
-    ),
+    "CgroupNamespacesSupport": _has_cgroup_namespace,
+    "CgroupOptions": _has_cgroup_options,
     "NetworkIsolatedPods": lambda spec: bool(spec.pod_network == "Isolated"),
     "PerPodPIDLimit": lambda spec: _field(_field(spec.resources, "limits"), "pids") is not None,
     "PodCertificateMLDSA": _has_ml_dsa_key,
     "RestartAllContainersOnContainerExits": _restarts_all,
     "SecurityProfileOCI": _has_oci_profile,
-    "UserNamespacesHostNetworkSupport": lambda spec: spec.host_network is True and spec.host_users is False,
-    "VolumeBindMountOptions": lambda spec: any(
-        mount.bind_mount_options for container in _containers(spec) for mount in container.volume_mounts or ()
-    ),
+    "UserNamespacesHostNetworkSupport": _has_user_namespace_on_host_network,
+    "VolumeBindMountOptions": _has_bind_mount_options,
 }
 """For each feature, whether a Pod needs it."""

@@ -75,11 +75,20 @@ def candidate_of(node: Node) -> Candidate:
     allocatable = amounts(status.allocatable, "status.allocatable", faults)
     taints = parse_taints(spec.taints, faults)
     fault = faults.first()
-    images = {
-        intern(name): min(max(image.size_bytes or 0, 0), _MAX_IMAGE)
-        for image in status.images or ()
-        for name in image.names or ()
-    }
+    unhealthy = unhealthy_conditions(status.conditions or ())
+    images: dict[str, int] = {}
+    for image in status.images or ():
+        size = min(max(image.size_bytes or 0, 0), _MAX_IMAGE)
+        images |= dict.fromkeys(map(intern, image.names or ()), size)
+    facts = NodeFacts(
+        taints,
+        bool(spec.unschedulable),
+        images or None,
+        fault,
+        frozenset(map(intern, status.declared_features or ())),
+        resize_preemption=not (spec.pod_preemption_policy or {}).get("disableResizePreemption"),
+        conditions=unhealthy,
+    )
     return Candidate(
         uid=metadata.uid,
         kind=NODE,
@@ -92,13 +101,5 @@ def candidate_of(node: Node) -> Candidate:
         node=metadata.name,
         tallied=TALLIED,
         by_name=True,
-        status=NodeFacts(
-            taints,
-            bool(spec.unschedulable),
-            images or None,
-            fault,
-            frozenset(map(intern, status.declared_features or ())),
-            resize_preemption=not (spec.pod_preemption_policy or {}).get("disableResizePreemption"),
-            conditions=unhealthy_conditions(status.conditions or ()),
-        ),
+        status=facts,
     )

@@ -1,7 +1,7 @@
 """Translates a Pod to an Item, so that the rest of the scheduler does not depend on the Pod API."""
 
 import re
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import replace
 from functools import lru_cache
 from typing import Final
@@ -97,9 +97,17 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
     node = spec.node_name or ""
     phase = status.phase or ""
     stage = _stage(phase, assigned=bool(node))
-    waits = stage is Stage.PENDING
     grouped = _group(spec)
-    scheduled = pod_scheduled(status) if waits else None
+    labels = metadata.labels or {}
+    owners = owners_of(metadata)
+    if before is not None and before.spec == needs:
+        needs = needs_of(before)  # one copy serves all versions of a Pod
+    message, conditions = _scheduling_status(pod, status, stage)
+    is_terminating = metadata.deletion_timestamp is not None
+    ended = _ended_alone(status, stage, owners)
+    owner_uid = owner_uid_of(metadata) if grouped else ""
+    resizing_from = _resizing_from(spec, metadata, status) if stage is Stage.ACTIVE else None
+    eviction_mark = _eviction_mark(status.conditions) if grouped and node and status.conditions else ""
     return Item(
         uid=metadata.uid,
         kind=POD,
@@ -109,33 +117,47 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
         pool=NODES,
         requests=needs.requests,
         tally=needs.tally,
-        labels=_shared_labels(tuple(sorted((metadata.labels or {}).items()))),
+        labels=_shared_labels(tuple(sorted(labels.items()))),
         stage=stage,
-        spec=before.spec if before is not None and before.spec == needs else needs,
+        spec=needs,
         status=_routing(needs, metadata, status, schedulers),
         phase=_shared_text(phase),
         priority=needs.priority,
         arrival=micros(metadata.creation_timestamp) or 0,
-        terminating=metadata.deletion_timestamp is not None,
+        terminating=is_terminating,
         assigned_name=_shared_text(node),
         group=grouped,
         terms=needs.terms,
         nominated=_shared_text(status.nominated_node_name or ""),
-        message=(scheduled.message or "") if scheduled is not None and scheduled.status == "False" else "",
-        conditions=b"" if scheduled is None else pod.raw_conditions(),
+        message=message,
+        conditions=conditions,
         generation=metadata.generation,
         max_run_time=_max_run_time(spec),
         started=micros(status.start_time),
-        ended=_ended(status) if stage is Stage.TERMINAL and not owners_of(metadata) else None,
-        owners=owners_of(metadata),
-        owner_uid=owner_uid_of(metadata) if grouped else "",
-        had_its_turn=is_admitted_by_kueue(metadata.labels or {}),
-        gone_by=None if metadata.deletion_timestamp is None else micros(metadata.deletion_timestamp),
+        ended=ended,
+        owners=owners,
+        owner_uid=owner_uid,
+        had_its_turn=is_admitted_by_kueue(labels),
+        gone_by=micros(metadata.deletion_timestamp),
         grace_seconds=_grace_seconds(pod.metadata, spec),
-        resizing_from=_resizing_from(spec, metadata, status) if stage is Stage.ACTIVE else None,
+        resizing_from=resizing_from,
         unready=_is_unready(status.conditions or ()),
-        eviction_mark=_eviction_mark(status.conditions) if grouped and node and status.conditions else "",
+        eviction_mark=eviction_mark,
     )
+
+
+def _ended_alone(status: PodStatus, stage: Stage, owners: Sequence[object]) -> int | None:
+    """Return when a Pod without a controller has ended, or None for any other Pod."""
+    return _ended(status) if stage is Stage.TERMINAL and not owners else None
+
+
+def _scheduling_status(pod: Pod, status: PodStatus, stage: Stage) -> tuple[str, bytes]:
+    """Return the message of a pending Pod's failed attempt, and the Pod's conditions as the API server sent them."""
+    scheduled = pod_scheduled(status) if stage is Stage.PENDING else None
+    if scheduled is None:
+        return "", b""
+    message = scheduled.message if scheduled.status == "False" else ""
+    return message or "", pod.raw_conditions()
 
 
 def _stage(phase: str, *, assigned: bool) -> Stage:
@@ -190,30 +212,38 @@ def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus, scheduler
     routing = _shared_routing(needs.scheduler_name, needs.gates, is_runtime, needs.scheduler_name in schedulers)
     if status.phase == "Failed" and status.reason and status.reason != "DeadlineExceeded":
         routing = replace(routing, failed_by_node=True)
-    is_fine = status.phase == "Succeeded" or (status.phase == "Running" and not _is_unready(status.conditions or ()))
-    has_containers = status.container_statuses or status.init_container_statuses
-    obstacles = obstacles_of(status) if has_containers and not is_fine else ()
+    obstacles = _obstacles_if_in_trouble(status)
     if (stall := _stall(status, obstacles)) or obstacles:
         routing = replace(routing, stall=stall, obstacles=obstacles)
     if metadata.annotations and (cost := metadata.annotations.get("controller.kubernetes.io/pod-deletion-cost")):
         routing = replace(routing, deletion_cost=integer(cost) or 0)
     if status.phase != "Running" and (said := (metadata.annotations or {}).get("kubernetes.io/limit-ranger")):
         routing = replace(routing, defaulted=_defaulted(shortened(said)))
+    return _with_made_claims(routing, status)
+
+
+def _obstacles_if_in_trouble(status: PodStatus) -> tuple[Stall, ...]:
+    is_fine = status.phase == "Succeeded" or (status.phase == "Running" and not _is_unready(status.conditions or ()))
+    has_containers = status.container_statuses or status.init_container_statuses
+    return obstacles_of(status) if has_containers and not is_fine else ()
+
+
+def _with_made_claims(routing: Routing, status: PodStatus) -> Routing:
+    """Add the names of the ResourceClaims that were generated for the Pod."""
     made = status.resource_claim_statuses
     extended = status.extended_resource_claim_status
     if not made and extended is None:
         return routing
-    return replace(
-        routing,
-        made_claims=tuple((entry.name, entry.resource_claim_name or "") for entry in made or ()),
-        extended_claim="" if extended is None else extended.resource_claim_name or "",
-    )
+    made_claims = tuple((entry.name, entry.resource_claim_name or "") for entry in made or ())
+    extended_claim = "" if extended is None else extended.resource_claim_name or ""
+    return replace(routing, made_claims=made_claims, extended_claim=extended_claim)
 
 
 def _defaulted(annotation: str) -> frozenset[str]:
     """Read `LimitRanger plugin set: cpu, memory request for container app; cpu limit for container app`."""
     entries = (entry.partition(" request for ") for entry in annotation.partition(": ")[2].split("; "))
-    return frozenset(name for names, is_request, _ in entries if is_request for name in names.split(", "))
+    requests = (names for names, is_request, _ in entries if is_request)
+    return frozenset(name for names in requests for name in names.split(", "))
 
 
 def _stall(status: PodStatus, obstacles: tuple[Stall, ...]) -> Stall | None:

@@ -26,10 +26,7 @@ def _obstacles(status: PodStatus) -> Iterator[Stall]:
     inits = [_stall_of(container, is_init=True) for container in status.init_container_statuses or ()]
     mains = [_stall_of(container, is_init=False) for container in status.container_statuses or ()]
     if status.phase == "Pending":
-        # Init containers start in order, so any earlier one that still runs is a sidecar.
-        running = [replace(stall, reason=INIT_RUNNING) for stall in inits if stall.reason in _RUNNING]
-        stuck = [stall for stall in (*inits, *mains) if stall.reason not in ("", COMPLETED, *_RUNNING)]
-        yield from stuck or running[-1:]
+        yield from _obstacles_to_start(inits, mains)
         return
     # A ready container matters only if it keeps the Pod from ending.
     has_ended_in_part = any(map(_has_finished, status.container_statuses or ()))
@@ -38,6 +35,13 @@ def _obstacles(status: PodStatus) -> Iterator[Stall]:
     for condition in status.conditions or ():
         if condition.reason == READINESS_GATES:
             yield Stall(READINESS_GATES, message=shortened(condition.message))
+
+
+def _obstacles_to_start(inits: list[Stall], mains: list[Stall]) -> list[Stall]:
+    # Init containers start in order, so any earlier one that still runs is a sidecar.
+    running = [replace(stall, reason=INIT_RUNNING) for stall in inits if stall.reason in _RUNNING]
+    stuck = [stall for stall in (*inits, *mains) if stall.reason not in ("", COMPLETED, *_RUNNING)]
+    return stuck or running[-1:]
 
 
 def _has_finished(container: ContainerStatus) -> bool:

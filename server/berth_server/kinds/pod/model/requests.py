@@ -84,11 +84,12 @@ def asked_by(spec: PodSpec, status: PodStatus | None, faults: Faults) -> Asked:
             faults.invalid(INVALID_RESOURCES, "spec.containers", f"{name} adds up to more than {MAX_REQUEST}")
             whole[name] = MAX_REQUEST
     tally = ((ASSUMED_CPU, _bounded(CPU, assumed)), (ASSUMED_MEMORY, _bounded(MEMORY, assumed)))
+    overhead = tuple((name, _bounded(name, pod.overhead)) for name in sorted(pod.overhead))
     return Asked(
         tuple(sorted((name, amount) for name, amount in whole.items() if amount)),
         (_bounded(CPU, assumed), _bounded(MEMORY, assumed)),
         tuple((name, amount) for name, amount in tally if amount),
-        tuple((name, _bounded(name, pod.overhead)) for name in sorted(pod.overhead)) if pod.overhead else (),
+        overhead,
         tuple(filter(None, map(pod.source, (CPU, MEMORY, EPHEMERAL_STORAGE)))),
     )
 
@@ -131,6 +132,12 @@ class _ContainerAmounts(NamedTuple):
     is_sidecar: bool
     is_removed: bool
     spec: Container | None = None
+
+    @property
+    def role(self) -> str:
+        if self.is_sidecar:
+            return "sidecar"
+        return "init container" if self.is_init else "container"
 
 
 class _PodAmounts:
@@ -184,8 +191,7 @@ class _PodAmounts:
         is_limit = _amount(resource, limit) == first.desired[resource]
         if not (peaks or is_limit or first.is_sidecar or len(running) > 1):
             return None
-        role = "sidecar" if first.is_sidecar else "init container" if first.is_init else "container"
-        title = f"{role} {shortened(first.spec.name)}".rstrip()
+        title = f"{first.role} {shortened(first.spec.name)}".rstrip()
         return RequestSource(resource, _bounded(resource, first.desired), title, bool(peaks), is_limit)
 
     def _sum(self, step: Literal["desired", "allocated", "actuated"], missing: Mapping[str, Amount]) -> Amounts:

@@ -37,6 +37,7 @@ _DEFAULTS: Final[dict[str, Any]] = {
     "user": "admin",
     "keyring": "/etc/ceph/keyring",
 }
+_QUANTITIES: Final = frozenset({"sizeLimit", "divisor"})
 _UNSET_IF_ZERO: Final = ("hostPort", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold")
 _FREE_FORM: Final = ("nodeSelector", "matchLabels", "labels", "annotations", "volumeAttributes", "options")
 """Mappings whose keys the user chooses. They have no defaults, and an empty value counts."""
@@ -75,18 +76,11 @@ def _plain(value: Any) -> Any:
         return value
     plain: dict[str, Any] = {}
     for key, given in value.items():
-        if key in {"sizeLimit", "divisor"} and given is not None:
-            field: Any = _amount(given)
-        elif type(given) is str:  # most values, so they take the shortest way
+        if type(given) is str and key not in _QUANTITIES:  # most values, so they take the shortest way
             if given and given != _DEFAULTS.get(key):
                 plain[key] = given
             continue
-        elif key in {"limits", "requests", "overhead"} and isinstance(given, dict):
-            field = {name: _amount(amount) for name, amount in given.items()} or None
-        elif key in _UNSET_IF_ZERO or (key in _FREE_FORM and isinstance(given, dict)):
-            field = given or None
-        else:
-            field = _plain(given)
+        field = _plain_field(key, given)
         if field not in (None, "", [], _DEFAULTS.get(key)):
             plain[key] = field
     if isinstance(plain.get("image"), str):
@@ -94,6 +88,16 @@ def _plain(value: Any) -> Any:
     if isinstance(plain.get("reference"), str):  # an image volume
         plain.setdefault("pullPolicy", _pull_policy(plain["reference"]))
     return plain
+
+
+def _plain_field(key: str, given: Any) -> Any:
+    if key in _QUANTITIES and given is not None:
+        return _amount(given)
+    if key in {"limits", "requests", "overhead"} and isinstance(given, dict):
+        return {name: _amount(amount) for name, amount in given.items()} or None
+    if key in _UNSET_IF_ZERO or (key in _FREE_FORM and isinstance(given, dict)):
+        return given or None
+    return _plain(given)
 
 
 def _amount(quantity: object) -> str:

@@ -178,13 +178,14 @@ def parse_pod(spec: PodSpec, metadata: PodMeta, status: PodStatus | None = None)
     # A binding adds the Node's topology labels, so a Pod whose labels count is parsed a second time.
     # Only matchLabelKeys and mismatchLabelKeys read them.
     looks_at_labels = b"matchLabelKeys" in msgspec.json.encode((spec.affinity, spec.topology_spread_constraints))
+    labels = (metadata.labels or {}) if looks_at_labels else {}
     manifest = _Manifest(
         structs.replace(spec, node_name=None, scheduling_group=None, volumes=volumes),
         # A pending Pod holds nothing. Extra resources in its status are left from a binding that failed.
         status.of_resources() if status is not None and spec.node_name else None,
         metadata.namespace,
         metadata.name if names_claims else "",
-        (metadata.labels or {}) if looks_at_labels else {},
+        labels,
         metadata.controller(),
     )
     data = msgspec.json.encode(manifest)
@@ -271,6 +272,11 @@ def _parse(manifest: _Manifest) -> PodNeeds:
     node_affinity = mapping(affinity.get("nodeAffinity"), path, faults)
     hard, soft = parse_spreads(spec.topology_spread_constraints, owner, faults)
     volumes = manifest.spec.volumes or []
+    claim_templates = tuple(
+        (str(volume.name), msgspec.json.encode(volume.persistent_volume_claim["template"]))
+        for volume in volumes
+        if isinstance(volume.persistent_volume_claim, dict) and "template" in volume.persistent_volume_claim
+    )
     needs = PodNeeds(
         asked=asked_by(spec, manifest.kubelet, faults),
         selector=_node_selector(spec.node_selector, faults),
@@ -283,11 +289,7 @@ def _parse(manifest: _Manifest) -> PodNeeds:
         host_ports=_host_ports(spec, faults),
         images=_images(spec, containers),
         claims=_claims(manifest, volumes),
-        claim_templates=tuple(
-            (str(volume.name), msgspec.json.encode(volume.persistent_volume_claim["template"]))
-            for volume in volumes
-            if isinstance(volume.persistent_volume_claim, dict) and "template" in volume.persistent_volume_claim
-        ),
+        claim_templates=claim_templates,
         scheduler_name=spec.scheduler_name or DEFAULT_SCHEDULER,
         gates=_gates(spec.scheduling_gates, faults),
         priority=spec.priority or 0,
@@ -361,14 +363,10 @@ def preferred_nodes(affinity: Mapping[str, Any], path: str, faults: Faults) -> t
 
 def _host_ports(spec: PodSpec, faults: Faults) -> tuple[HostPort, ...]:
     """Return the host ports of containers and sidecars. Other init containers exit early and are ignored."""
-    sources = [
-        *((one, f"spec.containers[{index}]") for index, one in enumerate(spec.containers or ())),
-        *(
-            (one, f"spec.initContainers[{index}]")
-            for index, one in enumerate(spec.init_containers or ())
-            if one.restart_policy == "Always"
-        ),
-    ]
+    sources = [(container, f"spec.containers[{index}]") for index, container in enumerate(spec.containers or ())]
+    for index, container in enumerate(spec.init_containers or ()):
+        if container.restart_policy == "Always":
+            sources.append((container, f"spec.initContainers[{index}]"))
     ports: dict[HostPort, None] = {}
     for container, path in sources:
         if isinstance(container.ports, list):
@@ -427,11 +425,8 @@ def _caveats(spec: PodSpec) -> tuple[str, ...]:
     """Return the caveats that follow from the spec alone. The `caveats` module adds the others."""
     entries = []
     # A claim without a name occurs in a manifest that has not been submitted yet.
-    unmade = sum(
-        isinstance(claim := volume.persistent_volume_claim, dict)
-        and not (claim.get("claimName") or "template" in claim)
-        for volume in spec.volumes or ()
-    )
+    claims = [volume.persistent_volume_claim for volume in spec.volumes or ()]
+    unmade = sum(not (claim.get("claimName") or "template" in claim) for claim in claims if isinstance(claim, dict))
     if unmade:
         entries.append(f"{VOLUME_BINDING} ({_many(unmade, 'claim')} to be made)")
     return tuple(entries)

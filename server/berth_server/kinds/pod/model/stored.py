@@ -66,12 +66,13 @@ def stored_controller(controller: Replicating, spec: ReplicatingSpec) -> bytes:
             pod[key] = [_only(entry, fields) for entry in pod[key]]
     template = {"metadata": {"labels": at(spec.template, "metadata", "labels")}, "spec": pod}
     texts = {field: text for key, field in _COUNTERS.items() if (text := (metadata.annotations or {}).get(key))}
+    counters = {field: int(text[:10]) for field, text in texts.items() if text.isdecimal()}
     stored = StoredController(
         owners_above(controller.kind, metadata),
         msgspec.structs.replace(spec, template=template if pod else None),
         msgspec.structs.replace(controller.status or ReplicatingStatus(), conditions=None),
         metadata.creation_timestamp or "",
-        **{field: int(text[:10]) for field, text in texts.items() if text.isdecimal()},
+        **counters,
     )
     return msgspec.json.encode(stored)
 

@@ -44,7 +44,9 @@ def culprit(needs: PodNeeds, view: View, rows: Rows, reason: str) -> Nearest | N
             text = f"needs {listed(map(_neighbour, needs.affinities.required), ' and ')}"
         case "PodAntiAffinity":
             text = f"must avoid {listed(map(_neighbour, needs.affinities.repelled), ' and ')}"
-    return Nearest(row, text if len(text) <= _LONGEST else f"{text[:_LONGEST]}...") if text else None
+    if len(text) > _LONGEST:
+        text = f"{text[:_LONGEST]}..."
+    return Nearest(row, text) if text else None
 
 
 def _missing_labels(needs: PodNeeds, view: View, rows: Rows) -> tuple[int, str]:

@@ -73,14 +73,13 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
             return None
         own = pod_claims(item, view)
         routing = routing_of(item)
-        if (
-            isinstance(own, DeviceRefusal)
-            or (item.group and own)
-            or any(pod_claim.claim.allocation or pod_claim.claim.stored.controller != item.uid for pod_claim in own)
-            or extended.existing(view.index(DeviceIndex), item)
-        ):
+        if isinstance(own, DeviceRefusal) or (item.group and own):
             return self.class_key(item)
-        return tuple(pod_claim.claim.requests for pod_claim in own), needs.extended, routing.allocates
+        claims = [pod_claim.claim for pod_claim in own]
+        is_allocated_or_shared = any(claim.allocation or claim.stored.controller != item.uid for claim in claims)
+        if is_allocated_or_shared or extended.existing(view.index(DeviceIndex), item):
+            return self.class_key(item)
+        return tuple(claim.requests for claim in claims), needs.extended, routing.allocates
 
     @override
     def filter(self, prepared: Demand, view: View, rows: Rows | slice) -> Codes:

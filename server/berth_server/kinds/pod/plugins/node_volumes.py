@@ -4,7 +4,7 @@ The checks are kube-scheduler's VolumeRestrictions, NodeVolumeLimits, VolumeBind
 in that order. The VolumeBinding plugin handles the claims that wait for their first consumer.
 """
 
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import ClassVar, Final, Literal
 
 import numpy as np
@@ -111,7 +111,6 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
             codes[:] = _CODES[refused.reason]
             return _Filtered(codes, refusal=refused)
         uses = existing_claims(item)
-        volumes = {use: volume for use in uses if (volume := volume_of(view, claim_of(view, use)))}
         causes: list[tuple[int, Mask, str]] = []
 
         def reject(reason: str, rows: Mask, cause: str) -> None:
@@ -119,21 +118,15 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
                 codes[rows] = _CODES[reason]
                 causes.append((_CODES[reason], rows, cause))
 
-        for use, volume in volumes.items():
-            if volume.zones and use not in needs.ephemeral:  # kube-scheduler's VolumeZone skips ephemeral volumes
-                reject("VolumeZone", ~_zoned(view, volume), f"claim {use.name}")
-        for use, volume in volumes.items():
-            reject("VolumeNodeAffinity", ~_reachable(view, volume), f"claim {use.name}")
+        for reason, rows, cause in _out_of_reach(item, view):
+            reject(reason, rows, cause)
         wanted = slots_of(view, (*uses, *needs.disks)) | planned_slots(item, view)
         if "NodeVolumeLimits" not in self.disabled_checks:
             codes[crowded(view, wanted)] = _CODES["TooManyVolumes"]
         for driver, rows in missing_drivers(view, wanted).items():
             reject("DriverNotInstalled", rows, driver)
-        for use in uses:
-            if (claim := claim_of(view, use)) and claim.is_once_pod:
-                reject("ClaimInUse", _in_use(view, use), f"claim {use.name}")
-        if needs.disks:
-            reject("DiskConflict", _conflicting(view, needs.disks), "")
+        for reason, rows, cause in _used_by_others(item, view):
+            reject(reason, rows, cause)
         return _Filtered(codes, causes)
 
     @override
@@ -211,3 +204,22 @@ def _zoned(view: View, volume: VolumeFacts) -> Mask:
             np.isin(stable_.codes, [stable_.values[value] for value in values if value in stable_.values]),
         )
     return fits | ~labelled
+
+
+def _out_of_reach(item: Item, view: View) -> Iterator[tuple[str, Mask, str]]:
+    """Yield the reason, the Nodes and the cause for each bound volume that some Nodes cannot reach."""
+    volumes = {use: volume for use in existing_claims(item) if (volume := volume_of(view, claim_of(view, use)))}
+    for use, volume in volumes.items():
+        if volume.zones and use not in needs_of(item).ephemeral:  # kube-scheduler's VolumeZone skips ephemeral volumes
+            yield "VolumeZone", ~_zoned(view, volume), f"claim {use.name}"
+    for use, volume in volumes.items():
+        yield "VolumeNodeAffinity", ~_reachable(view, volume), f"claim {use.name}"
+
+
+def _used_by_others(item: Item, view: View) -> Iterator[tuple[str, Mask, str]]:
+    """Yield the reason, the Nodes and the cause for each claim or disk that the Pod cannot share with other Pods."""
+    for use in existing_claims(item):
+        if (claim := claim_of(view, use)) and claim.is_once_pod:
+            yield "ClaimInUse", _in_use(view, use), f"claim {use.name}"
+    if disks := needs_of(item).disks:
+        yield "DiskConflict", _conflicting(view, disks), ""

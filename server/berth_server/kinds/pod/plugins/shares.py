@@ -132,11 +132,12 @@ def scored_resources(
     ]
     names = [resource.name for resource in counted]
     indexes = view.columns.resources
+    weights = [resource.weight or 1 for resource in counted]
     return ScoredResources(
         [indexes.get(name, -1) for name in names],
         [indexes.get(tallied_as.get(name, name), -1) for name in names],
         np.array([requests.get(name, 0) for name in names], np.int64).reshape(-1, 1),
-        np.array([resource.weight or 1 for resource in counted], np.int64).reshape(-1, 1),
+        np.array(weights, np.int64).reshape(-1, 1),
     )
 
 

@@ -1,6 +1,6 @@
 """The states of a claim that keep a Pod from every Node, and the caveats about claims that Berth cannot evaluate."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING, ClaimUse, needs_of
@@ -48,9 +48,13 @@ def refusal(item: Item, view: View) -> VolumeRefusal | None:
             lacks_class = not claim.volume and claim.storage_class and class_of(view, claim) is None
             missing_kind = StorageClass.kind if lacks_class else ""
             return VolumeRefusal("ClaimUnbound", UNBOUND_IMMEDIATE, f"claim {use.name} {why}", missing_kind)
+    return _missing_volume(view, stored.values())
+
+
+def _missing_volume(view: View, claims: Iterable[ClaimFacts]) -> VolumeRefusal | None:
     if view.is_forbidden(VOLUME):
         return None
-    for claim in stored.values():
+    for claim in claims:
         if claim.volume and volume_of(view, claim) is None:
             return VolumeRefusal("VolumeNotFound", f'persistentvolume "{claim.volume}" not found')
     return None

@@ -209,19 +209,23 @@ def claim_facts(claim: PersistentVolumeClaim) -> ClaimFacts:
     metadata = claim.metadata
     spec = claim.spec or PersistentVolumeClaimSpec()
     annotations = metadata.annotations or {}
+    controller = next(
+        (reference.uid or "" for reference in metadata.owner_references or () if reference.controller), ""
+    )
+    requests = spec.resources.get("requests") if isinstance(spec.resources, dict) else None
+    selector = EVERYTHING if spec.selector is None else compile_selector(spec.selector, "", Faults()) or NOTHING
+    is_lost = claim.status is not None and claim.status.phase == "Lost"
     return ClaimFacts(
         spec.volume_name or "",
-        is_lost=claim.status is not None and claim.status.phase == "Lost",
+        is_lost=is_lost,
         is_deleting=metadata.deletion_timestamp is not None,
         is_once_pod="ReadWriteOncePod" in (spec.access_modes or ()),
         is_completed="pv.kubernetes.io/bind-completed" in annotations,
         is_provisional=UNSUBMITTED in annotations,
         storage_class=annotations.get(_BETA_CLASS, spec.storage_class_name or ""),
-        controller=next(
-            (reference.uid or "" for reference in metadata.owner_references or () if reference.controller), ""
-        ),
-        request=_storage(spec, spec.resources.get("requests") if isinstance(spec.resources, dict) else None),
-        selector=EVERYTHING if spec.selector is None else compile_selector(spec.selector, "", Faults()) or NOTHING,
+        controller=controller,
+        request=_storage(spec, requests),
+        selector=selector,
         selected_node=annotations.get(SELECTED_NODE),
     )
 
@@ -230,8 +234,6 @@ def _volume(volume: PersistentVolume) -> VolumeFacts:
     spec = volume.spec or PersistentVolumeSpec()
     labels = volume.metadata.labels or {}
     nodes = _affinity(spec)
-    keys = (disks.ZONE, disks.REGION, disks.BETA_ZONE, disks.BETA_REGION)
-    zones = tuple((key, frozenset(labels[key].split("__"))) for key in keys if key in labels)
     driver = ""
     handle = ""
     plugin = ""
@@ -244,10 +246,17 @@ def _volume(volume: PersistentVolume) -> VolumeFacts:
         driver = migration.driver
         plugin = migration.plugin
         translated = disks.translated_affinity(nodes, labels, migration.zone_key)
-    claim = spec.claim_ref
+    claim = None
+    claim_uid = ""
+    new_since = 0
+    if (reference := spec.claim_ref) is not None:
+        claim = ClaimUse(reference.namespace or "", reference.name or "")
+        claim_uid = reference.uid or ""
+        new_since = micros(volume.metadata.creation_timestamp) or 0
+    phase = None if volume.status is None else volume.status.phase
     return VolumeFacts(
         nodes,
-        zones,
+        _zones(labels),
         driver,
         handle,
         plugin,
@@ -255,20 +264,28 @@ def _volume(volume: PersistentVolume) -> VolumeFacts:
         storage_class=(volume.metadata.annotations or {}).get(_BETA_CLASS, spec.storage_class_name or ""),
         offer=_storage(spec, spec.capacity),
         labels=labels,
-        claim=None if claim is None else ClaimUse(claim.namespace or "", claim.name or ""),
-        claim_uid="" if claim is None else claim.uid or "",
+        claim=claim,
+        claim_uid=claim_uid,
         # Only a manifest has no phase. The volume controller would make it Available.
-        is_available=volume.status is None or volume.status.phase in (None, "Available"),
+        is_available=phase in (None, "Available"),
         is_deleting=volume.metadata.deletion_timestamp is not None,
-        new_since=0 if claim is None else micros(volume.metadata.creation_timestamp) or 0,
+        new_since=new_since,
         is_attachable=bool(spec.iscsi or spec.fc or spec.vsphere_volume),
-        is_released=volume.status is not None and volume.status.phase == "Released",
+        is_released=phase == "Released",
     )
 
 
+def _zones(labels: Mapping[str, str]) -> tuple[tuple[str, frozenset[str]], ...]:
+    """Return the zone and region labels of a volume. A label can list several values, as in `zone-a__zone-b`."""
+    keys = (disks.ZONE, disks.REGION, disks.BETA_ZONE, disks.BETA_REGION)
+    return tuple((key, frozenset(labels[key].split("__"))) for key in keys if key in labels)
+
+
 def _storage(spec: PersistentVolumeClaimSpec | PersistentVolumeSpec, amounts: Any) -> Storage:
+    quantity = amounts.get("storage") if isinstance(amounts, dict) else None
+    size = _bytes(quantity) or 0
     return Storage(
-        _bytes(amounts.get("storage") if isinstance(amounts, dict) else None) or 0,
+        size,
         frozenset(spec.access_modes or ()),
         spec.volume_mode or "Filesystem",
         spec.volume_attributes_class_name or "",
@@ -281,16 +298,19 @@ def _bytes(quantity: object) -> int | None:
 
 
 def _class(storage_class: StorageClass) -> ClassFacts:
-    terms = [
-        [NodeRequirement(label.key, NodeOperator.IN, tuple(label.values or ())) for label in labels or ()]
-        for labels in (term.match_label_expressions for term in storage_class.allowed_topologies or ())
-    ]
+    terms = []
+    for term in storage_class.allowed_topologies or ():
+        labels = term.match_label_expressions or ()
+        requirements = (NodeRequirement(label.key, NodeOperator.IN, tuple(label.values or ())) for label in labels)
+        terms.append(NodeTerm(tuple(requirements)))
     annotations = storage_class.metadata.annotations or {}
+    default_marks = (f"storageclass.{beta}kubernetes.io/is-default-class" for beta in ("", "beta."))
+    is_default = any(annotations.get(mark) == "true" for mark in default_marks)
     return ClassFacts(
         storage_class.provisioner or "",
         storage_class.volume_binding_mode == "WaitForFirstConsumer",
-        tuple(NodeTerm(tuple(term)) for term in terms) or None,
-        any(annotations.get(f"storageclass.{beta}kubernetes.io/is-default-class") == "true" for beta in ("", "beta.")),
+        tuple(terms) or None,
+        is_default,
         storage_class.metadata.creation_timestamp or "",
     )
 

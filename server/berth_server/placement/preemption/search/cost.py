@@ -41,9 +41,9 @@ def cost_of(units: Units, victims: Collection[Unit]) -> Cost:
 def broken_gangs(units: Units, victims: Collection[Unit]) -> int:
     """Count the gangs that lose single members and then have fewer than their minimum."""
     state = units.state
-    lost = Counter(
-        (item.namespace, item.group) for unit in victims if unit.group is None for item in unit.items if item.group
-    )
+    lone_units = (unit for unit in victims if unit.group is None)
+    evicted_alone = (item for unit in lone_units for item in unit.items)
+    lost = Counter((item.namespace, item.group) for item in evicted_alone if item.group)
     broken = 0
     for (namespace, name), count in lost.items():
         group = state.groups.named(POD_GROUP, namespace, name)

@@ -4,7 +4,7 @@ The item stays where it is, so no filter runs. Only the candidate's own count of
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
@@ -48,15 +48,8 @@ def choose_for_resize(units: Units, item: Item) -> Preemption | None:
         tied = sum(member.is_daemon for unit in cover for member in unit.items)
         return cost_of(units, cover), broken_gangs(units, cover), tied
 
-    # The list of covers is bounded, so each priority gets its own: the cheap ones must not be crowded out.
     offers = [(unit, frees(unit)) for unit in reversed(units.on(candidate))]
-    deficit = [lacking[name] for name in resources]
-    covers = [
-        cover
-        for level in sorted({unit.priority for unit, _ in offers}) or [units.priority]
-        for cover in Covers(deficit, [offer for offer in offers if offer[0].priority <= level]).minimal
-        if not (units.rules.hard_budgets and units.violations(cover))
-    ]
+    covers = _covers(units, [lacking[name] for name in resources], offers)
     if not covers:
         return None
     victims = min(covers, key=rank)
@@ -64,6 +57,18 @@ def choose_for_resize(units: Units, item: Item) -> Preemption | None:
     return Preemption(
         units.priority, placed, victims, tuple(leaving), cost_of(units, victims), budget_uses(units, victims)
     )
+
+
+def _covers(units: Units, deficit: Sequence[float], offers: Sequence[tuple[Unit, list[float]]]) -> list[Cover]:
+    """Return the sets of victims that free the deficit. `offers` pairs each unit with what its eviction frees."""
+    covers: list[Cover] = []
+    # The list of covers is bounded, so each priority gets its own: the cheap ones must not be crowded out.
+    for level in sorted({unit.priority for unit, _ in offers}) or [units.priority]:
+        up_to_level = [(unit, freed) for unit, freed in offers if unit.priority <= level]
+        covers += Covers(deficit, up_to_level).minimal
+    if units.rules.hard_budgets:
+        return [cover for cover in covers if not units.violations(cover)]
+    return covers
 
 
 def _occupants(state: ClusterState, candidate: str) -> list[Item]:

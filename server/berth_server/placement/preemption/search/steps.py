@@ -120,11 +120,10 @@ def possible_rows(cycle: Cycle, *, has_siblings: bool = False) -> Mask:
 def _possible(cycle: Cycle, verdicts: NDArray[np.uint8], *, has_siblings: bool) -> Mask:
     profile = cycle.profile
     hints = cycle.profile.hints
-    can_end = [
-        code in profile.resolvable
-        or (has_siblings and any(hint.kind is ChangeKind.TARGET_ADDED for hint in hints[reason]))
-        for code, (_, reason) in enumerate(profile.reasons, 1)
-    ]
+    can_end = []
+    for code, (_, reason) in enumerate(profile.reasons, 1):
+        sibling_may_help = has_siblings and any(hint.kind is ChangeKind.TARGET_ADDED for hint in hints[reason])
+        can_end.append(code in profile.resolvable or sibling_may_help)
     possible: Mask = np.logical_and.reduce(np.array([True, *can_end])[verdicts])
     return possible
 

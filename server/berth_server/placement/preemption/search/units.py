@@ -176,7 +176,9 @@ class Units:
                 budgets.append(covering)
         if not items or priority >= self.priority:
             return None
-        level = _ITEM if group is None else _POD_GROUP if group.kind == POD_GROUP else _COMPOSITE
+        level = _ITEM
+        if group is not None:
+            level = _POD_GROUP if group.kind == POD_GROUP else _COMPOSITE
         unit = Unit(tuple(items), tuple(homes), priority, tuple(budgets), group, level, started)
         return None if self.rules.hard_budgets and self.violations([unit]) else unit
 

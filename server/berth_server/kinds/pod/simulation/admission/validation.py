@@ -122,19 +122,21 @@ def _of_constraints(spec: JSON) -> Iterator[str]:
             yield "a toleration with the operator Exists must have no value"
         if toleration.get("tolerationSeconds") is not None and toleration.get("effect") != "NoExecute":
             yield "a toleration with tolerationSeconds must have the effect NoExecute"
-    spreads = entries(spec.get("topologySpreadConstraints"))
-    if len({(str(spread.get("topologyKey")), str(spread.get("whenUnsatisfiable"))) for spread in spreads}) < len(
-        spreads
-    ):
+    yield from _of_spreads(entries(spec.get("topologySpreadConstraints")))
+    for claim in entries(spec.get("resourceClaims")):
+        if bool(claim.get("resourceClaimName")) == bool(claim.get("resourceClaimTemplateName")):
+            yield f"the claim {claim.get('name')} must set one of resourceClaimName and resourceClaimTemplateName"
+
+
+def _of_spreads(spreads: list[JSON]) -> Iterator[str]:
+    distinct = {(str(spread.get("topologyKey")), str(spread.get("whenUnsatisfiable"))) for spread in spreads}
+    if len(distinct) < len(spreads):
         yield "two topologySpreadConstraints have the same topologyKey and whenUnsatisfiable"
     for spread in spreads:
         if spread.get("minDomains") is not None and spread.get("whenUnsatisfiable") != "DoNotSchedule":
             yield "a topology spread constraint with minDomains must be DoNotSchedule"
         if spread.get("matchLabelKeys") and spread.get("labelSelector") is None:
             yield "a topology spread constraint with matchLabelKeys must have a labelSelector"
-    for claim in entries(spec.get("resourceClaims")):
-        if bool(claim.get("resourceClaimName")) == bool(claim.get("resourceClaimTemplateName")):
-            yield f"the claim {claim.get('name')} must set one of resourceClaimName and resourceClaimTemplateName"
 
 
 def _labels(part: Any, depth: int) -> Iterator[tuple[Any, Any]]:
