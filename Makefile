@@ -188,6 +188,7 @@ sizing: apiserver ## Measure memory and CPU of a replica at 1,000, 10,000 and 10
 lint: venv ## Format, lint, types, layers, spelling, generated code, lock, compatibility, links
 	@$(BIN)/ruff format --check --quiet . || { echo "run make format" >&2; exit 1; }
 	@$(BIN)/ruff check --quiet .
+	@$(BIN)/python -m tools.density
 	@said=$$($(BIN)/lint-imports --no-logo 2>&1) || { echo "$$said"; exit 1; }
 	@$(BIN)/codespell
 	@$(MAKE) --no-print-directory --jobs=2 types proto-check lock-check compat docs
