@@ -15,6 +15,7 @@ from google.rpc import error_details_pb2 as details_pb
 from google.rpc import status_pb2
 
 DETAILS_KEY: Final = "grpc-status-details-bin"
+_PASSING_CODES: Final = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
 _CODES: Final = {code.value[0]: code for code in grpc.StatusCode}
 
 
@@ -38,6 +39,8 @@ class BerthError(Exception):
         metadata: The values that the message mentions.
         violations: Every invalid field of the request.
         retry_after: Seconds to wait before a retry, if the server suggests a delay.
+        passing: True if the same call may succeed later, as after a lost connection or a change of leader. False if
+            the error is final: the caller has to change something first.
     """
 
     def __new__(cls, code: grpc.StatusCode, *_args: object, **_kwargs: object) -> "BerthError":  # noqa: PYI034 - may be a subclass
@@ -53,6 +56,7 @@ class BerthError(Exception):
         metadata: Mapping[str, str] | None = None,
         violations: Sequence[FieldViolation] = (),
         retry_after: float | None = None,
+        passing: bool | None = None,
     ) -> None:
         super().__init__(message)
         self.code = code
@@ -61,6 +65,7 @@ class BerthError(Exception):
         self.metadata = dict(metadata or {})
         self.violations = tuple(violations)
         self.retry_after = retry_after
+        self.passing = is_passing(code, reason, self.metadata) if passing is None else passing
 
     @property
     def cause(self) -> str:
@@ -97,12 +102,26 @@ class BerthError(Exception):
         if packed.Unpack(info):
             self.reason = info.reason
             self.metadata = dict(info.metadata)
+            self.passing = is_passing(self.code, self.reason, self.metadata)
         elif packed.Unpack(request):
             self.violations = tuple(
                 FieldViolation(violation.field, violation.description) for violation in request.field_violations
             )
         elif packed.Unpack(retry):
             self.retry_after = retry.retry_delay.ToNanoseconds() / 1e9
+
+
+def is_passing(code: grpc.StatusCode, reason: str, metadata: Mapping[str, str]) -> bool:
+    """Whether a call that has failed in this way may succeed if it is repeated."""
+    if metadata.get("passing") == "true":
+        return True
+    # gRPC's own failures have no metadata. A server of version 0.2.0 does not send the key either.
+    return code in _PASSING_CODES or reason == "OVER_LIMIT" or "kept" in metadata or "leader_address" in metadata
+
+
+def client_closed() -> BerthError:
+    """Return the error of a call whose client was closed. It is final, unlike a cancellation by a stopping server."""
+    return BerthError(grpc.StatusCode.CANCELLED, "the client was closed during the call", passing=False)
 
 
 class InvalidArgumentError(BerthError):
@@ -114,7 +133,7 @@ class NotFoundError(BerthError):
 
 
 class FailedPreconditionError(BerthError):
-    """The call is not possible in the current state; repeating it unchanged does not help."""
+    """The call is not possible in the current state. Repeating it helps only if `passing` is true."""
 
 
 class NotPlacedError(FailedPreconditionError):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import grpc
 import grpc.aio
 
-from berth.errors import BerthError
+from berth.errors import BerthError, client_closed
 from berth.v1 import queue_service_pb2 as pb
 
 if TYPE_CHECKING:
@@ -95,7 +95,7 @@ class _Stream:
         except grpc.aio.AioRpcError as error:
             end = BerthError.from_rpc_error(error)
         except asyncio.CancelledError:
-            end = BerthError(grpc.StatusCode.CANCELLED, "the client was closed during the call")
+            end = client_closed()
             raise
         finally:
             self._end(end)

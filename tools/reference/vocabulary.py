@@ -5,7 +5,7 @@ from typing import Final
 
 from prometheus_client import CollectorRegistry, Metric
 
-from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.errors import ALWAYS_PASSING, PlacementError, Reason
 from berth_server.app.wiring import engines_of, groups_of, kinds_of, metrics_of
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
@@ -39,6 +39,13 @@ def reasons() -> Iterator[str]:
             names = code(*(detail.TypeName().rpartition(".")[2] for detail in details))
             by_details.setdefault(names, []).append(reason.value)
     yield table(["details", "reasons"], [[names, code(*words)] for names, words in by_details.items()])
+    yield (
+        'A [passing error](../reference/api.md#passing-and-final-errors) has `passing: "true"` in its metadata. An'
+        " error of the second row is final unless it has that key."
+    )
+    passing = [reason.value for reason in Reason if reason in ALWAYS_PASSING]
+    final = [reason.value for reason in Reason if reason not in ALWAYS_PASSING]
+    yield table(["errors are", "reasons"], [["passing", code(*passing)], ["final", code(*final)]])
     yield "## Why a candidate rejects a Run"
     yield "[Runs](../concepts/runs.md#filters) lists the reasons, and what resolves each."
     yield "## Why a candidate rejects a Pod"

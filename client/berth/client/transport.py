@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 
 from berth.channel import DEFAULT_TARGET, NAME_OVERRIDE, host_of, open_channel
 from berth.durations import DurationLike, to_seconds
-from berth.errors import BerthError
+from berth.errors import BerthError, client_closed
 from berth.io_log import IO_LOG
 from berth.v1 import resources_pb2 as pb
 from berth.v1.group_service_pb2_grpc import GroupServiceStub
@@ -148,7 +148,7 @@ class Transport:
             raise error
         await asyncio.sleep(_RETRY_PAUSE_SECONDS)
         if self._connection is None:
-            raise _closed()
+            raise client_closed()
         return self._connection  # the target knows the next leader
 
     def _is_failover(self, error: BerthError) -> bool:
@@ -175,7 +175,7 @@ class Transport:
             task = asyncio.current_task()
             if self._connection is not None or (task is not None and task.cancelling()):
                 raise
-            raise _closed() from None
+            raise client_closed() from None
 
     def _connect(self, target: str) -> "Connection":
         IO_LOG.debug("Berth server %s", target)
@@ -234,10 +234,6 @@ def check_process(pid: int) -> None:
 
 def _log_call(request: object) -> None:
     IO_LOG.debug("call %s", type(request).__name__.removesuffix("Request"))
-
-
-def _closed() -> BerthError:
-    return BerthError(grpc.StatusCode.CANCELLED, "the client was closed during the call")
 
 
 def _leader_named_by(error: BerthError) -> str:

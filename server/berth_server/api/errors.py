@@ -1,6 +1,9 @@
 """The closed list of errors for callers. Only `rpc.errors` maps them to gRPC codes and details.
 
 "Nothing fits" is a result, not an error.
+
+Each error is either passing or final. After a passing error, such as NO_LEADER, the same call may succeed a moment
+later, so a client repeats it. After a final error, such as UNKNOWN_ITEM, the caller has to change something first.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,6 +16,8 @@ POSTPONED: Final = "Postponed"
 """The `why` of a RESERVATION_CONFLICT that only asks a driver to let a key of higher priority go first."""
 KEPT: Final = "kept"
 """The key in the metadata of a failed bind whose reservation stays, so that the caller can repeat the call."""
+PASSING: Final = "passing"
+"""The key that is "true" in the metadata of every passing error that a client receives."""
 
 
 class Reason(Enum):
@@ -48,6 +53,30 @@ class Reason(Enum):
     INTERNAL = "INTERNAL"
 
 
+ALWAYS_PASSING: Final = frozenset(
+    {
+        Reason.NO_LEADER,
+        Reason.NOT_SYNCED,
+        Reason.VIEW_TOO_OLD,
+        Reason.VIEW_BEHIND,
+        Reason.SHUTTING_DOWN,
+        Reason.OVER_LIMIT,
+        Reason.ACCESS_UNKNOWN,
+    }
+)
+"""The reasons whose errors are all passing. TOO_MANY_HELD is final, because the caller has to bind or release first."""
+_SIGNS_OF_PASSING: Final = (PASSING, KEPT, "leader_address")
+
+
+def is_passing(reason: Reason, metadata: Mapping[str, str]) -> bool:
+    """Whether the same call may succeed later.
+
+    An error of another reason than ALWAYS_PASSING is passing in three cases: it was marked so, it is a failed bind
+    whose reservation stays, or it names the leader at which to repeat the call.
+    """
+    return reason in ALWAYS_PASSING or any(key in metadata for key in _SIGNS_OF_PASSING)
+
+
 class FieldViolation(Frozen):
     """An invalid request field: its path in the proto message, and a sentence that says how to fix it."""
 
@@ -58,7 +87,8 @@ class FieldViolation(Frozen):
 class PlacementError(Exception):
     """An error for the caller, with a reason and a message that says what to do.
 
-    `metadata` repeats every dynamic value in the message. `violations` is set only for INVALID_FIELD.
+    `metadata` repeats every dynamic value in the message. `violations` is set only for INVALID_FIELD. `passing`
+    marks one error of a reason that is otherwise final, as when a Pod's claim does not exist yet.
     """
 
     def __init__(
@@ -69,6 +99,7 @@ class PlacementError(Exception):
         metadata: Mapping[str, str] | None = None,
         violations: Sequence[FieldViolation] = (),
         retry_after: float | None = None,
+        passing: bool = False,
     ) -> None:
         super().__init__(message)
         self.reason = reason
@@ -76,6 +107,17 @@ class PlacementError(Exception):
         self.metadata = dict(metadata or {})
         self.violations = tuple(violations)
         self.retry_after = retry_after
+        if passing:
+            self.mark_passing()
+
+    @property
+    def passing(self) -> bool:
+        """Whether the same call may succeed later."""
+        return is_passing(self.reason, self.metadata)
+
+    def mark_passing(self) -> None:
+        """Tell clients to repeat the call, whatever the reason."""
+        self.metadata[PASSING] = "true"
 
 
 def invalid_field(field: str, description: str) -> PlacementError:

@@ -16,7 +16,7 @@ from google.rpc import status_pb2
 from grpc import StatusCode
 from grpc_status import rpc_status
 
-from berth_server.api.errors import FieldViolation, PlacementError, Reason, plugin_failed
+from berth_server.api.errors import PASSING, FieldViolation, PlacementError, Reason, is_passing, plugin_failed
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.objects.frozen import Frozen
 from berth_server.observability.host_log import StdlibLog
@@ -126,7 +126,7 @@ def message_of(error: PlacementError) -> Detail:
     """Convert an error to a google.rpc.Status."""
     rule = TABLE[error.reason]
     message = _cut(error.message, _MAX_MESSAGE)
-    metadata = {key: _cut(value, _MAX_VALUE) for key, value in error.metadata.items()}
+    metadata = {key: _cut(value, _MAX_VALUE) for key, value in sent_metadata(error.reason, error.metadata).items()}
     details = [details_pb.ErrorInfo(reason=error.reason.value, domain=DOMAIN, metadata=metadata)]
     if rule.detail is not None:
         details.append(rule.detail(error))
@@ -134,6 +134,11 @@ def message_of(error: PlacementError) -> Detail:
     if retry_after is not None:
         details.append(_retry_info(retry_after))
     return status_pb2.Status(code=rule.code.value[0], message=message, details=[_packed(detail) for detail in details])
+
+
+def sent_metadata(reason: Reason, metadata: Mapping[str, str]) -> Mapping[str, str]:
+    """Return an error's metadata for a client. It says if the error is passing, so that no client needs a list."""
+    return {**metadata, PASSING: "true"} if is_passing(reason, metadata) else metadata
 
 
 def of_bug(error: Exception, **context: Any) -> PlacementError:

@@ -5,9 +5,12 @@ import grpc.aio
 import pytest
 import structlog.testing
 
+from berth.errors import BerthError
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2
 from berth_server.api.errors import FieldViolation, PlacementError, Reason
+from berth_server.api.results import Failure
+from berth_server.rpc.codec.encode import put_failure
 from berth_server.rpc.errors import of_bug
 from tests.unit.rpc.rig import Rig, details_of, violations_of
 
@@ -50,9 +53,28 @@ async def test_maps_every_reason(rig: Rig, reason: Reason) -> None:
     assert error.details() == "This is what to do."
     details = details_of(error)
     info = details.pop("ErrorInfo")
-    assert (info.reason, info.domain, dict(info.metadata)) == (reason.value, "berth.dev", {"run": "default/train"})
+    want_passing = want_code == "UNAVAILABLE" or reason is Reason.OVER_LIMIT
+    want_metadata = {"run": "default/train"} | ({"passing": "true"} if want_passing else {})
+    assert (info.reason, info.domain, dict(info.metadata)) == (reason.value, "berth.dev", want_metadata)
+    assert BerthError.from_rpc_error(error).passing is want_passing
     assert set(details) == WANT_DETAILS.get(want_code, set())
     assert rig.handled("Score", want_code) == 1
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        pytest.param(PlacementError(Reason.NOT_ELIGIBLE, "Not yet.", passing=True), id="marked"),
+        pytest.param(PlacementError(Reason.BIND_REFUSED, "Again.", metadata={"kept": "true"}), id="kept"),
+        pytest.param(PlacementError(Reason.NOT_LEADER, "There.", metadata={"leader_address": "b:1"}), id="redirect"),
+    ],
+)
+async def test_a_final_reason_has_passing_cases(rig: Rig, error: PlacementError) -> None:
+    """A client finds the same key in a failed call and in a failed entry of a batch."""
+    rig.service.failure = error
+    entry = pb.Failure()
+    put_failure(entry, Failure.of(error))
+    assert details_of(await _failure(rig))["ErrorInfo"].metadata["passing"] == entry.metadata["passing"] == "true"
 
 
 @pytest.mark.parametrize(

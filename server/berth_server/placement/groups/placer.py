@@ -372,5 +372,5 @@ def _size(ready: ReadyTree) -> int:
 def _kept_changing(root: Group | IncompleteTree, size: int) -> _Result:
     title = root.title if isinstance(root, Group) else "the group"
     message = f"{title} was evaluated {TRIES} times, and each time the cluster changed before it could be reserved."
-    error = PlacementError(Reason.RESERVATION_CONFLICT, f"{message} Try again.", retry_after=1.0)
+    error = PlacementError(Reason.RESERVATION_CONFLICT, f"{message} Try again.", retry_after=1.0, passing=True)
     return CycleResult(Wait(WaitReason.ERROR, message, size=size), error)

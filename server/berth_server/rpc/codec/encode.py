@@ -15,7 +15,7 @@ from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Inva
 from berth_server.objects.candidate import CandidateRef
 from berth_server.rpc.codec.by_name import enum_numbers
 from berth_server.rpc.codec.times import put_instant, put_span
-from berth_server.rpc.errors import TABLE
+from berth_server.rpc.errors import TABLE, sent_metadata
 
 _MAX_INT64: Final = 2**63 - 1
 _MIN_INT32: Final = -(2**31)
@@ -97,7 +97,7 @@ def put_failure(into: placement_pb.Failure, failure: results.Failure) -> None:
     into.code = TABLE[failure.reason].code.value[0]
     into.reason = failure.reason.value
     into.message = failure.message
-    into.metadata.update(failure.metadata)
+    into.metadata.update(sent_metadata(failure.reason, failure.metadata))
 
 
 def put_candidate(into: pb.CandidateRef, candidate: CandidateRef) -> None:
