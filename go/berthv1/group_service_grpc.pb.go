@@ -43,7 +43,7 @@ type GroupServiceClient interface {
 	// BindGroup checks the whole hold again, assigns each member, and returns when every outcome is known. The writes
 	// continue if the caller disconnects, and a repeated call waits for the same writes.
 	BindGroup(ctx context.Context, in *BindGroupRequest, opts ...grpc.CallOption) (*BindGroupResponse, error)
-	// ReleaseGroup releases the reservations held for a tree of groups.
+	// ReleaseGroup releases the reservations held for a tree of groups, and ends the caller's turn in the queue.
 	ReleaseGroup(ctx context.Context, in *ReleaseGroupRequest, opts ...grpc.CallOption) (*ReleaseGroupResponse, error)
 }
 
@@ -111,7 +111,7 @@ type GroupServiceServer interface {
 	// BindGroup checks the whole hold again, assigns each member, and returns when every outcome is known. The writes
 	// continue if the caller disconnects, and a repeated call waits for the same writes.
 	BindGroup(context.Context, *BindGroupRequest) (*BindGroupResponse, error)
-	// ReleaseGroup releases the reservations held for a tree of groups.
+	// ReleaseGroup releases the reservations held for a tree of groups, and ends the caller's turn in the queue.
 	ReleaseGroup(context.Context, *ReleaseGroupRequest) (*ReleaseGroupResponse, error)
 	mustEmbedUnimplementedGroupServiceServer()
 }

@@ -155,6 +155,58 @@ func (BindOutcome) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{1}
 }
 
+// What a caller is prepared to bind. A wait for anything else is refused before it evicts anybody.
+type WaitScope int32
+
+const (
+	WaitScope_WAIT_SCOPE_UNSPECIFIED WaitScope = 0
+	// One item, for Bind. A member of a group is refused with MEMBER_OF_GROUP, as by Plan.
+	WaitScope_WAIT_SCOPE_ITEM WaitScope = 1
+	// A tree of groups, for BindGroup. An item that is in no group is refused with INVALID_FIELD, as by ReserveGroup.
+	WaitScope_WAIT_SCOPE_GROUP WaitScope = 2
+)
+
+// Enum value maps for WaitScope.
+var (
+	WaitScope_name = map[int32]string{
+		0: "WAIT_SCOPE_UNSPECIFIED",
+		1: "WAIT_SCOPE_ITEM",
+		2: "WAIT_SCOPE_GROUP",
+	}
+	WaitScope_value = map[string]int32{
+		"WAIT_SCOPE_UNSPECIFIED": 0,
+		"WAIT_SCOPE_ITEM":        1,
+		"WAIT_SCOPE_GROUP":       2,
+	}
+)
+
+func (x WaitScope) Enum() *WaitScope {
+	p := new(WaitScope)
+	*p = x
+	return p
+}
+
+func (x WaitScope) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (WaitScope) Descriptor() protoreflect.EnumDescriptor {
+	return file_berth_v1_placement_service_proto_enumTypes[2].Descriptor()
+}
+
+func (WaitScope) Type() protoreflect.EnumType {
+	return &file_berth_v1_placement_service_proto_enumTypes[2]
+}
+
+func (x WaitScope) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use WaitScope.Descriptor instead.
+func (WaitScope) EnumDescriptor() ([]byte, []int) {
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{2}
+}
+
 // Names the item to run the filters for.
 type FilterRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1965,7 +2017,9 @@ type WaitForReservationRequest struct {
 	// How long the reservations are held once they are made. Defaults to 30 s; at most 120 s.
 	Hold *durationpb.Duration `protobuf:"bytes,5,opt,name=hold,proto3" json:"hold,omitempty"`
 	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
-	OwnerToken    string `protobuf:"bytes,6,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
+	OwnerToken string `protobuf:"bytes,6,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
+	// Whether `item` must be alone, or a member of a group. By default it may be either.
+	Scope         WaitScope `protobuf:"varint,7,opt,name=scope,proto3,enum=berth.v1.WaitScope" json:"scope,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2053,6 +2107,13 @@ func (x *WaitForReservationRequest) GetOwnerToken() string {
 		return x.OwnerToken
 	}
 	return ""
+}
+
+func (x *WaitForReservationRequest) GetScope() WaitScope {
+	if x != nil {
+		return x.Scope
+	}
+	return WaitScope_WAIT_SCOPE_UNSPECIFIED
 }
 
 type isWaitForReservationRequest_What interface {
@@ -2264,7 +2325,10 @@ type ReleaseRequest struct {
 	// The `id` of a reservation that Plan or Reserve returned.
 	ReservationId string `protobuf:"bytes,1,opt,name=reservation_id,json=reservationId,proto3" json:"reservation_id,omitempty"`
 	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
-	OwnerToken    string `protobuf:"bytes,2,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
+	OwnerToken string `protobuf:"bytes,2,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
+	// In place of `reservation_id`: gives up all that the caller has for this item, which is its reservation, or its turn
+	// in the queue. Use it after a call whose answer did not arrive. `run.uid` or `pod.uid` is required.
+	Item          *Item `protobuf:"bytes,3,opt,name=item,proto3" json:"item,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2311,6 +2375,13 @@ func (x *ReleaseRequest) GetOwnerToken() string {
 		return x.OwnerToken
 	}
 	return ""
+}
+
+func (x *ReleaseRequest) GetItem() *Item {
+	if x != nil {
+		return x.Item
+	}
+	return nil
 }
 
 // Whether a reservation was released.
@@ -2722,7 +2793,7 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\bfailures\x18\x01 \x03(\v21.berth.v1.RenewReservationsResponse.FailuresEntryR\bfailures\x1aN\n" +
 	"\rFailuresEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
-	"\x05value\x18\x02 \x01(\v2\x11.berth.v1.FailureR\x05value:\x028\x01\"\xc3\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.berth.v1.FailureR\x05value:\x028\x01\"\xee\x02\n" +
 	"\x19WaitForReservationRequest\x12$\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemH\x00R\x04item\x122\n" +
 	"\tpod_group\x18\x02 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\bpodGroup\x12E\n" +
@@ -2730,7 +2801,8 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12-\n" +
 	"\x04hold\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x04hold\x12\x1f\n" +
 	"\vowner_token\x18\x06 \x01(\tR\n" +
-	"ownerTokenB\x06\n" +
+	"ownerToken\x12)\n" +
+	"\x05scope\x18\a \x01(\x0e2\x13.berth.v1.WaitScopeR\x05scopeB\x06\n" +
 	"\x04what\"\x89\x01\n" +
 	"\x1aWaitForReservationResponse\x129\n" +
 	"\freservations\x18\x01 \x03(\v2\x15.berth.v1.ReservationR\freservations\x12\x16\n" +
@@ -2743,11 +2815,12 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\vowner_token\x18\x04 \x01(\tR\n" +
 	"ownerToken\"V\n" +
 	"\x1bTransferReservationResponse\x127\n" +
-	"\vreservation\x18\x01 \x01(\v2\x15.berth.v1.ReservationR\vreservation\"X\n" +
+	"\vreservation\x18\x01 \x01(\v2\x15.berth.v1.ReservationR\vreservation\"|\n" +
 	"\x0eReleaseRequest\x12%\n" +
 	"\x0ereservation_id\x18\x01 \x01(\tR\rreservationId\x12\x1f\n" +
 	"\vowner_token\x18\x02 \x01(\tR\n" +
-	"ownerToken\"-\n" +
+	"ownerToken\x12\"\n" +
+	"\x04item\x18\x03 \x01(\v2\x0e.berth.v1.ItemR\x04item\"-\n" +
 	"\x0fReleaseResponse\x12\x1a\n" +
 	"\breleased\x18\x01 \x01(\bR\breleased\"f\n" +
 	"\n" +
@@ -2780,7 +2853,11 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\vBindOutcome\x12\x1c\n" +
 	"\x18BIND_OUTCOME_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12BIND_OUTCOME_BOUND\x10\x01\x12\x1e\n" +
-	"\x1aBIND_OUTCOME_ALREADY_BOUND\x10\x022\x90\a\n" +
+	"\x1aBIND_OUTCOME_ALREADY_BOUND\x10\x02*R\n" +
+	"\tWaitScope\x12\x1a\n" +
+	"\x16WAIT_SCOPE_UNSPECIFIED\x10\x00\x12\x13\n" +
+	"\x0fWAIT_SCOPE_ITEM\x10\x01\x12\x14\n" +
+	"\x10WAIT_SCOPE_GROUP\x10\x022\x90\a\n" +
 	"\x10PlacementService\x12;\n" +
 	"\x06Filter\x12\x17.berth.v1.FilterRequest\x1a\x18.berth.v1.FilterResponse\x128\n" +
 	"\x05Score\x12\x16.berth.v1.ScoreRequest\x1a\x17.berth.v1.ScoreResponse\x125\n" +
@@ -2807,162 +2884,165 @@ func file_berth_v1_placement_service_proto_rawDescGZIP() []byte {
 	return file_berth_v1_placement_service_proto_rawDescData
 }
 
-var file_berth_v1_placement_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_berth_v1_placement_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
 var file_berth_v1_placement_service_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_berth_v1_placement_service_proto_goTypes = []any{
 	(IneligibleReason)(0),               // 0: berth.v1.IneligibleReason
 	(BindOutcome)(0),                    // 1: berth.v1.BindOutcome
-	(*FilterRequest)(nil),               // 2: berth.v1.FilterRequest
-	(*FilterRow)(nil),                   // 3: berth.v1.FilterRow
-	(*FilterResponse)(nil),              // 4: berth.v1.FilterResponse
-	(*ScoreRequest)(nil),                // 5: berth.v1.ScoreRequest
-	(*ScoreResponse)(nil),               // 6: berth.v1.ScoreResponse
-	(*PlanRequest)(nil),                 // 7: berth.v1.PlanRequest
-	(*Fits)(nil),                        // 8: berth.v1.Fits
-	(*Unschedulable)(nil),               // 9: berth.v1.Unschedulable
-	(*Ineligible)(nil),                  // 10: berth.v1.Ineligible
-	(*AlreadyAssigned)(nil),             // 11: berth.v1.AlreadyAssigned
-	(*Invalid)(nil),                     // 12: berth.v1.Invalid
-	(*Violation)(nil),                   // 13: berth.v1.Violation
-	(*PlanResponse)(nil),                // 14: berth.v1.PlanResponse
-	(*PlanBatchRequest)(nil),            // 15: berth.v1.PlanBatchRequest
-	(*Failure)(nil),                     // 16: berth.v1.Failure
-	(*PlanBatchResult)(nil),             // 17: berth.v1.PlanBatchResult
-	(*PlanBatchResponse)(nil),           // 18: berth.v1.PlanBatchResponse
-	(*ReserveRequest)(nil),              // 19: berth.v1.ReserveRequest
-	(*ReserveResponse)(nil),             // 20: berth.v1.ReserveResponse
-	(*RenewReservationRequest)(nil),     // 21: berth.v1.RenewReservationRequest
-	(*RenewReservationResponse)(nil),    // 22: berth.v1.RenewReservationResponse
-	(*GetReservationRequest)(nil),       // 23: berth.v1.GetReservationRequest
-	(*GetReservationResponse)(nil),      // 24: berth.v1.GetReservationResponse
-	(*RenewReservationsRequest)(nil),    // 25: berth.v1.RenewReservationsRequest
-	(*Renewal)(nil),                     // 26: berth.v1.Renewal
-	(*RenewReservationsResponse)(nil),   // 27: berth.v1.RenewReservationsResponse
-	(*WaitForReservationRequest)(nil),   // 28: berth.v1.WaitForReservationRequest
-	(*WaitForReservationResponse)(nil),  // 29: berth.v1.WaitForReservationResponse
-	(*TransferReservationRequest)(nil),  // 30: berth.v1.TransferReservationRequest
-	(*TransferReservationResponse)(nil), // 31: berth.v1.TransferReservationResponse
-	(*ReleaseRequest)(nil),              // 32: berth.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),             // 33: berth.v1.ReleaseResponse
-	(*BindTarget)(nil),                  // 34: berth.v1.BindTarget
-	(*BindRequest)(nil),                 // 35: berth.v1.BindRequest
-	(*BindResponse)(nil),                // 36: berth.v1.BindResponse
-	nil,                                 // 37: berth.v1.Failure.MetadataEntry
-	nil,                                 // 38: berth.v1.RenewReservationsResponse.FailuresEntry
-	(*Item)(nil),                        // 39: berth.v1.Item
-	(*ReadOptions)(nil),                 // 40: berth.v1.ReadOptions
-	(*CandidateRef)(nil),                // 41: berth.v1.CandidateRef
-	(*Rejection)(nil),                   // 42: berth.v1.Rejection
-	(*Snapshot)(nil),                    // 43: berth.v1.Snapshot
-	(*Pool)(nil),                        // 44: berth.v1.Pool
-	(*Diagnosis)(nil),                   // 45: berth.v1.Diagnosis
-	(*Verdict)(nil),                     // 46: berth.v1.Verdict
-	(*ScoredCandidate)(nil),             // 47: berth.v1.ScoredCandidate
-	(*durationpb.Duration)(nil),         // 48: google.protobuf.Duration
-	(*Reservation)(nil),                 // 49: berth.v1.Reservation
-	(*timestamppb.Timestamp)(nil),       // 50: google.protobuf.Timestamp
-	(*ObjectKey)(nil),                   // 51: berth.v1.ObjectKey
+	(WaitScope)(0),                      // 2: berth.v1.WaitScope
+	(*FilterRequest)(nil),               // 3: berth.v1.FilterRequest
+	(*FilterRow)(nil),                   // 4: berth.v1.FilterRow
+	(*FilterResponse)(nil),              // 5: berth.v1.FilterResponse
+	(*ScoreRequest)(nil),                // 6: berth.v1.ScoreRequest
+	(*ScoreResponse)(nil),               // 7: berth.v1.ScoreResponse
+	(*PlanRequest)(nil),                 // 8: berth.v1.PlanRequest
+	(*Fits)(nil),                        // 9: berth.v1.Fits
+	(*Unschedulable)(nil),               // 10: berth.v1.Unschedulable
+	(*Ineligible)(nil),                  // 11: berth.v1.Ineligible
+	(*AlreadyAssigned)(nil),             // 12: berth.v1.AlreadyAssigned
+	(*Invalid)(nil),                     // 13: berth.v1.Invalid
+	(*Violation)(nil),                   // 14: berth.v1.Violation
+	(*PlanResponse)(nil),                // 15: berth.v1.PlanResponse
+	(*PlanBatchRequest)(nil),            // 16: berth.v1.PlanBatchRequest
+	(*Failure)(nil),                     // 17: berth.v1.Failure
+	(*PlanBatchResult)(nil),             // 18: berth.v1.PlanBatchResult
+	(*PlanBatchResponse)(nil),           // 19: berth.v1.PlanBatchResponse
+	(*ReserveRequest)(nil),              // 20: berth.v1.ReserveRequest
+	(*ReserveResponse)(nil),             // 21: berth.v1.ReserveResponse
+	(*RenewReservationRequest)(nil),     // 22: berth.v1.RenewReservationRequest
+	(*RenewReservationResponse)(nil),    // 23: berth.v1.RenewReservationResponse
+	(*GetReservationRequest)(nil),       // 24: berth.v1.GetReservationRequest
+	(*GetReservationResponse)(nil),      // 25: berth.v1.GetReservationResponse
+	(*RenewReservationsRequest)(nil),    // 26: berth.v1.RenewReservationsRequest
+	(*Renewal)(nil),                     // 27: berth.v1.Renewal
+	(*RenewReservationsResponse)(nil),   // 28: berth.v1.RenewReservationsResponse
+	(*WaitForReservationRequest)(nil),   // 29: berth.v1.WaitForReservationRequest
+	(*WaitForReservationResponse)(nil),  // 30: berth.v1.WaitForReservationResponse
+	(*TransferReservationRequest)(nil),  // 31: berth.v1.TransferReservationRequest
+	(*TransferReservationResponse)(nil), // 32: berth.v1.TransferReservationResponse
+	(*ReleaseRequest)(nil),              // 33: berth.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),             // 34: berth.v1.ReleaseResponse
+	(*BindTarget)(nil),                  // 35: berth.v1.BindTarget
+	(*BindRequest)(nil),                 // 36: berth.v1.BindRequest
+	(*BindResponse)(nil),                // 37: berth.v1.BindResponse
+	nil,                                 // 38: berth.v1.Failure.MetadataEntry
+	nil,                                 // 39: berth.v1.RenewReservationsResponse.FailuresEntry
+	(*Item)(nil),                        // 40: berth.v1.Item
+	(*ReadOptions)(nil),                 // 41: berth.v1.ReadOptions
+	(*CandidateRef)(nil),                // 42: berth.v1.CandidateRef
+	(*Rejection)(nil),                   // 43: berth.v1.Rejection
+	(*Snapshot)(nil),                    // 44: berth.v1.Snapshot
+	(*Pool)(nil),                        // 45: berth.v1.Pool
+	(*Diagnosis)(nil),                   // 46: berth.v1.Diagnosis
+	(*Verdict)(nil),                     // 47: berth.v1.Verdict
+	(*ScoredCandidate)(nil),             // 48: berth.v1.ScoredCandidate
+	(*durationpb.Duration)(nil),         // 49: google.protobuf.Duration
+	(*Reservation)(nil),                 // 50: berth.v1.Reservation
+	(*timestamppb.Timestamp)(nil),       // 51: google.protobuf.Timestamp
+	(*ObjectKey)(nil),                   // 52: berth.v1.ObjectKey
 }
 var file_berth_v1_placement_service_proto_depIdxs = []int32{
-	39, // 0: berth.v1.FilterRequest.item:type_name -> berth.v1.Item
-	40, // 1: berth.v1.FilterRequest.read:type_name -> berth.v1.ReadOptions
-	41, // 2: berth.v1.FilterRow.candidate:type_name -> berth.v1.CandidateRef
-	42, // 3: berth.v1.FilterRow.rejections:type_name -> berth.v1.Rejection
-	43, // 4: berth.v1.FilterResponse.snapshot:type_name -> berth.v1.Snapshot
-	44, // 5: berth.v1.FilterResponse.pool:type_name -> berth.v1.Pool
-	45, // 6: berth.v1.FilterResponse.diagnosis:type_name -> berth.v1.Diagnosis
-	3,  // 7: berth.v1.FilterResponse.rows:type_name -> berth.v1.FilterRow
-	46, // 8: berth.v1.FilterResponse.verdict:type_name -> berth.v1.Verdict
-	39, // 9: berth.v1.ScoreRequest.item:type_name -> berth.v1.Item
-	40, // 10: berth.v1.ScoreRequest.read:type_name -> berth.v1.ReadOptions
-	43, // 11: berth.v1.ScoreResponse.snapshot:type_name -> berth.v1.Snapshot
-	44, // 12: berth.v1.ScoreResponse.pool:type_name -> berth.v1.Pool
-	45, // 13: berth.v1.ScoreResponse.diagnosis:type_name -> berth.v1.Diagnosis
-	41, // 14: berth.v1.ScoreResponse.chosen:type_name -> berth.v1.CandidateRef
-	47, // 15: berth.v1.ScoreResponse.rows:type_name -> berth.v1.ScoredCandidate
-	46, // 16: berth.v1.ScoreResponse.verdict:type_name -> berth.v1.Verdict
-	39, // 17: berth.v1.PlanRequest.item:type_name -> berth.v1.Item
-	40, // 18: berth.v1.PlanRequest.read:type_name -> berth.v1.ReadOptions
-	48, // 19: berth.v1.PlanRequest.hold:type_name -> google.protobuf.Duration
-	41, // 20: berth.v1.Fits.candidate:type_name -> berth.v1.CandidateRef
-	49, // 21: berth.v1.Fits.reservation:type_name -> berth.v1.Reservation
-	49, // 22: berth.v1.Unschedulable.reservation:type_name -> berth.v1.Reservation
+	40, // 0: berth.v1.FilterRequest.item:type_name -> berth.v1.Item
+	41, // 1: berth.v1.FilterRequest.read:type_name -> berth.v1.ReadOptions
+	42, // 2: berth.v1.FilterRow.candidate:type_name -> berth.v1.CandidateRef
+	43, // 3: berth.v1.FilterRow.rejections:type_name -> berth.v1.Rejection
+	44, // 4: berth.v1.FilterResponse.snapshot:type_name -> berth.v1.Snapshot
+	45, // 5: berth.v1.FilterResponse.pool:type_name -> berth.v1.Pool
+	46, // 6: berth.v1.FilterResponse.diagnosis:type_name -> berth.v1.Diagnosis
+	4,  // 7: berth.v1.FilterResponse.rows:type_name -> berth.v1.FilterRow
+	47, // 8: berth.v1.FilterResponse.verdict:type_name -> berth.v1.Verdict
+	40, // 9: berth.v1.ScoreRequest.item:type_name -> berth.v1.Item
+	41, // 10: berth.v1.ScoreRequest.read:type_name -> berth.v1.ReadOptions
+	44, // 11: berth.v1.ScoreResponse.snapshot:type_name -> berth.v1.Snapshot
+	45, // 12: berth.v1.ScoreResponse.pool:type_name -> berth.v1.Pool
+	46, // 13: berth.v1.ScoreResponse.diagnosis:type_name -> berth.v1.Diagnosis
+	42, // 14: berth.v1.ScoreResponse.chosen:type_name -> berth.v1.CandidateRef
+	48, // 15: berth.v1.ScoreResponse.rows:type_name -> berth.v1.ScoredCandidate
+	47, // 16: berth.v1.ScoreResponse.verdict:type_name -> berth.v1.Verdict
+	40, // 17: berth.v1.PlanRequest.item:type_name -> berth.v1.Item
+	41, // 18: berth.v1.PlanRequest.read:type_name -> berth.v1.ReadOptions
+	49, // 19: berth.v1.PlanRequest.hold:type_name -> google.protobuf.Duration
+	42, // 20: berth.v1.Fits.candidate:type_name -> berth.v1.CandidateRef
+	50, // 21: berth.v1.Fits.reservation:type_name -> berth.v1.Reservation
+	50, // 22: berth.v1.Unschedulable.reservation:type_name -> berth.v1.Reservation
 	0,  // 23: berth.v1.Ineligible.why:type_name -> berth.v1.IneligibleReason
-	50, // 24: berth.v1.Ineligible.until:type_name -> google.protobuf.Timestamp
-	41, // 25: berth.v1.AlreadyAssigned.candidate:type_name -> berth.v1.CandidateRef
-	13, // 26: berth.v1.Invalid.violations:type_name -> berth.v1.Violation
-	43, // 27: berth.v1.PlanResponse.snapshot:type_name -> berth.v1.Snapshot
-	44, // 28: berth.v1.PlanResponse.pool:type_name -> berth.v1.Pool
-	45, // 29: berth.v1.PlanResponse.diagnosis:type_name -> berth.v1.Diagnosis
-	47, // 30: berth.v1.PlanResponse.best:type_name -> berth.v1.ScoredCandidate
-	49, // 31: berth.v1.PlanResponse.reserved:type_name -> berth.v1.Reservation
-	8,  // 32: berth.v1.PlanResponse.fits:type_name -> berth.v1.Fits
-	9,  // 33: berth.v1.PlanResponse.unschedulable:type_name -> berth.v1.Unschedulable
-	10, // 34: berth.v1.PlanResponse.ineligible:type_name -> berth.v1.Ineligible
-	49, // 35: berth.v1.PlanResponse.already_reserved:type_name -> berth.v1.Reservation
-	11, // 36: berth.v1.PlanResponse.already_assigned:type_name -> berth.v1.AlreadyAssigned
-	12, // 37: berth.v1.PlanResponse.invalid:type_name -> berth.v1.Invalid
-	46, // 38: berth.v1.PlanResponse.verdict:type_name -> berth.v1.Verdict
-	7,  // 39: berth.v1.PlanBatchRequest.plans:type_name -> berth.v1.PlanRequest
-	37, // 40: berth.v1.Failure.metadata:type_name -> berth.v1.Failure.MetadataEntry
-	14, // 41: berth.v1.PlanBatchResult.response:type_name -> berth.v1.PlanResponse
-	16, // 42: berth.v1.PlanBatchResult.failure:type_name -> berth.v1.Failure
-	17, // 43: berth.v1.PlanBatchResponse.results:type_name -> berth.v1.PlanBatchResult
-	39, // 44: berth.v1.ReserveRequest.item:type_name -> berth.v1.Item
-	41, // 45: berth.v1.ReserveRequest.candidate:type_name -> berth.v1.CandidateRef
-	48, // 46: berth.v1.ReserveRequest.hold:type_name -> google.protobuf.Duration
-	43, // 47: berth.v1.ReserveResponse.snapshot:type_name -> berth.v1.Snapshot
-	49, // 48: berth.v1.ReserveResponse.reservation:type_name -> berth.v1.Reservation
-	48, // 49: berth.v1.RenewReservationRequest.hold:type_name -> google.protobuf.Duration
-	49, // 50: berth.v1.RenewReservationResponse.reservation:type_name -> berth.v1.Reservation
-	49, // 51: berth.v1.GetReservationResponse.reservation:type_name -> berth.v1.Reservation
-	26, // 52: berth.v1.RenewReservationsRequest.renewals:type_name -> berth.v1.Renewal
-	48, // 53: berth.v1.Renewal.hold:type_name -> google.protobuf.Duration
-	38, // 54: berth.v1.RenewReservationsResponse.failures:type_name -> berth.v1.RenewReservationsResponse.FailuresEntry
-	39, // 55: berth.v1.WaitForReservationRequest.item:type_name -> berth.v1.Item
-	51, // 56: berth.v1.WaitForReservationRequest.pod_group:type_name -> berth.v1.ObjectKey
-	51, // 57: berth.v1.WaitForReservationRequest.composite_pod_group:type_name -> berth.v1.ObjectKey
-	48, // 58: berth.v1.WaitForReservationRequest.wait:type_name -> google.protobuf.Duration
-	48, // 59: berth.v1.WaitForReservationRequest.hold:type_name -> google.protobuf.Duration
-	49, // 60: berth.v1.WaitForReservationResponse.reservations:type_name -> berth.v1.Reservation
-	39, // 61: berth.v1.TransferReservationRequest.item:type_name -> berth.v1.Item
-	48, // 62: berth.v1.TransferReservationRequest.hold:type_name -> google.protobuf.Duration
-	49, // 63: berth.v1.TransferReservationResponse.reservation:type_name -> berth.v1.Reservation
-	39, // 64: berth.v1.BindTarget.item:type_name -> berth.v1.Item
-	41, // 65: berth.v1.BindTarget.candidate:type_name -> berth.v1.CandidateRef
-	34, // 66: berth.v1.BindRequest.target:type_name -> berth.v1.BindTarget
-	1,  // 67: berth.v1.BindResponse.outcome:type_name -> berth.v1.BindOutcome
-	41, // 68: berth.v1.BindResponse.candidate:type_name -> berth.v1.CandidateRef
-	16, // 69: berth.v1.RenewReservationsResponse.FailuresEntry.value:type_name -> berth.v1.Failure
-	2,  // 70: berth.v1.PlacementService.Filter:input_type -> berth.v1.FilterRequest
-	5,  // 71: berth.v1.PlacementService.Score:input_type -> berth.v1.ScoreRequest
-	7,  // 72: berth.v1.PlacementService.Plan:input_type -> berth.v1.PlanRequest
-	15, // 73: berth.v1.PlacementService.PlanBatch:input_type -> berth.v1.PlanBatchRequest
-	19, // 74: berth.v1.PlacementService.Reserve:input_type -> berth.v1.ReserveRequest
-	21, // 75: berth.v1.PlacementService.RenewReservation:input_type -> berth.v1.RenewReservationRequest
-	23, // 76: berth.v1.PlacementService.GetReservation:input_type -> berth.v1.GetReservationRequest
-	25, // 77: berth.v1.PlacementService.RenewReservations:input_type -> berth.v1.RenewReservationsRequest
-	28, // 78: berth.v1.PlacementService.WaitForReservation:input_type -> berth.v1.WaitForReservationRequest
-	30, // 79: berth.v1.PlacementService.TransferReservation:input_type -> berth.v1.TransferReservationRequest
-	32, // 80: berth.v1.PlacementService.Release:input_type -> berth.v1.ReleaseRequest
-	35, // 81: berth.v1.PlacementService.Bind:input_type -> berth.v1.BindRequest
-	4,  // 82: berth.v1.PlacementService.Filter:output_type -> berth.v1.FilterResponse
-	6,  // 83: berth.v1.PlacementService.Score:output_type -> berth.v1.ScoreResponse
-	14, // 84: berth.v1.PlacementService.Plan:output_type -> berth.v1.PlanResponse
-	18, // 85: berth.v1.PlacementService.PlanBatch:output_type -> berth.v1.PlanBatchResponse
-	20, // 86: berth.v1.PlacementService.Reserve:output_type -> berth.v1.ReserveResponse
-	22, // 87: berth.v1.PlacementService.RenewReservation:output_type -> berth.v1.RenewReservationResponse
-	24, // 88: berth.v1.PlacementService.GetReservation:output_type -> berth.v1.GetReservationResponse
-	27, // 89: berth.v1.PlacementService.RenewReservations:output_type -> berth.v1.RenewReservationsResponse
-	29, // 90: berth.v1.PlacementService.WaitForReservation:output_type -> berth.v1.WaitForReservationResponse
-	31, // 91: berth.v1.PlacementService.TransferReservation:output_type -> berth.v1.TransferReservationResponse
-	33, // 92: berth.v1.PlacementService.Release:output_type -> berth.v1.ReleaseResponse
-	36, // 93: berth.v1.PlacementService.Bind:output_type -> berth.v1.BindResponse
-	82, // [82:94] is the sub-list for method output_type
-	70, // [70:82] is the sub-list for method input_type
-	70, // [70:70] is the sub-list for extension type_name
-	70, // [70:70] is the sub-list for extension extendee
-	0,  // [0:70] is the sub-list for field type_name
+	51, // 24: berth.v1.Ineligible.until:type_name -> google.protobuf.Timestamp
+	42, // 25: berth.v1.AlreadyAssigned.candidate:type_name -> berth.v1.CandidateRef
+	14, // 26: berth.v1.Invalid.violations:type_name -> berth.v1.Violation
+	44, // 27: berth.v1.PlanResponse.snapshot:type_name -> berth.v1.Snapshot
+	45, // 28: berth.v1.PlanResponse.pool:type_name -> berth.v1.Pool
+	46, // 29: berth.v1.PlanResponse.diagnosis:type_name -> berth.v1.Diagnosis
+	48, // 30: berth.v1.PlanResponse.best:type_name -> berth.v1.ScoredCandidate
+	50, // 31: berth.v1.PlanResponse.reserved:type_name -> berth.v1.Reservation
+	9,  // 32: berth.v1.PlanResponse.fits:type_name -> berth.v1.Fits
+	10, // 33: berth.v1.PlanResponse.unschedulable:type_name -> berth.v1.Unschedulable
+	11, // 34: berth.v1.PlanResponse.ineligible:type_name -> berth.v1.Ineligible
+	50, // 35: berth.v1.PlanResponse.already_reserved:type_name -> berth.v1.Reservation
+	12, // 36: berth.v1.PlanResponse.already_assigned:type_name -> berth.v1.AlreadyAssigned
+	13, // 37: berth.v1.PlanResponse.invalid:type_name -> berth.v1.Invalid
+	47, // 38: berth.v1.PlanResponse.verdict:type_name -> berth.v1.Verdict
+	8,  // 39: berth.v1.PlanBatchRequest.plans:type_name -> berth.v1.PlanRequest
+	38, // 40: berth.v1.Failure.metadata:type_name -> berth.v1.Failure.MetadataEntry
+	15, // 41: berth.v1.PlanBatchResult.response:type_name -> berth.v1.PlanResponse
+	17, // 42: berth.v1.PlanBatchResult.failure:type_name -> berth.v1.Failure
+	18, // 43: berth.v1.PlanBatchResponse.results:type_name -> berth.v1.PlanBatchResult
+	40, // 44: berth.v1.ReserveRequest.item:type_name -> berth.v1.Item
+	42, // 45: berth.v1.ReserveRequest.candidate:type_name -> berth.v1.CandidateRef
+	49, // 46: berth.v1.ReserveRequest.hold:type_name -> google.protobuf.Duration
+	44, // 47: berth.v1.ReserveResponse.snapshot:type_name -> berth.v1.Snapshot
+	50, // 48: berth.v1.ReserveResponse.reservation:type_name -> berth.v1.Reservation
+	49, // 49: berth.v1.RenewReservationRequest.hold:type_name -> google.protobuf.Duration
+	50, // 50: berth.v1.RenewReservationResponse.reservation:type_name -> berth.v1.Reservation
+	50, // 51: berth.v1.GetReservationResponse.reservation:type_name -> berth.v1.Reservation
+	27, // 52: berth.v1.RenewReservationsRequest.renewals:type_name -> berth.v1.Renewal
+	49, // 53: berth.v1.Renewal.hold:type_name -> google.protobuf.Duration
+	39, // 54: berth.v1.RenewReservationsResponse.failures:type_name -> berth.v1.RenewReservationsResponse.FailuresEntry
+	40, // 55: berth.v1.WaitForReservationRequest.item:type_name -> berth.v1.Item
+	52, // 56: berth.v1.WaitForReservationRequest.pod_group:type_name -> berth.v1.ObjectKey
+	52, // 57: berth.v1.WaitForReservationRequest.composite_pod_group:type_name -> berth.v1.ObjectKey
+	49, // 58: berth.v1.WaitForReservationRequest.wait:type_name -> google.protobuf.Duration
+	49, // 59: berth.v1.WaitForReservationRequest.hold:type_name -> google.protobuf.Duration
+	2,  // 60: berth.v1.WaitForReservationRequest.scope:type_name -> berth.v1.WaitScope
+	50, // 61: berth.v1.WaitForReservationResponse.reservations:type_name -> berth.v1.Reservation
+	40, // 62: berth.v1.TransferReservationRequest.item:type_name -> berth.v1.Item
+	49, // 63: berth.v1.TransferReservationRequest.hold:type_name -> google.protobuf.Duration
+	50, // 64: berth.v1.TransferReservationResponse.reservation:type_name -> berth.v1.Reservation
+	40, // 65: berth.v1.ReleaseRequest.item:type_name -> berth.v1.Item
+	40, // 66: berth.v1.BindTarget.item:type_name -> berth.v1.Item
+	42, // 67: berth.v1.BindTarget.candidate:type_name -> berth.v1.CandidateRef
+	35, // 68: berth.v1.BindRequest.target:type_name -> berth.v1.BindTarget
+	1,  // 69: berth.v1.BindResponse.outcome:type_name -> berth.v1.BindOutcome
+	42, // 70: berth.v1.BindResponse.candidate:type_name -> berth.v1.CandidateRef
+	17, // 71: berth.v1.RenewReservationsResponse.FailuresEntry.value:type_name -> berth.v1.Failure
+	3,  // 72: berth.v1.PlacementService.Filter:input_type -> berth.v1.FilterRequest
+	6,  // 73: berth.v1.PlacementService.Score:input_type -> berth.v1.ScoreRequest
+	8,  // 74: berth.v1.PlacementService.Plan:input_type -> berth.v1.PlanRequest
+	16, // 75: berth.v1.PlacementService.PlanBatch:input_type -> berth.v1.PlanBatchRequest
+	20, // 76: berth.v1.PlacementService.Reserve:input_type -> berth.v1.ReserveRequest
+	22, // 77: berth.v1.PlacementService.RenewReservation:input_type -> berth.v1.RenewReservationRequest
+	24, // 78: berth.v1.PlacementService.GetReservation:input_type -> berth.v1.GetReservationRequest
+	26, // 79: berth.v1.PlacementService.RenewReservations:input_type -> berth.v1.RenewReservationsRequest
+	29, // 80: berth.v1.PlacementService.WaitForReservation:input_type -> berth.v1.WaitForReservationRequest
+	31, // 81: berth.v1.PlacementService.TransferReservation:input_type -> berth.v1.TransferReservationRequest
+	33, // 82: berth.v1.PlacementService.Release:input_type -> berth.v1.ReleaseRequest
+	36, // 83: berth.v1.PlacementService.Bind:input_type -> berth.v1.BindRequest
+	5,  // 84: berth.v1.PlacementService.Filter:output_type -> berth.v1.FilterResponse
+	7,  // 85: berth.v1.PlacementService.Score:output_type -> berth.v1.ScoreResponse
+	15, // 86: berth.v1.PlacementService.Plan:output_type -> berth.v1.PlanResponse
+	19, // 87: berth.v1.PlacementService.PlanBatch:output_type -> berth.v1.PlanBatchResponse
+	21, // 88: berth.v1.PlacementService.Reserve:output_type -> berth.v1.ReserveResponse
+	23, // 89: berth.v1.PlacementService.RenewReservation:output_type -> berth.v1.RenewReservationResponse
+	25, // 90: berth.v1.PlacementService.GetReservation:output_type -> berth.v1.GetReservationResponse
+	28, // 91: berth.v1.PlacementService.RenewReservations:output_type -> berth.v1.RenewReservationsResponse
+	30, // 92: berth.v1.PlacementService.WaitForReservation:output_type -> berth.v1.WaitForReservationResponse
+	32, // 93: berth.v1.PlacementService.TransferReservation:output_type -> berth.v1.TransferReservationResponse
+	34, // 94: berth.v1.PlacementService.Release:output_type -> berth.v1.ReleaseResponse
+	37, // 95: berth.v1.PlacementService.Bind:output_type -> berth.v1.BindResponse
+	84, // [84:96] is the sub-list for method output_type
+	72, // [72:84] is the sub-list for method input_type
+	72, // [72:72] is the sub-list for extension type_name
+	72, // [72:72] is the sub-list for extension extendee
+	0,  // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_placement_service_proto_init() }
@@ -2998,7 +3078,7 @@ func file_berth_v1_placement_service_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_placement_service_proto_rawDesc), len(file_berth_v1_placement_service_proto_rawDesc)),
-			NumEnums:      2,
+			NumEnums:      3,
 			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,

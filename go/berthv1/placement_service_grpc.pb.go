@@ -59,12 +59,13 @@ type PlacementServiceClient interface {
 	// RenewReservations extends many reservations in one cheap call, and reports those that have ended.
 	RenewReservations(ctx context.Context, in *RenewReservationsRequest, opts ...grpc.CallOption) (*RenewReservationsResponse, error)
 	// WaitForReservation keeps an item or a tree of groups in the queue for as long as the call is open, and returns its
-	// reservations. Meanwhile it has its priority, may preempt, and may get a standing reservation.
+	// reservations. Meanwhile it has its priority, may preempt, and may get a standing reservation. If the call ends
+	// without reservations, the item keeps its turn for 10 s, but evicts nobody. Release or ReleaseGroup ends the turn.
 	WaitForReservation(ctx context.Context, in *WaitForReservationRequest, opts ...grpc.CallOption) (*WaitForReservationResponse, error)
 	// TransferReservation gives the place of a reservation to another item, atomically. If that item does not fit there,
 	// the call fails and the reservation stays.
 	TransferReservation(ctx context.Context, in *TransferReservationRequest, opts ...grpc.CallOption) (*TransferReservationResponse, error)
-	// Release frees the capacity of a held reservation.
+	// Release frees the capacity of a held reservation. With `item`, it also ends the caller's turn in the queue.
 	Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseResponse, error)
 	// Bind checks the reservation again, writes the assignment, and returns when the outcome is known. A repeated call
 	// waits for the same write. If an error has the metadata `kept`, the reservation stays: repeat the call.
@@ -225,12 +226,13 @@ type PlacementServiceServer interface {
 	// RenewReservations extends many reservations in one cheap call, and reports those that have ended.
 	RenewReservations(context.Context, *RenewReservationsRequest) (*RenewReservationsResponse, error)
 	// WaitForReservation keeps an item or a tree of groups in the queue for as long as the call is open, and returns its
-	// reservations. Meanwhile it has its priority, may preempt, and may get a standing reservation.
+	// reservations. Meanwhile it has its priority, may preempt, and may get a standing reservation. If the call ends
+	// without reservations, the item keeps its turn for 10 s, but evicts nobody. Release or ReleaseGroup ends the turn.
 	WaitForReservation(context.Context, *WaitForReservationRequest) (*WaitForReservationResponse, error)
 	// TransferReservation gives the place of a reservation to another item, atomically. If that item does not fit there,
 	// the call fails and the reservation stays.
 	TransferReservation(context.Context, *TransferReservationRequest) (*TransferReservationResponse, error)
-	// Release frees the capacity of a held reservation.
+	// Release frees the capacity of a held reservation. With `item`, it also ends the caller's turn in the queue.
 	Release(context.Context, *ReleaseRequest) (*ReleaseResponse, error)
 	// Bind checks the reservation again, writes the assignment, and returns when the outcome is known. A repeated call
 	// waits for the same write. If an error has the metadata `kept`, the reservation stays: repeat the call.

@@ -88,7 +88,7 @@ class GroupServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ReleaseGroup(self, request, context):
-        """ReleaseGroup releases the reservations held for a tree of groups.
+        """ReleaseGroup releases the reservations held for a tree of groups, and ends the caller's turn in the queue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -31,7 +31,7 @@ class GroupServiceStub:
     continue if the caller disconnects, and a repeated call waits for the same writes.
     """
     ReleaseGroup: _aio.UnaryUnaryMultiCallable[_group_service_pb2.ReleaseGroupRequest, _group_service_pb2.ReleaseGroupResponse]
-    """ReleaseGroup releases the reservations held for a tree of groups."""
+    """ReleaseGroup releases the reservations held for a tree of groups, and ends the caller's turn in the queue."""
 
 class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
     """Places gangs and trees of groups. PodGroups and CompositePodGroups of scheduling.k8s.io require `groups` in the
@@ -74,6 +74,6 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _group_service_pb2.ReleaseGroupRequest,
         context: _aio.ServicerContext[_group_service_pb2.ReleaseGroupRequest, _abc.Awaitable[_group_service_pb2.ReleaseGroupResponse]],
     ) -> _abc.Awaitable[_group_service_pb2.ReleaseGroupResponse]:
-        """ReleaseGroup releases the reservations held for a tree of groups."""
+        """ReleaseGroup releases the reservations held for a tree of groups, and ends the caller's turn in the queue."""
 
 def add_GroupServiceServicer_to_server(servicer: GroupServiceServicer, server: _aio.Server) -> None: ...

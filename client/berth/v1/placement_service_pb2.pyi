@@ -94,6 +94,28 @@ BIND_OUTCOME_ALREADY_BOUND: BindOutcome.ValueType  # 2
 """The item was on that candidate already."""
 Global___BindOutcome: _TypeAlias = BindOutcome  # noqa: Y015
 
+class _WaitScope:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _WaitScopeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_WaitScope.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    WAIT_SCOPE_UNSPECIFIED: _WaitScope.ValueType  # 0
+    WAIT_SCOPE_ITEM: _WaitScope.ValueType  # 1
+    """One item, for Bind. A member of a group is refused with MEMBER_OF_GROUP, as by Plan."""
+    WAIT_SCOPE_GROUP: _WaitScope.ValueType  # 2
+    """A tree of groups, for BindGroup. An item that is in no group is refused with INVALID_FIELD, as by ReserveGroup."""
+
+class WaitScope(_WaitScope, metaclass=_WaitScopeEnumTypeWrapper):
+    """What a caller is prepared to bind. A wait for anything else is refused before it evicts anybody."""
+
+WAIT_SCOPE_UNSPECIFIED: WaitScope.ValueType  # 0
+WAIT_SCOPE_ITEM: WaitScope.ValueType  # 1
+"""One item, for Bind. A member of a group is refused with MEMBER_OF_GROUP, as by Plan."""
+WAIT_SCOPE_GROUP: WaitScope.ValueType  # 2
+"""A tree of groups, for BindGroup. An item that is in no group is refused with INVALID_FIELD, as by ReserveGroup."""
+Global___WaitScope: _TypeAlias = WaitScope  # noqa: Y015
+
 @_typing.final
 class FilterRequest(_message.Message):
     """Names the item to run the filters for."""
@@ -990,8 +1012,11 @@ class WaitForReservationRequest(_message.Message):
     WAIT_FIELD_NUMBER: _builtins.int
     HOLD_FIELD_NUMBER: _builtins.int
     OWNER_TOKEN_FIELD_NUMBER: _builtins.int
+    SCOPE_FIELD_NUMBER: _builtins.int
     owner_token: _builtins.str
     """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
+    scope: Global___WaitScope.ValueType
+    """Whether `item` must be alone, or a member of a group. By default it may be either."""
     @_builtins.property
     def item(self) -> _resources_pb2.Item: ...
     @_builtins.property
@@ -1015,10 +1040,11 @@ class WaitForReservationRequest(_message.Message):
         wait: _duration_pb2.Duration | None = ...,
         hold: _duration_pb2.Duration | None = ...,
         owner_token: _builtins.str = ...,
+        scope: Global___WaitScope.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "hold", b"hold", "item", b"item", "pod_group", b"pod_group", "wait", b"wait", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "hold", b"hold", "item", b"item", "owner_token", b"owner_token", "pod_group", b"pod_group", "wait", b"wait", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "hold", b"hold", "item", b"item", "owner_token", b"owner_token", "pod_group", b"pod_group", "scope", b"scope", "wait", b"wait", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["item", "pod_group", "composite_pod_group"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
@@ -1125,19 +1151,27 @@ class ReleaseRequest(_message.Message):
 
     RESERVATION_ID_FIELD_NUMBER: _builtins.int
     OWNER_TOKEN_FIELD_NUMBER: _builtins.int
+    ITEM_FIELD_NUMBER: _builtins.int
     reservation_id: _builtins.str
     """The `id` of a reservation that Plan or Reserve returned."""
     owner_token: _builtins.str
     """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
+    @_builtins.property
+    def item(self) -> _resources_pb2.Item:
+        """In place of `reservation_id`: gives up all that the caller has for this item, which is its reservation, or its turn
+        in the queue. Use it after a call whose answer did not arrive. `run.uid` or `pod.uid` is required.
+        """
+
     def __init__(
         self,
         *,
         reservation_id: _builtins.str = ...,
         owner_token: _builtins.str = ...,
+        item: _resources_pb2.Item | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["item", b"item"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["owner_token", b"owner_token", "reservation_id", b"reservation_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["item", b"item", "owner_token", b"owner_token", "reservation_id", b"reservation_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

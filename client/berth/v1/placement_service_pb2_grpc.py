@@ -163,7 +163,8 @@ class PlacementServiceServicer(object):
 
     def WaitForReservation(self, request, context):
         """WaitForReservation keeps an item or a tree of groups in the queue for as long as the call is open, and returns its
-        reservations. Meanwhile it has its priority, may preempt, and may get a standing reservation.
+        reservations. Meanwhile it has its priority, may preempt, and may get a standing reservation. If the call ends
+        without reservations, the item keeps its turn for 10 s, but evicts nobody. Release or ReleaseGroup ends the turn.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -178,7 +179,7 @@ class PlacementServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Release(self, request, context):
-        """Release frees the capacity of a held reservation.
+        """Release frees the capacity of a held reservation. With `item`, it also ends the caller's turn in the queue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -40,14 +40,15 @@ class PlacementServiceStub:
     """RenewReservations extends many reservations in one cheap call, and reports those that have ended."""
     WaitForReservation: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.WaitForReservationRequest, _placement_service_pb2.WaitForReservationResponse]
     """WaitForReservation keeps an item or a tree of groups in the queue for as long as the call is open, and returns its
-    reservations. Meanwhile it has its priority, may preempt, and may get a standing reservation.
+    reservations. Meanwhile it has its priority, may preempt, and may get a standing reservation. If the call ends
+    without reservations, the item keeps its turn for 10 s, but evicts nobody. Release or ReleaseGroup ends the turn.
     """
     TransferReservation: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.TransferReservationRequest, _placement_service_pb2.TransferReservationResponse]
     """TransferReservation gives the place of a reservation to another item, atomically. If that item does not fit there,
     the call fails and the reservation stays.
     """
     Release: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.ReleaseRequest, _placement_service_pb2.ReleaseResponse]
-    """Release frees the capacity of a held reservation."""
+    """Release frees the capacity of a held reservation. With `item`, it also ends the caller's turn in the queue."""
     Bind: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.BindRequest, _placement_service_pb2.BindResponse]
     """Bind checks the reservation again, writes the assignment, and returns when the outcome is known. A repeated call
     waits for the same write. If an error has the metadata `kept`, the reservation stays: repeat the call.
@@ -133,7 +134,8 @@ class PlacementServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_placement_service_pb2.WaitForReservationRequest, _abc.Awaitable[_placement_service_pb2.WaitForReservationResponse]],
     ) -> _abc.Awaitable[_placement_service_pb2.WaitForReservationResponse]:
         """WaitForReservation keeps an item or a tree of groups in the queue for as long as the call is open, and returns its
-        reservations. Meanwhile it has its priority, may preempt, and may get a standing reservation.
+        reservations. Meanwhile it has its priority, may preempt, and may get a standing reservation. If the call ends
+        without reservations, the item keeps its turn for 10 s, but evicts nobody. Release or ReleaseGroup ends the turn.
         """
 
     @_abc_1.abstractmethod
@@ -152,7 +154,7 @@ class PlacementServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _placement_service_pb2.ReleaseRequest,
         context: _aio.ServicerContext[_placement_service_pb2.ReleaseRequest, _abc.Awaitable[_placement_service_pb2.ReleaseResponse]],
     ) -> _abc.Awaitable[_placement_service_pb2.ReleaseResponse]:
-        """Release frees the capacity of a held reservation."""
+        """Release frees the capacity of a held reservation. With `item`, it also ends the caller's turn in the queue."""
 
     @_abc_1.abstractmethod
     def Bind(
