@@ -1,6 +1,7 @@
 """Serves a validating admission webhook on loopback, and builds the configuration that makes an API server call it."""
 
 import base64
+import json
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
@@ -24,7 +25,7 @@ async def reviewing(
     """
 
     async def admit(call: web.Request) -> web.Response:
-        body = await call.json()
+        body = json.loads((await call.read()).decode(errors="replace"))  # a claim's parameters need not be UTF-8
         request = body.pop("request")
         return web.json_response(body | {"response": {"uid": request["uid"]} | await review(request)})
 

@@ -1,5 +1,6 @@
 """An API server client with which tests create, replace, delete and patch objects, as other components would."""
 
+import json
 import secrets
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -45,8 +46,11 @@ class Api:
         answer = await self.connection.request(method, path, body=data, content_type=content_type, fenced=False)
         if answer.code not in {200, 201, 202}:
             raise write_failure(answer.code, answer.body, answer.retry_after)
-        raw: JSON = msgspec.json.decode(answer.body)
-        return raw
+        try:
+            return msgspec.json.decode(answer.body)
+        except (UnicodeDecodeError, msgspec.DecodeError):
+            # A claim's opaque parameters come back as they were sent, also if they are not valid Unicode.
+            return json.loads(answer.body.decode(errors="surrogateescape"))
 
     async def create(self, raw: JSON) -> JSON:
         """POST an object; return it as stored."""

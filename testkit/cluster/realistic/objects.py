@@ -58,6 +58,9 @@ class Objects:
     async def create(self, raw: JSON) -> None:
         await self._api.send("POST", self._collection(raw), raw)
 
+    async def post(self, raw: JSON, subresource: str, body: JSON) -> JSON:
+        return await self._api.send("POST", self._path(raw) + subresource, body)
+
     async def get(self, raw: JSON) -> JSON:
         return await self._api.send("GET", self._path(raw))
 
