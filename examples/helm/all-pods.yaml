@@ -11,6 +11,7 @@ kinds:
   run: {mode: "off"}
 preemption:
   enabled: true
+  taintNodes: true  # keeps exempt Pods, such as placeholders in kube-system, out of the capacity that a preemption frees
 
 # No routed Pod is bound while Berth is down, so none may evict Berth or keep it from starting.
 priorityClassName: system-cluster-critical
