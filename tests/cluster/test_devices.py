@@ -1,12 +1,14 @@
 """Device allocation on a real API server: the recorded writes, opaque parameters, and the controller manager."""
 
 import json
+import re
 
 import pytest
 
 from berth_server.config.file import Config
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
+from berth_server.kube.client.connection import MERGE_PATCH
 from testkit.cluster.api import admin
 from testkit.cluster.berth import serving
 from testkit.cluster.controllers import DEVICES, controlling
@@ -42,6 +44,7 @@ CONFIG = Config(
     run_mode="off",
 )
 NAMESPACE = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "ns"}}
+UNPROTECT = b'{"metadata":{"finalizers":null}}'
 BETTER = {
     "dra-allocated-unstamped": {"pod": "n3"},
     "dra-group-first-decides": {"m0": "n2", "m1": "n3"},
@@ -155,6 +158,38 @@ async def test_opaque_parameters_keep_their_bytes(cluster, objects, parameters, 
     assert stored["metadata"]["finalizers"] == [FINALIZER]
     assert sorted(each["name"] for each in stored["status"]["reservedFor"]) == ["a", "b"]
     assert stored["status"]["allocation"]["devices"]["config"][0]["opaque"]["parameters"] == json.loads(parameters)
+
+
+async def test_claims_with_json_that_only_go_accepts(cluster, objects):
+    """Such claims are in the first list, and arrive by the watch. Each is allocated once, and keeps its parameters."""
+    deep = b"[" * 2000 + b"1" + b"]" * 2000
+    odd = {"byte": b'"\xff"', "surrogate": rb'"\ud800"', "deep": deep}
+    path = "/apis/resource.k8s.io/v1/namespaces/ns/resourceclaims"
+
+    async def create(connection, prefix):
+        for name, value in odd.items():
+            claim = device_claim(prefix + name)
+            claim["metadata"] = {"name": prefix + name}
+            claim["spec"]["devices"]["config"] = [{"opaque": {"driver": DRIVER, "parameters": {"x": "ODD"}}}]
+            body = json.dumps(claim).encode().replace(b'"ODD"', value)
+            assert (await connection.request("POST", path, body=body, fenced=False)).code == 201
+        await objects.load([pod_json(prefix + name, cpu="0", resourceClaims=uses(prefix + name)) for name in odd])
+
+    await objects.load([NAMESPACE, node_json(), device_class(), device_slice("n1", 6)])
+    async with admin(cluster) as api:
+        try:
+            await create(api.connection, "listed-")
+            async with serving(cluster.kubeconfig(), config=CONFIG):
+                await create(api.connection, "watched-")
+                await bound(objects, *(prefix + name for prefix in ("listed-", "watched-") for name in odd))
+            served = (await api.connection.request("GET", path)).body
+        finally:
+            # The fixture cleans up with a parser that rejects these claims.
+            for name in (prefix + name for prefix in ("listed-", "watched-") for name in odd):
+                await api.connection.request("DELETE", f"{path}/{name}", fenced=False)
+                await api.connection.request("PATCH", f"{path}/{name}", body=UNPROTECT, content_type=MERGE_PATCH)
+    assert sorted(re.findall(rb'"device":"d(.)"', served)) == [b"0", b"1", b"2", b"3", b"4", b"5"]
+    assert served.count(deep) == 4, "in the spec and in the allocation of two claims"
 
 
 @pytest.mark.slow

@@ -201,8 +201,8 @@ async def test_gone(shared_cluster: Cluster, code: int, body: JSON) -> None:
         assert restarts(berth, "gone") == 1
 
 
-async def test_a_run_nested_too_deeply(shared_cluster: Cluster) -> None:
-    """One tenant's undecodable Run blocks no other Run, whether it arrives in a watch or in the initial list."""
+async def test_a_deeply_nested_run(shared_cluster: Cluster) -> None:
+    """One tenant's Run is read at any depth and blocks no other Run, from a watch and from the initial list."""
     async with watching(shared_cluster) as (here, berth):
         raw = run_manifest(
             here.namespace, "deep", affinity={"runAffinity": {REQUIRED: [{**TERM, "labelSelector": {}}]}}
@@ -212,14 +212,14 @@ async def test_a_run_nested_too_deeply(shared_cluster: Cluster) -> None:
         answer = await here.api.connection.request("POST", path_of("Run", here.namespace), body=body)
         assert answer.code == 201
         view = berth.service.ingest.views["Run"]
-        await until(lambda: view.undecodable == 1, "the deep one is told of")
+        await until(lambda: (here.namespace, "deep") in view.held, "the deep one is seen")
         await here.create("c")
         await until(lambda: berth.scheduled == 3, "c is placed as a and b were")
         async with serving(shared_cluster.kubeconfig(), driven=False) as another:
-            assert another.service.ingest.views["Run"].undecodable == 1
+            assert another.service.ingest.views["Run"].undecodable == view.undecodable == 0
             assert len(another.service.state.items) == len(berth.service.state.items)
         await here.api.send("DELETE", path_of("Run", here.namespace, "deep"))
-        await until(lambda: not view.undecodable, "the deep one is gone")
+        await until(lambda: (here.namespace, "deep") not in view.held, "the deep one is gone")
 
 
 async def test_objects_that_cannot_be_decoded(shared_cluster: Cluster) -> None:

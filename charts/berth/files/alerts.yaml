@@ -102,7 +102,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Berth cannot decode some objects.
-          description: Berth ignores the current version of these objects. Its log names them; fix the objects or their CRD.
+          description: Berth does not give out what these objects may hold. Its log names them; fix the objects or their CRD.
       - alert: BerthPreemptsInVain
         expr: sum(increase(berth_preemptions_limited_total{limit="repeats",job="berth-metrics",namespace="berth"}[30m])) > 0
         labels: {severity: warning}

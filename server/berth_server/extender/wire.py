@@ -7,6 +7,7 @@ import msgspec
 from msgspec import Meta, Raw, Struct, field
 
 from berth_server.api.errors import invalid_field
+from berth_server.objects.repair import with_valid_text
 
 T = TypeVar("T")
 _Name = Annotated[str, Meta(min_length=1, max_length=253)]
@@ -111,7 +112,11 @@ class BindingArgs(Struct):
 def decode(data: bytes | Raw, into: type[T], where: str = "the request") -> T:
     """Decode JSON, and skip unknown fields. Raises PlacementError INVALID_FIELD."""
     try:
-        return msgspec.json.decode(data, type=into)
+        try:
+            return msgspec.json.decode(data, type=into)
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            # kube-scheduler passes on the managedFields of a Pod or a Node byte for byte.
+            return msgspec.json.decode(with_valid_text(bytes(data)), type=into)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise invalid_field(where, str(error)) from None
     except RecursionError:

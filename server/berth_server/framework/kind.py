@@ -9,6 +9,7 @@ plugin is an extension point, and code that serves only Pods imports `kinds.pod`
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import Enum
 from typing import Protocol
 
 import msgspec
@@ -22,6 +23,7 @@ from berth_server.framework.profile import Factory, Profile
 from berth_server.framework.simulation import KindSimulation
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
+from berth_server.objects.decode import Remains
 from berth_server.objects.followed import Followed
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
@@ -32,6 +34,13 @@ from berth_server.state.view import Rows, View
 
 Seen = Item | Candidate | Related | None
 """The translation of a Kubernetes object, or None if the kind ignores the object."""
+
+
+class Hides(Enum):
+    """What an object that cannot be decoded keeps Berth from knowing."""
+
+    OBJECTS = "objects"
+    """It may hold anything that its resource describes, so the resource counts as one that cannot be listed."""
 
 
 class Messages(Frozen):
@@ -95,6 +104,13 @@ class KindDecoding(Protocol):
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
         """Translate a watched object. `before` is the previous version of the item with the same UID, if any."""
         ...
+
+    def stand_in(self, remains: Remains, translated: Seen) -> Seen | Hides:
+        """Return what takes the place of an object that cannot be decoded, so that nothing that it holds is free.
+
+        `translated` is the translation of its readable fields. With None, the state keeps the last good version.
+        """
+        return translated if isinstance(translated, Item) and translated.holds_capacity else None
 
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
         """Whether an object that was read from the API server shows its item assigned to this candidate."""

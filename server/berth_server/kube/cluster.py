@@ -33,6 +33,7 @@ from berth_server.kube.write_timeout import SHORT_SECONDS, WriteTimeout
 from berth_server.objects import wire
 from berth_server.objects.clock import Clock
 from berth_server.objects.decode import DecodeError
+from berth_server.objects.repair import decode_served, unfolded
 from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.writes import CreateObject, DeleteObject, ExactPatch, ObjectWrite, PatchObject
 from berth_server.observability.logging import Log
@@ -127,7 +128,7 @@ class KubernetesStore(Store):
         if answer.code != _OK:
             raise read_failure(answer.code, answer.body, answer.retry_after)
         try:
-            return self._scheme.decoder.decode(ref.kind, answer.body)
+            return self._scheme.decoder.decode_served(ref.kind, answer.body)
         except DecodeError as error:
             raise UnavailableError(str(error)) from None
 
@@ -142,7 +143,7 @@ class KubernetesStore(Store):
         body = {"metadata": {"resourceVersion": str(version)}, "status": status}
         answer = await self._write("PATCH", ref, "status", body, content)
         try:
-            return self._scheme.decoder.decode(ref.kind, answer.body)
+            return self._scheme.decoder.decode_served(ref.kind, answer.body)
         except DecodeError as error:
             # The write succeeded, but the returned object cannot be decoded.
             raise OutcomeUnknownError(str(error)) from None
@@ -176,7 +177,7 @@ class KubernetesStore(Store):
                 return Identity(write.name, write.namespace, write.uid)
             case _:
                 raise TypeError(type(write).__name__)
-        return _written.decode(answer.body).metadata
+        return decode_served(_written, answer.body).metadata
 
     async def _edited(self, write: ExactPatch) -> bytes:
         """Return the stored object in protobuf, with the patch and its preconditions. Raises a KubeError."""
@@ -203,7 +204,7 @@ class KubernetesStore(Store):
             answer = await self._connection.request(
                 method,
                 f"{path}?timeout={timeout}s&fieldManager=berth{'&dryRun=All' if dry_run else ''}",
-                body=body if isinstance(body, bytes) else msgspec.json.encode(body),
+                body=body if isinstance(body, bytes) else unfolded(msgspec.json.encode(body)),
                 content_type=content_type,
                 seconds=timeout + CLIENT_MARGIN_SECONDS,
                 extra_seconds=timeout - SHORT_SECONDS,

@@ -4,7 +4,9 @@ Nothing that the state keeps of a decoded struct refers to its input buffer. Thi
 object. An invalid spec still decodes, and the adapter for Pods or Runs reports the error later.
 """
 
-from collections.abc import Iterable
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import Any, Final, Generic, Literal, TypeVar
 
 import msgspec
@@ -12,6 +14,7 @@ import msgspec
 from berth.manifests.metadata import no_texts
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.nesting import MAX_DEPTH, containers, is_too_deep, without
+from berth_server.objects.repair import REJECTED, repaired
 from berth_server.objects.resources import Identity, Resource, is_version
 
 ResourceT = TypeVar("ResourceT", bound=Resource)
@@ -28,6 +31,28 @@ class _AnyMetadata(msgspec.Struct):
 TOO_DEEP: Final = "it is nested too deeply to be read"
 _METADATA_LEVEL: Final = 2
 _identified: Final = msgspec.json.Decoder(_Identified)
+_PATH: Final = re.compile(r" - at `\$(?P<path>\.[^`]*)`$")
+"""The end of msgspec's messages, as in ``Expected `str`, got `int` - at `$.spec.containers[0].name` ``."""
+_PATH_STEP: Final = re.compile(r"\.(?P<field>\w+)|\[(?P<index>[0-9]+)\]")
+_MOST_LOST_FIELDS: Final = 64
+"""Each lost field costs one more decoding of the object."""
+
+
+class Remains(Frozen):
+    """What can be read of an object that has fields of the wrong type."""
+
+    resource: Resource
+    """The object without those fields."""
+    lost: tuple[str, ...]
+    """Their paths without the indexes of lists, such as `spec.containers.name`."""
+
+    def lacks(self, *paths: str) -> bool:
+        """Whether one of these fields is lost, alone or with a field that contains it."""
+        return any(_contains(lost, path) for lost in self.lost for path in paths)
+
+    def lacks_part_of(self, *paths: str) -> bool:
+        """Whether one of these fields is lost, or any field inside one."""
+        return self.lacks(*paths) or any(_contains(path, lost) for lost in self.lost for path in paths)
 
 
 class Undecodable(Frozen):
@@ -38,6 +63,8 @@ class Undecodable(Frozen):
 
     fault: str
     metadata: Identity | None = None
+    remains: Remains | None = None
+    """Set for an object from the API server, so that the capacity that it holds can still be counted."""
 
 
 class Change(msgspec.Struct, Generic[ResourceT]):
@@ -79,12 +106,43 @@ class Decoder:
         try:
             resource = decoder.decode(data)
             resource.detach()
-        except msgspec.DecodeError as error:
+        except REJECTED as error:
             raise DecodeError(_undecodable(kind, data, _unquoted(data) or str(error))) from None
         text = resource.metadata.resource_version
         if text and not is_version(text):
             raise DecodeError(_undecodable(kind, data, f"metadata.resourceVersion {text!r} is not a number"))
         return resource
+
+    def decode_served(self, kind: str, data: bytes | msgspec.Raw) -> Resource:
+        """Decode an object from the API server, which accepts JSON that `decode` rejects. Raises DecodeError."""
+        try:
+            return self.decode(kind, data)
+        except DecodeError:
+            readable = repaired(bytes(data))
+        try:
+            return self.decode(kind, readable)
+        except DecodeError as error:
+            remains = self._remains(kind, readable) if error.undecodable.metadata else None
+            raise DecodeError(replace(error.undecodable, remains=remains)) from None
+
+    def _remains(self, kind: str, data: bytes) -> Remains | None:
+        """Remove the field that the decoder rejects, until it accepts the rest."""
+        content = msgspec.json.decode(data)
+        lost: list[str] = []
+        while len(lost) < _MOST_LOST_FIELDS:
+            try:
+                resource = self._decoders[kind].decode(msgspec.json.encode(content))
+                resource.detach()
+            except msgspec.ValidationError as error:
+                steps = _steps_to_field(str(error))
+                if not steps:
+                    return None
+                # An object with a fault in each of its 500 entries loses whole sections, so that this ends soon.
+                is_patient = len(lost) < _MOST_LOST_FIELDS // 2
+                lost.append(_remove(content, steps if is_patient else steps[:2]))
+            else:
+                return Remains(resource, tuple(lost))
+        return None
 
     def decode_change(self, kind: str, line: bytes) -> Change[Resource] | None:
         """Decode a watch event and its object in one pass. Return None for other lines, or if `decode` would fail."""
@@ -96,19 +154,19 @@ class Decoder:
         try:
             change = self._changes[kind].decode(line)
             change.object.detach()
-        except msgspec.DecodeError:
+        except REJECTED:
             return None
         return change if is_version(change.object.metadata.resource_version) else None
 
     def decode_all(
         self, kind: str, every: Iterable[bytes | msgspec.Raw | Resource]
     ) -> tuple[list[Resource], list[Undecodable]]:
-        """Decode objects of one kind, in order, unless they are decoded. Return the objects and the failures."""
+        """Decode the objects of a list, in order, unless they are decoded. Return the objects and the failures."""
         resources: list[Resource] = []
         odd: list[Undecodable] = []
         for data in every:
             try:
-                resources.append(data if isinstance(data, Resource) else self.decode(kind, data))
+                resources.append(data if isinstance(data, Resource) else self.decode_served(kind, data))
             except DecodeError as error:
                 odd.append(error.undecodable)
         return resources, odd
@@ -119,11 +177,34 @@ def version_of(resource: Resource) -> int:
     return resource.metadata.version
 
 
+def _contains(outer: str, inner: str) -> bool:
+    return f"{inner}.".startswith(f"{outer}.")
+
+
+def _steps_to_field(message: str) -> list[str | int]:
+    """Return the keys and indexes that lead to the innermost field that an error message names."""
+    found = _PATH.search(message)
+    # msgspec writes `[...]` for the key of a map, so the path ends at the map.
+    path = found["path"].partition("[...]")[0] if found else ""
+    steps: list[str | int] = [step["field"] or int(step["index"]) for step in _PATH_STEP.finditer(path)]
+    while steps and isinstance(steps[-1], int):
+        steps.pop()
+    return steps
+
+
+def _remove(content: Any, steps: Sequence[str | int]) -> str:
+    """Remove a field from decoded JSON, and return its path without indexes."""
+    for step in steps[:-1]:
+        content = content[step]
+    del content[steps[-1]]
+    return ".".join(step for step in steps if isinstance(step, str))
+
+
 def _unquoted(data: bytes | msgspec.Raw) -> str:
     """Describe the first label or annotation that is not a string, whose key msgspec's error omits, or return ""."""
     try:
         metadata = msgspec.json.decode(data, type=_AnyMetadata).metadata
-    except msgspec.DecodeError:
+    except REJECTED:
         return ""
     return next(
         (f"metadata.{field} must be a string: write its value in quotes" for field, _ in no_texts(metadata)), ""
@@ -134,7 +215,7 @@ def _undecodable(kind: str, data: bytes | msgspec.Raw, fault: str) -> Undecodabl
     """Describe a decoding failure, and identify the object if its metadata is readable."""
     try:
         identity = _identity(data)
-    except msgspec.DecodeError:
+    except REJECTED:
         return Undecodable(f"{kind}: {fault}")
     path = "/".join(part for part in (identity.namespace, identity.name) if part)
     is_whole = identity.name and identity.uid and is_version(identity.resource_version)

@@ -15,8 +15,10 @@ MAX_DEPTH: Final = 500
 Span = tuple[int, int]
 """The start and end offsets of a JSON object or array, brackets included."""
 
-# Matches brackets and whole strings, so that brackets in strings are skipped. An unterminated string runs to the end.
-_TOKENS: Final = re.compile(rb'"(?:[^"\\]|\\.)*(?:"|\Z)|[\[\]{}]', re.DOTALL)
+STRING: Final = rb'"(?:[^"\\]|\\.)*(?:"|\Z)'
+"""The pattern of a JSON string. An unterminated string runs to the end."""
+# Matches brackets and whole strings, so that brackets in strings are skipped.
+_TOKENS: Final = re.compile(STRING + rb"|[\[\]{}]", re.DOTALL)
 _STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
 """Maps each bracket to its change of depth, as a signed byte."""
 _NO_TOKENS: Final = bytes(set(range(256)) - set(b'"[]{}'))

@@ -133,7 +133,7 @@ async def test_a_refused_bind_has_its_reason_in_the_body(served):
     [
         pytest.param("filter", b"", "truncated", id="empty"),
         pytest.param("filter", b"{nonsense", "malformed", id="not JSON"),
-        pytest.param("filter", b'{"Pod": {}, "NodeNames": ["\xff"]}', "the request", id="not UTF-8"),
+        pytest.param("filter", b'{"Pod": {}, "NodeNames": \xff}', "the request", id="not UTF-8"),
         pytest.param("filter", b'{"Pod":' + b"[" * 100_000, "too deeply", id="deep"),
         pytest.param("filter", [], "Expected `object`", id="an array"),
         pytest.param("filter", {"NodeNames": []}, "field `Pod`", id="no Pod"),
@@ -151,6 +151,12 @@ async def test_a_malformed_body_is_named(served, verb, body, want):
     status, answer = await served.post(verb, body)
     assert (status, want in answer["Error"]) == (400, True), answer
     assert (await served.post("filter", OFFER))[0] == 200
+
+
+async def test_managed_fields_may_have_any_text(served):
+    """kube-scheduler passes them on byte for byte."""
+    pod = POD | {"metadata": POD["metadata"] | {"managedFields": [{"fieldsV1": {"\ud800": {}}}]}}
+    assert await served.post("filter", json.dumps(OFFER | {"Pod": pod}).encode()) == await served.post("filter", OFFER)
 
 
 @pytest.mark.parametrize(

@@ -155,7 +155,7 @@ class Gaps:
             if listed.failure:
                 yield f"{listed.failure}, so {effect}"
             if listed.undecodable:
-                yield f"{listed.undecodable} of the {resource} cannot be decoded, so the answer leaves them out"
+                yield f"{listed.undecodable} of the {resource} cannot be decoded, so only what they hold is counted"
         for effect, resources in forbidden.items():
             yield f"you may not list {' or '.join(resources)}, so {effect}"
 

@@ -20,6 +20,7 @@ from berth_server.api.ports import Found, KubeError, Lookup, RefusedError
 from berth_server.inspection.reports.subjects import ReportSubject
 from berth_server.objects.followed import Api
 from berth_server.objects.frozen import Mutable
+from berth_server.objects.repair import decode_served
 from berth_server.objects.reports import CORE_EVENTS, KUEUE_VERSIONS, LIMITATIONS, Conditioned, Event, KueueWorkload
 from berth_server.objects.steps import ShortSteps
 
@@ -84,9 +85,10 @@ class Reading:
             async with self._guarded(api):
                 found = await self._lookup.find(api, namespace, selectors)
         page: _Page[T] = _Page(cut_from=None if found.is_complete else api)
+        decoder = msgspec.json.Decoder(struct)
         async for raw in self.pause.each(found.objects):
             try:
-                decoded = msgspec.json.decode(raw, type=struct)
+                decoded = decode_served(decoder, raw)
             except (ValueError, msgspec.DecodeError, RecursionError) as error:
                 self._notes.setdefault(api.name, f"Some {api.resource} of namespace {namespace} are invalid: {error}.")
                 continue

@@ -2,7 +2,7 @@
 
 from typing_extensions import override
 
-from berth_server.framework.kind import Kind, KindDecoding, Seen
+from berth_server.framework.kind import Hides, Kind, KindDecoding, Seen
 from berth_server.kinds.pod.advice import PodAdvice
 from berth_server.kinds.pod.devices.resources import device_resources
 from berth_server.kinds.pod.eligibility import Ownership, PodEligibility, with_ownership
@@ -17,10 +17,12 @@ from berth_server.kinds.pod.preemption import BUDGETS, PodDisruptionBudget, budg
 from berth_server.kinds.pod.related import related_of
 from berth_server.kinds.pod.simulation.admission import policies
 from berth_server.kinds.pod.simulation.changes import PodSimulation
+from berth_server.kinds.pod.stand_ins import stand_in_for
 from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.kinds.pod.writes import PodWrites
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.declarations import foreign_groups
+from berth_server.objects.decode import Remains
 from berth_server.objects.item import Item
 from berth_server.objects.resources import Resource
 
@@ -62,6 +64,10 @@ class _PodDecoding(KindDecoding):
         return (
             self.kept.added_to(candidate_of(resource), resource) if isinstance(resource, Node) else related_of(resource)
         )
+
+    @override
+    def stand_in(self, remains: Remains, translated: Seen) -> Seen | Hides:
+        return stand_in_for(remains, translated)
 
     @override
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:

@@ -8,6 +8,7 @@ import msgspec
 from berth_server.kube.client.api_errors import UnavailableError, read_failure
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.exchange import Response
+from berth_server.objects.repair import decode_served
 from berth_server.objects.timestamps import micros
 
 _SECONDS: Final = 5.0
@@ -31,6 +32,6 @@ def json_object(answer: Response) -> dict[str, Any]:
     if answer.code not in {200, 201}:
         raise read_failure(answer.code, answer.body, answer.retry_after)
     try:
-        return msgspec.json.decode(answer.body, type=dict[str, Any])
+        return decode_served(msgspec.json.Decoder(dict[str, Any]), answer.body)
     except (msgspec.DecodeError, RecursionError) as error:
         raise UnavailableError(f"the response is not from an API server: {error}") from None

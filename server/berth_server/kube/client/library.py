@@ -40,6 +40,6 @@ class LibraryClient(ApiClient):
             seconds=_SECONDS,
             fenced=False,
         )
-        json_object(answer)  # the library would turn a proxy's page into an empty model
+        content = json_object(answer)  # the library would turn a proxy's page into an empty model
         head: Any = SimpleNamespace(status=answer.code, reason="", headers={})
-        return RESTResponse(head, answer.body)
+        return RESTResponse(head, msgspec.json.encode(content))  # repaired, because the library accepts only UTF-8

@@ -17,6 +17,7 @@ from berth_server.kube.client.exchange import Response
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.objects.followed import Api
+from berth_server.objects.repair import decode_served
 
 LEASES: Final = Api("Lease", "coordination.k8s.io", plural="leases")
 ADDRESS_ANNOTATION: Final = "berth.dev/leader-address"
@@ -45,6 +46,7 @@ class _Lease(msgspec.Struct):
 
 
 _leases: Final = msgspec.json.Decoder(_Lease)
+_any_json: Final = msgspec.json.Decoder()
 
 
 class LeaseClient:
@@ -88,7 +90,7 @@ class LeaseClient:
     async def _update(self, changes: dict[str, Any], seconds: float) -> Response:
         """Send the changes by PUT or PATCH, whichever was last allowed. If it is forbidden, try the other method."""
         # The PUT body includes the UID, so if the Lease was deleted, the PUT conflicts instead of recreating it.
-        bodies = {"PUT": merge_patch(msgspec.json.decode(self._seen), changes), "PATCH": changes}
+        bodies = {"PUT": merge_patch(decode_served(_any_json, self._seen), changes), "PATCH": changes}
         first, second = self._methods
         answer = await self._send(first, self._path, bodies[first], seconds)
         if answer.code != _FORBIDDEN:
@@ -118,7 +120,7 @@ class LeaseClient:
 
 def _record(answer: Response) -> LeaseRecord:
     try:
-        lease = _leases.decode(answer.body)
+        lease = decode_served(_leases, answer.body)
     except (msgspec.DecodeError, RecursionError) as error:
         raise UnavailableError(f"not a Lease: {error}") from None
     spec = lease.spec or _Spec()

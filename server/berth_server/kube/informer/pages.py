@@ -10,6 +10,7 @@ from berth_server.kube.client.api_errors import UnavailableError, read_failure
 from berth_server.kube.client.exchange import Response
 from berth_server.objects.decode import TOO_DEEP
 from berth_server.objects.nesting import containers, without
+from berth_server.objects.repair import REJECTED, with_valid_text
 from berth_server.objects.resources import is_version
 
 MAX_EMPTY_PAGES: Final = 3
@@ -83,7 +84,7 @@ def page_of(answer: Response) -> ListPage:
         raise read_failure(answer.code, answer.body, answer.retry_after)
     try:
         page = _decoded(answer.body)
-    except (msgspec.DecodeError, RecursionError) as error:
+    except REJECTED as error:
         raise UnavailableError(f"not a list: {error}") from None
     version = page.metadata.resource_version
     if not is_version(version):
@@ -92,6 +93,14 @@ def page_of(answer: Response) -> ListPage:
 
 
 def _decoded(body: bytes) -> ListPage:
+    try:
+        return _split(body)
+    except msgspec.DecodeError:
+        # msgspec rejects half a surrogate pair even in an item that it only skips.
+        return _split(with_valid_text(body))
+
+
+def _split(body: bytes) -> ListPage:
     try:
         return _pages.decode(body)
     except RecursionError:

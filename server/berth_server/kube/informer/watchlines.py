@@ -14,6 +14,7 @@ from berth_server.api.ports import EventType, GoneError, WatchEvent
 from berth_server.kube.client.api_errors import UnavailableError, status_of
 from berth_server.objects.decode import TOO_DEEP, DecodeError, Decoder, version_of
 from berth_server.objects.nesting import MAX_DEPTH, containers, is_too_deep, without
+from berth_server.objects.repair import with_valid_text
 from berth_server.objects.resources import is_version
 
 MAX_LINE_BYTES: Final = 32 * 2**20
@@ -78,7 +79,7 @@ def event_of(kind: str, line: bytes, decoder: Decoder) -> WatchEvent:
     if (change := decoder.decode_change(kind, line)) is not None:
         return WatchEvent(_TYPES[change.type], kind, version_of(change.object), change.object)
     try:
-        read = _line_of(line)
+        read = _line_of(with_valid_text(line))
     except msgspec.DecodeError as error:
         raise UnavailableError(f"not a watch event: {error}") from None
     if read.type == "ERROR":
@@ -90,7 +91,7 @@ def event_of(kind: str, line: bytes, decoder: Decoder) -> WatchEvent:
     if read.type == "BOOKMARK":
         return WatchEvent(EventType.BOOKMARK, kind, bare_version(read.object))
     try:
-        resource = decoder.decode(kind, read.object)
+        resource = decoder.decode_served(kind, read.object)
     except DecodeError as error:
         odd = error.undecodable
         version = bare_version(read.object) if odd.metadata is None else odd.metadata.version

@@ -104,7 +104,7 @@ class Watch(AsyncIterator[WatchEvent]):
     def _event(self, change: StoredChange) -> WatchEvent:
         kind = self._kind
         try:
-            return WatchEvent(change.type, kind, change.version, self._decoder.decode(kind, change.json))
+            return WatchEvent(change.type, kind, change.version, self._decoder.decode_served(kind, change.json))
         except DecodeError as error:
             return WatchEvent(change.type, kind, change.version, undecodable=error.undecodable)
 

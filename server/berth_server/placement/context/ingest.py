@@ -2,7 +2,7 @@
 
 The view of a kind is the set of its objects that has been applied so far, with the resourceVersion reached. A list
 replaces all objects of a kind, and a watch event changes one object. An update that is older than the stored object is
-ignored. If an object cannot be decoded, its last good version is kept for as long as its UID exists.
+ignored. If an object cannot be decoded, a stand-in keeps what it holds, or else its last good version stays.
 
 Subscribers receive each changed item in its old and new form, together with the state's events. One task watches each
 kind, and applies events synchronously.
@@ -18,13 +18,13 @@ from msgspec import Struct
 from typing_extensions import override
 
 from berth_server.api.ports import EventType, GoneError, KubeError, Listing, Store, WatchEvent
-from berth_server.framework.kind import Kind
+from berth_server.framework.kind import Hides, Kind, Seen
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import GroupResource, group_of
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import Clock, ScheduleWakeup, sleep
-from berth_server.objects.decode import Undecodable
-from berth_server.objects.followed import Role
+from berth_server.objects.decode import Remains, Undecodable
+from berth_server.objects.followed import Absence, Role
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
@@ -393,8 +393,9 @@ class Ingest(Timed):
 
     def _mark_absence(self, resource: str) -> None:
         view = self.views[resource]
+        absent = Absence.UNAVAILABLE if view.hiding_keys else view.absent
         for kind, _ in self._kinds.followers(resource):
-            mark_absence(self.state, kind.name, resource, view.absent, view.older)
+            mark_absence(self.state, kind.name, resource, absent, view.older)
         self.declared.absence_changed(resource)
         self.flush_events()
 
@@ -442,12 +443,40 @@ class Ingest(Timed):
             self._drop(kind, key)
         view.held[key] = (metadata.uid, newest)
         if not isinstance(resource, Undecodable):
-            view.undecodable_keys.discard(key)
             self._put(resource, key, is_new=uid != metadata.uid)
-        elif key not in view.undecodable_keys:
+            self._forget_fault(kind, key)
+            return
+        outcome = self._put_stand_in(resource.remains, key) if resource.remains else ""
+        if key not in view.undecodable_keys:
             # Warn once, not on every heartbeat.
             view.undecodable_keys.add(key)
-            self._warn(kind, fault, "keeping its last good version" if uid == metadata.uid else "ignoring it")
+            otherwise = "keeping its last good version" if uid == metadata.uid else "ignoring it"
+            self._warn(kind, fault, outcome or otherwise)
+
+    def _put_stand_in(self, remains: Remains, key: Named) -> str:
+        """Keep what an undecodable object holds from being given out. Return the outcome for the log, if it has one."""
+        resource = remains.resource
+        for kind, role in self._kinds.followers(resource.kind):
+            stand_in = kind.decoding.stand_in(remains, self._translated(kind, role, resource))
+            if stand_in is Hides.OBJECTS:
+                self._set_hiding(resource.kind, key, is_hiding=True)
+                return "what depends on its kind waits until it is fixed or deleted"
+            if self._show(stand_in, resource.kind):
+                self._set_hiding(resource.kind, key, is_hiding=False)
+                return "counting what it may hold"
+        return ""
+
+    def _forget_fault(self, kind: str, key: Named) -> None:
+        """Call this after the state has the object's change, because waiting items may be woken."""
+        if key in self.views[kind].undecodable_keys:
+            self.views[kind].undecodable_keys.remove(key)
+            self._set_hiding(kind, key, is_hiding=False)
+
+    def _set_hiding(self, kind: str, key: Named, *, is_hiding: bool) -> None:
+        hiding_keys = self.views[kind].hiding_keys
+        if is_hiding != (key in hiding_keys):
+            hiding_keys ^= {key}
+            self._mark_absence(kind)
 
     def _put(self, resource: Resource, key: Named, *, is_new: bool) -> None:
         if isinstance(resource, GroupResource):
@@ -456,26 +485,29 @@ class Ingest(Timed):
             self.state.put_group(group_of(resource))
             self._publish(None, None, resource.metadata.uid)
         for kind, role in self._kinds.followers(resource.kind):
-            if not self._show(kind, role, resource) and not is_new:
+            if not self._show(self._translated(kind, role, resource), resource.kind) and not is_new:
                 self._hide(kind, role, resource.kind, key, resource.metadata.uid)
         self.declared.object_changed(resource.kind, key)
 
-    def _show(self, kind: Kind, role: Role, resource: Resource) -> bool:
-        """Put an object into the state. Return False if it does not matter to this kind."""
-        monotonic = self._clock.monotonic()
+    def _translated(self, kind: Kind, role: Role, resource: Resource) -> Seen:
         before = self.state.items.get(resource.metadata.uid) if role is Role.ITEM else None
-        match kind.decoding.translate(resource, monotonic=monotonic, before=before):
+        return kind.decoding.translate(resource, monotonic=self._clock.monotonic(), before=before)
+
+    def _show(self, seen: Seen, resource: str) -> bool:
+        """Put the translation of an object into the state. Return False if there is none."""
+        match seen:
             case None:
                 return False
             case Item() as observed:
+                before = self.state.items.get(observed.uid)
                 self.state.put_item(self.declared.in_its_run(observed))
                 item = self.state.items[observed.uid]
-                is_first_list = resource.kind in self._listing and not self.views[resource.kind].listed
+                is_first_list = resource in self._listing and not self.views[resource].listed
                 if not (is_first_list and before is None and _is_quiet(item)):
                     self._publish(before, item)
                     self.declared.member_changed(before, item)
             case Candidate() as candidate:
-                self.state.put_candidate(candidate, monotonic=monotonic, wall=self._clock.wall())
+                self.state.put_candidate(candidate, monotonic=self._clock.monotonic(), wall=self._clock.wall())
                 self._publish(None, None)
             case Related() as related:
                 self._related.put(related)
@@ -506,13 +538,13 @@ class Ingest(Timed):
 
     def _drop(self, resource: str, key: Named) -> None:
         uid, _ = self.views[resource].held.pop(key)
-        self.views[resource].undecodable_keys.discard(key)
         if self._kinds.followed[resource].role is Role.GROUP:
             self.state.remove_group(uid)
             self._publish(None, None, uid)
         for kind, role in self._kinds.followers(resource):
             self._hide(kind, role, resource, key, uid)
         self.declared.object_changed(resource, key)
+        self._forget_fault(resource, key)
 
     def _publish(
         self,

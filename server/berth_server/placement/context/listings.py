@@ -31,7 +31,9 @@ class KindView(Mutable):
     held: dict[Named, tuple[str, int]] = msgspec.field(default_factory=dict)
     """The UID and newest observed version of each existing object."""
     undecodable_keys: set[Named] = msgspec.field(default_factory=set)
-    """Objects whose newest version cannot be decoded. The state has their last good version, if any."""
+    """Objects whose newest version cannot be decoded. The state has a stand-in, their last good version, or nothing."""
+    hiding_keys: set[Named] = msgspec.field(default_factory=set)
+    """Those of them that may hold anything, such as a claim whose allocation is unreadable."""
     nameless: int = 0
     """The number of objects with unreadable metadata, counted from the start of the last list."""
     older: OlderApi | None = None

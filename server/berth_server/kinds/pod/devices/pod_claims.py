@@ -82,11 +82,11 @@ def _named(index: DeviceIndex, item: Item, name: str) -> Claim | DeviceRefusal:
     claim = index.claims.get((item.namespace, name))
     if claim is None:
         return DeviceRefusal(DeviceReason.NOT_FOUND, f'resourceclaim "{name}" not found')
-    return (
-        DeviceRefusal(DeviceReason.DELETING, f'resourceclaim "{name}" is being deleted')
-        if claim.stored.deleting
-        else claim
-    )
+    if claim.stored.unreadable:
+        return DeviceRefusal(DeviceReason.NOT_FOUND, f'resourceclaim "{name}" cannot be decoded: see the log of Berth')
+    if claim.stored.deleting:
+        return DeviceRefusal(DeviceReason.DELETING, f'resourceclaim "{name}" is being deleted')
+    return claim
 
 
 def _from_template(

@@ -11,6 +11,9 @@ from msgspec.structs import replace
 from berth_server.kinds.pod.devices import v1beta1
 from berth_server.kinds.pod.devices.inventory import Counters, PoolId
 from berth_server.kinds.pod.devices.objects import (
+    AllocatedDevice,
+    AllocatedDevices,
+    Allocation,
     ClassSpec,
     DeviceClaim,
     DeviceClaimStatus,
@@ -118,6 +121,8 @@ class StoredClaim(Fields, frozen=True):
     """Whether a scheduler created the claim for the extended resources of its owner."""
     entry: str = ""
     """The entry of its owner's `spec.resourceClaims` for which the claim was created from a template."""
+    unreadable: bool = False
+    """Whether this stands in for a claim that cannot be decoded. It holds its devices, and no Pod may use it."""
 
 
 class StoredCounters(Fields, frozen=True):
@@ -160,6 +165,21 @@ def device_related_of(resource: Resource) -> Related | None:
             return None
     value = DeviceObject(to_json(stored), to_json(config) if config else "")
     return Related(NODES, resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
+
+
+def unreadable_claim(claim: ResourceClaim, *, knows_shares: bool) -> Related:
+    """Translate only the allocated devices of a claim. Unless it `knows_shares`, it holds each device whole.
+
+    The result has no owner and no consumer, so neither a preemption nor the end of a Pod seems to free the devices.
+    """
+    allocation = claim.status.allocation if claim.status else None
+    results = allocation.results if allocation else []
+    if not knows_shares:
+        results = [AllocatedDevice(result.request, *result.device_id) for result in results]
+    status = DeviceClaimStatus(Allocation(AllocatedDevices(results)) if allocation else None)
+    value = DeviceObject(to_json(StoredClaim(DeviceClaim(), status, unreadable=True)))
+    metadata = claim.metadata
+    return Related(NODES, claim.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
 
 
 def slice_of(related: Related) -> SliceSpec:

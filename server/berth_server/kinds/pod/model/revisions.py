@@ -60,7 +60,11 @@ def revision_of(template: Any, *, is_stored: bool = False) -> str:
     # Applying a manifest keeps what the controller and `kubectl rollout restart` have added. It may also restart.
     ignored = (_HASH, RESTARTED) if is_stored else (_HASH,)
     marks = [_marks(metadata, field, ignored) for field in ("labels", "annotations")]
-    return sha256(msgspec.json.encode([marks, _plain(spec)], order="sorted")).hexdigest()[:32]
+    try:
+        plain = _plain(spec)
+    except RecursionError:  # the API server stores the managedFields of a volumeClaimTemplate at any depth
+        return ""
+    return sha256(msgspec.json.encode([marks, plain], order="sorted")).hexdigest()[:32]
 
 
 def _marks(metadata: Any, field: str, ignored: tuple[str, ...]) -> Any:
