@@ -6,13 +6,16 @@
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import grpc
 import grpc.aio
 from google.protobuf.message import DecodeError
 from google.rpc import error_details_pb2 as details_pb
 from google.rpc import status_pb2
+
+if TYPE_CHECKING:
+    from berth.v1.placement_service_pb2 import Failure
 
 DETAILS_KEY: Final = "grpc-status-details-bin"
 _PASSING_CODES: Final = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
@@ -86,6 +89,12 @@ class BerthError(Exception):
     def from_status(cls, code: int, message: str, details: bytes) -> "BerthError":
         """Convert a failure reported inside a batch or stream. `details` is a serialized google.rpc.Status."""
         return cls._with_details(_CODES.get(code, grpc.StatusCode.UNKNOWN), message, details)
+
+    @classmethod
+    def from_failure(cls, failure: "Failure") -> "BerthError":
+        """Convert the failure of one plan, renewal or member to the error that a call of its own would raise."""
+        code = _CODES.get(failure.code, grpc.StatusCode.UNKNOWN)
+        return cls(code, failure.message, reason=failure.reason, metadata=failure.metadata)
 
     @classmethod
     def _with_details(cls, code: grpc.StatusCode, message: str, raw: Any) -> "BerthError":

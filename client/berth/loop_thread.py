@@ -2,10 +2,16 @@
 
 import asyncio
 from collections.abc import Coroutine
-from threading import Thread
+from concurrent.futures import Future
+from contextlib import suppress
+from threading import RLock, Thread
 from typing import Any, TypeVar
 
 R = TypeVar("R")
+
+
+class NotOpenError(RuntimeError):
+    """Work was given to a loop that is closed, or was never opened."""
 
 
 class LoopThread:
@@ -15,10 +21,16 @@ class LoopThread:
         self._loop = asyncio.new_event_loop()
         self._thread = Thread(target=self._loop.run_forever, name=name, daemon=True)
         self._thread.start()
+        self._is_open = True
+        self._gate = RLock()
+        """Keeps work from arriving after `close` has looked for the last tasks. Its thread would wait forever."""
 
     def run(self, work: Coroutine[Any, Any, R]) -> R:
-        """Wait for the result of `work`. If the wait is interrupted, as by Ctrl-C, the work is cancelled."""
-        waiting = asyncio.run_coroutine_threadsafe(work, self._loop)
+        """Wait for the result of `work`. If the wait is interrupted, as by Ctrl-C, the work is cancelled.
+
+        Raises NotOpenError after `close`.
+        """
+        waiting = self._submit(work)
         try:
             return waiting.result()
         except BaseException:
@@ -27,11 +39,22 @@ class LoopThread:
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         """Start `work` without waiting for it. The loop's own thread may call this too."""
-        asyncio.run_coroutine_threadsafe(work, self._loop)
+        with suppress(NotOpenError):
+            self._submit(work)
+
+    def _submit(self, work: Coroutine[Any, Any, R]) -> Future[R]:
+        with self._gate:
+            if self._is_open:
+                return asyncio.run_coroutine_threadsafe(work, self._loop)
+        work.close()
+        raise NotOpenError("the client is not open: use it inside `with`")
 
     def close(self) -> None:
         """Stop the loop after its remaining tasks finish, so that waiting threads get their results."""
-        self.run(_drain())
+        with self._gate:
+            draining = self._submit(_drain())
+            self._is_open = False
+        draining.result()
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()

@@ -113,14 +113,10 @@ def outcome(answer: placement_pb.PlanResponse) -> Outcome:
 
 def batch_results(batch: placement_pb.PlanBatchResponse) -> list[placement_pb.PlanResponse | BerthError]:
     """Return, for each plan of a batch, its response or the error that a single call would have raised."""
-    return [_error(result.failure) if result.HasField("failure") else result.response for result in batch.results]
-
-
-def _error(failure: placement_pb.Failure) -> BerthError:
-    error = BerthError.from_status(failure.code, failure.message, b"")
-    error.reason = failure.reason
-    error.metadata = dict(failure.metadata)
-    return error
+    return [
+        BerthError.from_failure(result.failure) if result.HasField("failure") else result.response
+        for result in batch.results
+    ]
 
 
 def _aside(result: placement_pb.Fits | placement_pb.Unschedulable) -> pb.Reservation | None:

@@ -9,6 +9,7 @@ It runs the async client on an event loop in a background thread.
 
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator, Sequence
+from contextlib import suppress
 from functools import wraps
 from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
@@ -21,8 +22,9 @@ from berth.client.holding import Held, HeldGroup, HeldItem
 from berth.client.placement import CandidateLike
 from berth.client.transport import DEFAULT_DEADLINE, check_process
 from berth.durations import DurationLike
+from berth.errors import client_closed
 from berth.items import GroupLike, ItemLike
-from berth.loop_thread import LoopThread
+from berth.loop_thread import LoopThread, NotOpenError
 from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import history_pb2 as history_pb
 from berth.v1 import placement_service_pb2 as placement_pb
@@ -31,6 +33,7 @@ from berth.v1 import resources_pb2 as pb
 
 P = ParamSpec("P")
 R = TypeVar("R")
+T = TypeVar("T")
 
 
 def _waiting(
@@ -79,7 +82,10 @@ class SyncClient:
         self.close()
 
     def close(self) -> None:
-        """Close the connection; calls in progress in other threads end with BerthError. Closing twice does nothing."""
+        """Release the open holds, and close the connection.
+
+        Holds and calls in progress in other threads end with BerthError. Closing twice does nothing.
+        """
         loop = self._loop
         self._loop = None
         if loop is None or self._pid != os.getpid():
@@ -91,10 +97,11 @@ class SyncClient:
         self, question: Callable[Concatenate[Client, P], Coroutine[Any, Any, R]], *args: P.args, **kwargs: P.kwargs
     ) -> R:
         """Run `question(async_client, *args, **kwargs)` and return its result, as in `client.ask(ready, "train-7")`."""
-        if self._loop is None:
-            raise RuntimeError("the client is not open: use it inside `with`")
+        loop = self._loop
+        if loop is None:
+            raise NotOpenError("the client is not open: use it inside `with`")
         check_process(self._pid)
-        return self._loop.run(question(self._client, *args, **kwargs))
+        return loop.run(question(self._client, *args, **kwargs))
 
     def each(
         self, rows: Callable[Concatenate[Client, P], AsyncIterator[R]], *args: P.args, **kwargs: P.kwargs
@@ -145,7 +152,7 @@ class SyncClient:
         wait: DurationLike | None = None,
     ) -> "SyncHeld[placement_pb.BindResponse]":
         """Like `Client.hold`, for a `with` block. A loss cannot cancel that, so `check` and `bind` raise it."""
-        return SyncHeld(self, HeldItem(self._client, hold, owner_token, profile, item, candidate, _wait=wait))
+        return SyncHeld(self, HeldItem(self._client, hold, owner_token, profile, item, candidate, wait))
 
     def hold_group(
         self,
@@ -157,7 +164,7 @@ class SyncClient:
         wait: DurationLike | None = None,
     ) -> "SyncHeld[group_pb.BindGroupResponse]":
         """Like `hold`, for the whole tree of a group or member."""
-        return SyncHeld(self, HeldGroup(self._client, hold, owner_token, profile, group, _wait=wait))
+        return SyncHeld(self, HeldGroup(self._client, hold, owner_token, profile, group, wait))
 
     filter = _waiting(Client.filter)
     score = _waiting(Client.score)
@@ -198,11 +205,22 @@ class SyncHeld(Generic[R]):
         self._held = held
 
     def __enter__(self) -> Self:
-        self._client.ask(lambda _: self._held.acquire())
+        try:
+            self._client.ask(lambda _: self._held.acquire())
+        except BaseException:
+            self.__exit__()  # Ctrl-C can arrive just after the reservation, which would then be renewed for ever
+            raise
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._client.ask(lambda _: self._held.release())
+        with suppress(NotOpenError):  # closing the client has released the reservation
+            self._client.ask(lambda _: self._held.release())
+
+    def _run(self, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        try:
+            return self._client.ask(lambda _: call())
+        except NotOpenError:
+            raise self._held.lost or client_closed() from None
 
     @property
     def reservations(self) -> Sequence[pb.Reservation]:
@@ -220,14 +238,14 @@ class SyncHeld(Generic[R]):
         return self._held.candidate
 
     def check(self) -> None:
-        """Raise BerthError if a renewal has found the reservation lost. It makes no call, so use it in long loops."""
+        """Raise BerthError if the reservation is known to be lost. It makes no call, so use it in long loops."""
         if self._held.lost is not None:
             raise self._held.lost
 
     def transfer(self, item: ItemLike) -> None:
         """Give the place to another item, which `bind` then assigns."""
-        self._client.ask(lambda _: self._held.transfer(item))
+        self._run(lambda: self._held.transfer(item))
 
     def bind(self) -> R:
         """Assign the item, or every member."""
-        return self._client.ask(lambda _: self._held.bind())
+        return self._run(self._held.bind)

@@ -1412,7 +1412,9 @@ type ReleaseGroupRequest struct {
 	//	*ReleaseGroupRequest_Member
 	What isReleaseGroupRequest_What `protobuf_oneof:"what"`
 	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
-	OwnerToken    string `protobuf:"bytes,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
+	OwnerToken string `protobuf:"bytes,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
+	// Never release the hold of another owner, even if the caller has the right to delete reservations.
+	OnlyOwn       bool `protobuf:"varint,5,opt,name=only_own,json=onlyOwn,proto3" json:"only_own,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1486,6 +1488,13 @@ func (x *ReleaseGroupRequest) GetOwnerToken() string {
 		return x.OwnerToken
 	}
 	return ""
+}
+
+func (x *ReleaseGroupRequest) GetOnlyOwn() bool {
+	if x != nil {
+		return x.OnlyOwn
+	}
+	return false
 }
 
 type isReleaseGroupRequest_What interface {
@@ -1658,13 +1667,14 @@ const file_berth_v1_group_service_proto_rawDesc = "" +
 	"\x04item\x18\x02 \x01(\v2\x13.berth.v1.ObjectKeyR\x04item\x12.\n" +
 	"\x05bound\x18\x03 \x01(\v2\x16.berth.v1.BindResponseH\x00R\x05bound\x12-\n" +
 	"\afailure\x18\x04 \x01(\v2\x11.berth.v1.FailureH\x00R\afailureB\b\n" +
-	"\x06result\"\xe3\x01\n" +
+	"\x06result\"\xfe\x01\n" +
 	"\x13ReleaseGroupRequest\x122\n" +
 	"\tpod_group\x18\x01 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\bpodGroup\x12E\n" +
 	"\x13composite_pod_group\x18\x02 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\x11compositePodGroup\x12(\n" +
 	"\x06member\x18\x03 \x01(\v2\x0e.berth.v1.ItemH\x00R\x06member\x12\x1f\n" +
 	"\vowner_token\x18\x04 \x01(\tR\n" +
-	"ownerTokenB\x06\n" +
+	"ownerToken\x12\x19\n" +
+	"\bonly_own\x18\x05 \x01(\bR\aonlyOwnB\x06\n" +
 	"\x04what\"2\n" +
 	"\x14ReleaseGroupResponse\x12\x1a\n" +
 	"\breleased\x18\x01 \x01(\x05R\breleased*\x9e\x02\n" +

@@ -66,7 +66,7 @@ class GroupCalls(Transport):
         request.read.profile = profile
         if hold is not None:
             set_duration(request, "hold", hold)
-        return await self._call(lambda to: to.groups.ReserveGroup, request)
+        return await self._write(lambda to: to.groups.ReserveGroup, request)
 
     async def bind_group(
         self, group: GroupLike, *, attempt_id: str = "", owner_token: str = ""
@@ -79,12 +79,14 @@ class GroupCalls(Transport):
         request = group_pb.BindGroupRequest(**named_group(group), attempt_id=attempt_id, owner_token=owner_token)
         until = time.monotonic() + self._deadline
         tries = count(1)
-        answer = await self._call(lambda to: to.groups.BindGroup, request)
+        answer = await self._write(lambda to: to.groups.BindGroup, request)
         members = {member.item.uid: member for member in answer.members}
-        while any(map(is_kept, members.values())) and await pause_before_retry(until, next(tries)):
+        while any(map(is_kept, members.values())) and await pause_before_retry(until, next(tries), self._closed):
             try:
                 answer = await self._call_until(lambda to: to.groups.BindGroup, request, until)
             except BerthError as error:
+                if self._is_worth_repeating(error):
+                    continue
                 if isinstance(error, AbortedError | NotFoundError):  # the hold has ended
                     _fail_kept(members.values(), _failure_of(error))
                 break  # the caller must still learn which members are bound
@@ -94,10 +96,13 @@ class GroupCalls(Transport):
                 break
         return latest_of(members.values())
 
-    async def release_group(self, group: GroupLike, *, owner_token: str = "") -> int:
-        """Release the reservations held for a tree, and return how many there were."""
-        request = group_pb.ReleaseGroupRequest(**named_group(group), owner_token=owner_token)
-        return (await self._call(lambda to: to.groups.ReleaseGroup, request)).released
+    async def release_group(self, group: GroupLike, *, owner_token: str = "", only_own: bool = False) -> int:
+        """Release the reservations held for a tree, and return how many there were.
+
+        With the right to delete reservations, this also releases those of another owner, unless `only_own` is set.
+        """
+        request = group_pb.ReleaseGroupRequest(**named_group(group), owner_token=owner_token, only_own=only_own)
+        return (await self._write(lambda to: to.groups.ReleaseGroup, request)).released
 
 
 def is_kept(member: group_pb.MemberBinding) -> bool:

@@ -2,15 +2,14 @@
 
 import time
 from collections.abc import Sequence
-from itertools import count
 from typing import Any, Final
 
 import grpc
 
 from berth.client.groups import named_group
-from berth.client.transport import KEPT, Connection, Transport, pause_before_retry, read_options, set_duration
+from berth.client.transport import Connection, Transport, read_options, set_duration
 from berth.durations import DurationLike, to_seconds
-from berth.errors import BerthError, DeadlineExceededError, NotFoundError, UnavailableError
+from berth.errors import BerthError, NotFoundError
 from berth.items import ItemLike, to_group, to_item
 from berth.outcomes import AlreadyReserved, Reserved, outcome
 from berth.v1 import group_service_pb2 as group_pb
@@ -19,6 +18,8 @@ from berth.v1 import resources_pb2 as pb
 
 _SHORTEST_WAIT_SECONDS: Final = 0.1
 """The time for one attempt. The server would read 0 as its default."""
+_LONGEST_WAIT_SECONDS: Final = 365 * 86_400.0
+"""What `math.inf` becomes, because a request and a deadline need a number."""
 CandidateLike = str | pb.CandidateRef | pb.ScoredCandidate | placement_pb.FilterRow
 ReservationLike = (
     str
@@ -99,7 +100,8 @@ class PlacementCalls(Transport):
         )
         if hold is not None:
             set_duration(request, "hold", hold)
-        return await self._call(lambda to: to.placement.Plan, request)
+        send = self._call if dry_run else self._write
+        return await send(lambda to: to.placement.Plan, request)
 
     async def plan_batch(
         self, plans: Sequence[placement_pb.PlanRequest], *, independent: bool = False
@@ -109,7 +111,8 @@ class PlacementCalls(Transport):
         A dry run sees the placements of earlier dry runs in the batch, unless `independent` is set.
         """
         request = placement_pb.PlanBatchRequest(plans=plans, independent=independent)
-        return await self._call(lambda to: to.placement.PlanBatch, request)
+        send = self._call if all(plan.dry_run for plan in request.plans) else self._write
+        return await send(lambda to: to.placement.PlanBatch, request)
 
     async def reserve(
         self,
@@ -132,7 +135,7 @@ class PlacementCalls(Transport):
         )
         if hold is not None:
             set_duration(request, "hold", hold)
-        return await self._call(lambda to: to.placement.Reserve, request)
+        return await self._write(lambda to: to.placement.Reserve, request)
 
     async def renew_reservation(
         self, reservation: ReservationLike, *, hold: DurationLike | None = None, owner_token: str = ""
@@ -146,21 +149,21 @@ class PlacementCalls(Transport):
         )
         if hold is not None:
             set_duration(request, "hold", hold)
-        return (await self._call(lambda to: to.placement.RenewReservation, request)).reservation
+        return (await self._write(lambda to: to.placement.RenewReservation, request)).reservation
 
     async def get_reservation(self, reservation: ReservationLike, *, owner_token: str = "") -> pb.Reservation:
         """Like `renew_reservation`, but do not extend the reservation."""
         request = placement_pb.GetReservationRequest(
             reservation_id=_reservation_of(reservation).id, owner_token=owner_token
         )
-        return (await self._call(lambda to: to.placement.GetReservation, request)).reservation
+        return (await self._write(lambda to: to.placement.GetReservation, request)).reservation
 
     async def renew_reservations(
         self, renewals: Sequence[placement_pb.Renewal]
     ) -> placement_pb.RenewReservationsResponse:
         """Extend up to 1000 reservations in one call. `failures` has those that have ended, by ID."""
         request = placement_pb.RenewReservationsRequest(renewals=renewals)
-        return await self._call(lambda to: to.placement.RenewReservations, request)
+        return await self._write(lambda to: to.placement.RenewReservations, request)
 
     async def wait_for_reservation(
         self,
@@ -169,25 +172,26 @@ class PlacementCalls(Transport):
         wait: DurationLike = 30,
         hold: DurationLike | None = None,
         owner_token: str = "",
+        scope: "placement_pb.WaitScope.ValueType" = placement_pb.WAIT_SCOPE_UNSPECIFIED,
     ) -> placement_pb.WaitForReservationResponse:
         """Wait in the queue for up to `wait` seconds, until an item or a whole tree is reserved for you.
 
         `what` is an item, a member or the result of `berth.pod_group`, with its uid. If the time is up, `reservations`
-        is empty and `message` says why.
+        is empty and `message` says why. `scope` can restrict the call to a single item, or to a group.
         """
         group = what if isinstance(what, group_pb.PlanGroupRequest) else to_group(to_item(what))
         named = {"item" if field == "member" else field: key for field, key in named_group(group).items()}
-        request = placement_pb.WaitForReservationRequest(**named, owner_token=owner_token)
+        request = placement_pb.WaitForReservationRequest(**named, owner_token=owner_token, scope=scope)
         if hold is not None:
             set_duration(request, "hold", hold)
-        seconds = to_seconds(wait, "wait")
+        seconds = min(to_seconds(wait, "wait"), _LONGEST_WAIT_SECONDS)
         until = time.monotonic() + seconds
 
         def for_the_time_left(to: Connection) -> Any:
             set_duration(request, "wait", max(until - time.monotonic(), _SHORTEST_WAIT_SECONDS))
             return to.placement.WaitForReservation
 
-        return await self._call(for_the_time_left, request, wait=seconds)
+        return await self._write(for_the_time_left, request, wait=seconds)
 
     async def transfer_reservation(
         self, reservation: ReservationLike, item: ItemLike, *, hold: DurationLike | None = None, owner_token: str = ""
@@ -201,14 +205,19 @@ class PlacementCalls(Transport):
         )
         if hold is not None:
             set_duration(request, "hold", hold)
-        return (await self._call(lambda to: to.placement.TransferReservation, request)).reservation
+        return (await self._write(lambda to: to.placement.TransferReservation, request)).reservation
 
-    async def release(self, reservation_id: ReservationLike, *, owner_token: str = "") -> bool:
-        """Release a held reservation. Return False if it did not exist."""
-        request = placement_pb.ReleaseRequest(
-            reservation_id=_reservation_of(reservation_id).id, owner_token=owner_token
-        )
-        return (await self._call(lambda to: to.placement.Release, request)).released
+    async def release(self, reservation_id: ReservationLike | pb.Item, *, owner_token: str = "") -> bool:
+        """Release a held reservation. Return False if it did not exist.
+
+        Given an item with its uid, as from `berth.pod`, end your turn in line and your reservation for that item.
+        """
+        request = placement_pb.ReleaseRequest(owner_token=owner_token)
+        if isinstance(reservation_id, pb.Item):
+            request.item.CopyFrom(reservation_id)
+        else:
+            request.reservation_id = _reservation_of(reservation_id).id
+        return (await self._write(lambda to: to.placement.Release, request)).released
 
     async def bind(
         self,
@@ -242,14 +251,7 @@ class PlacementCalls(Transport):
         )
 
     async def _bind(self, request: placement_pb.BindRequest) -> placement_pb.BindResponse:
-        until = time.monotonic() + self._deadline
-        tries = count(1)
-        while True:
-            try:
-                return await self._call_until(lambda to: to.placement.Bind, request, until)
-            except BerthError as error:
-                if KEPT not in error.metadata or not await pause_before_retry(until, next(tries), error.retry_after):
-                    raise
+        return await self._write(lambda to: to.placement.Bind, request)
 
     async def _is_bound(self, reservation: pb.Reservation, cause: str) -> bool:
         """Whether the item of a reservation that has ended is known to be on its candidate. Reserves nothing."""
@@ -258,10 +260,10 @@ class PlacementCalls(Transport):
         if cause == "Bound":
             return True
         try:
-            answer = await self.plan(item_of(reservation), dry_run=True)
-        except (UnavailableError, DeadlineExceededError):
-            raise  # a repeated call can still tell
-        except BerthError:
+            answer = await self._repeat(lambda: self.plan(item_of(reservation), dry_run=True))
+        except BerthError as error:
+            if error.passing:
+                raise  # a repeated call can still tell
             return False  # the item is gone, or the caller may not read it
         assigned = answer.already_assigned.candidate
         reserved = reservation.candidate
@@ -278,7 +280,7 @@ class PlacementCalls(Transport):
             return candidate.candidate
         if not isinstance(candidate, str):
             return candidate
-        scores = await self.score(item, candidates=[candidate])
+        scores = await self._repeat(lambda: self.score(item, candidates=[candidate]))
         for row in scores.rows:
             return row.candidate
         if scores.missing_right:

@@ -66,31 +66,54 @@ class Renewer:
             self._task = None
 
     async def _run(self) -> None:
-        while self._terms:
-            self._period = min(term.period for term in self._terms)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(self._period):
-                    await self._hurry.wait()
-            self._hurry.clear()
-            terms = list(self._terms)
-            for start in range(0, len(terms), _MOST_IN_A_CALL):
-                await self._renew(terms[start : start + _MOST_IN_A_CALL])
+        """Start a round of renewals in each period.
+
+        A round waits for the one before it, so that a slow server gets no more calls. But it waits at most a third of
+        the shortest term: a call that was lost lasts until its deadline, and the reservations would expire meanwhile.
+        """
+        latest: asyncio.Task[None] | None = None
+        began = 0.0
+        async with asyncio.TaskGroup() as rounds:
+            while self._terms:
+                await self._pause()
+                if latest is None or latest.done() or self._is_overdue(began):
+                    began = time.monotonic()
+                    latest = rounds.create_task(self._renew_all())
+
+    async def _pause(self) -> None:
+        self._period = min(term.period for term in self._terms)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._period):
+                await self._hurry.wait()
+        self._hurry.clear()
+
+    def _is_overdue(self, began: float) -> bool:
+        """Whether the next period would be too late to replace the round that began at this time."""
+        shortest = min(term.seconds for term in self._terms)
+        return time.monotonic() + self._period > began + shortest / 3
+
+    async def _renew_all(self) -> None:
+        terms = list(self._terms)
+        for start in range(0, len(terms), _MOST_IN_A_CALL):
+            await self._renew(terms[start : start + _MOST_IN_A_CALL])
 
     async def _renew(self, terms: Sequence[Term]) -> None:
         ids = {term: term.reservation_id() for term in terms}
         try:
-            failed = set((await self._client.renew_reservations(_renewals(ids))).failures)
+            failures = (await self._client.renew_reservations(_renewals(ids))).failures
         except BerthError as error:
-            if error.code is not grpc.StatusCode.UNIMPLEMENTED:
-                for term in terms:
-                    term.error = error
-                return
-            failed = set(ids.values())
+            for term in terms:
+                term.error = error
+                if error.code is grpc.StatusCode.UNIMPLEMENTED:
+                    term.in_doubt.set()
+            return
         for term, reservation_id in ids.items():
-            if reservation_id in failed:
-                term.in_doubt.set()
-            else:
+            if reservation_id not in failures:
                 term.renewed()
+                continue
+            term.error = BerthError.from_failure(failures[reservation_id])
+            if not term.error.passing:  # otherwise the next round repeats the renewal
+                term.in_doubt.set()
 
 
 def _renewals(ids: dict[Term, str]) -> list[placement_pb.Renewal]:

@@ -1,10 +1,16 @@
-"""Sends the client's requests: manages the channel, applies the deadline, and finds the leader, also in a failover."""
+"""Sends the client's requests: manages the channel, applies the deadline, and finds the leader, also in a failover.
+
+A read is repeated only through a failover, because its caller may want to know that the server is busy or behind. A
+call that reserves, waits, renews, transfers, binds or releases is repeated after every passing error.
+"""
 
 import asyncio
+import math
 import os
 import time
-from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from itertools import count
 from types import TracebackType
 from typing import Any, Final, Self, TypeVar
 
@@ -32,6 +38,7 @@ _RETRY_PAUSE_SECONDS: Final = 0.25
 _LONGEST_PAUSE_SECONDS: Final = 2.0
 _ATTEMPT_SECONDS: Final = 1.0
 """The time that gRPC's own retries need. With less left, a timeout would hide the cause of the failure."""
+_LOOK_SECONDS: Final = 0.02
 NANO: Final = 10**9
 Request = TypeVar("Request")
 Response = TypeVar("Response")
@@ -41,7 +48,7 @@ class Transport:
     """The connection behind `berth.Client`."""
 
     waits_for_leader = True
-    """Whether a call is repeated through a failover. The CLI turns this off, to report an outage at once."""
+    """Whether a call is repeated after a passing error. The CLI turns this off, to report an outage at once."""
 
     def __init__(
         self,
@@ -70,10 +77,12 @@ class Transport:
         self._pid = os.getpid()
         self._has_reached_server = False
         self._leader_name = ""
+        self._closed = asyncio.Event()
 
     async def __aenter__(self) -> Self:
         self._connection = self._connect(self.target)
         self._pid = os.getpid()
+        self._closed = asyncio.Event()  # the client may have been closed, or opened on another event loop
         return self
 
     async def __aexit__(
@@ -87,6 +96,7 @@ class Transport:
         self._connection = None
         leader = self._leader
         self._leader = None
+        self._closed.set()
         if connection is not None:
             await connection.channel.close()
         if leader is not None:
@@ -112,6 +122,54 @@ class Transport:
     async def _call_until(self, method: "_Method[Request, Response]", request: Request, until: float) -> Response:
         """Make one of several calls that share the monotonic deadline `until`."""
         return await self._call(method, request, until - time.monotonic() - self._deadline)
+
+    async def _write(self, method: "_Method[Request, Response]", request: Request, wait: float = 0.0) -> Response:
+        """Like `_call`, for a call that changes a reservation. It is repeated after every passing error."""
+        until = time.monotonic() + self._deadline + wait
+        return await self._repeat(lambda: self._call_until(method, request, until), until)
+
+    async def _repeat(self, call: Callable[[], Awaitable[Response]], until: float | None = None) -> Response:
+        """Repeat `call` while it fails with a passing error, until the monotonic time `until` or for one deadline."""
+        if until is None:
+            until = time.monotonic() + self._deadline
+        tries = count(1)
+        while True:
+            try:
+                with self._noticing_connection():
+                    return await call()
+            except BerthError as error:
+                if not self._is_worth_repeating(error):
+                    raise
+                if not await pause_before_retry(until, next(tries), self._closed, error.retry_after):
+                    if self._closed.is_set():
+                        raise client_closed() from None
+                    raise
+
+    def _is_worth_repeating(self, error: BerthError) -> bool:
+        if not self.waits_for_leader:
+            return KEPT in error.metadata
+        # If no server has ever been reached, the address or the credentials are more likely wrong.
+        return error.passing and self._has_reached_server
+
+    @contextmanager
+    def _noticing_connection(self) -> Iterator[None]:
+        """Count a connection as having reached the server, because a first wait can last long without any answer."""
+        if self._has_reached_server:
+            yield
+            return
+        channel = self._opened().channel
+
+        # gRPC's own wait for a state cannot be cancelled, and logs an error if it outlasts the event loop.
+        async def look() -> None:
+            while self._connection is not None and not self._has_reached_server:
+                self._has_reached_server = channel.get_state() is grpc.ChannelConnectivity.READY
+                await asyncio.sleep(_LOOK_SECONDS)
+
+        looking = asyncio.create_task(look(), name="notice the connection to the server")
+        try:
+            yield
+        finally:
+            looking.cancel()
 
     async def _stream(self, method: "_Stream[Request, Response]", request: Request) -> AsyncGenerator[Response, None]:
         """Yield the messages of a stream, which has no deadline. Closing or dropping the generator cancels the call.
@@ -217,13 +275,19 @@ _Method = Callable[[Connection], "grpc.aio.UnaryUnaryMultiCallable[Request, Resp
 _Stream = Callable[[Connection], "grpc.aio.UnaryStreamMultiCallable[Request, Response]"]
 
 
-async def pause_before_retry(until: float, tries: int, retry_after: float | None = None) -> bool:
-    """Back off, and return True. Return False at once if the monotonic deadline `until` leaves no time for a retry."""
-    seconds = max(retry_after or 0.0, min(_RETRY_PAUSE_SECONDS * tries, _LONGEST_PAUSE_SECONDS))
-    if time.monotonic() + seconds + _ATTEMPT_SECONDS > until:
+async def pause_before_retry(until: float, tries: int, closed: asyncio.Event, retry_after: float | None = None) -> bool:
+    """Back off, and return True.
+
+    Return False at once if the monotonic deadline `until` leaves no time for a retry, or when the client is `closed`.
+    """
+    left = until - time.monotonic() - _ATTEMPT_SECONDS
+    if left < max(retry_after or 0.0, _RETRY_PAUSE_SECONDS):
         return False
-    await asyncio.sleep(seconds)
-    return True
+    backoff = min(_RETRY_PAUSE_SECONDS * tries, _LONGEST_PAUSE_SECONDS, left)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(max(retry_after or 0.0, backoff)):
+            await closed.wait()
+    return not closed.is_set()
 
 
 def check_process(pid: int) -> None:
@@ -251,4 +315,7 @@ def read_options(profile: str, max_view_age: DurationLike | None, *, any_replica
 
 def set_duration(request: Message, field: str, value: DurationLike) -> None:
     """Set a Duration field from the argument of the same name."""
-    getattr(request, field).FromNanoseconds(round(to_seconds(value, field) * NANO))
+    seconds = to_seconds(value, field)
+    if not math.isfinite(seconds):
+        raise ValueError(f"{field} must be a finite number of seconds, not {value!r}")
+    getattr(request, field).FromNanoseconds(round(seconds * NANO))

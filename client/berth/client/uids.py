@@ -11,6 +11,7 @@ from typing import Final
 
 from berth.client.groups import GroupCalls, named_group
 from berth.client.placement import PlacementCalls
+from berth.client.transport import Transport
 from berth.errors import AbortedError, NotFoundError
 from berth.items import GroupLike, ItemLike, to_group, to_item
 from berth.v1 import group_service_pb2 as group_pb
@@ -24,7 +25,7 @@ async def item_with_uid(client: PlacementCalls, item: ItemLike) -> pb.Item:
     """Return a reference to the item that has this name now, unless it has a UID or is a manifest."""
     named = pb.Item()
     named.CopyFrom(to_item(item))
-    await _complete(_key_of(named), lambda: client.plan(named, dry_run=True))
+    await _complete(client, _key_of(named), lambda: client.plan(named, dry_run=True))
     return named
 
 
@@ -33,7 +34,7 @@ async def group_with_uid(client: GroupCalls, group: GroupLike) -> group_pb.PlanG
     named = to_group(group)
     for field in named_group(named):
         key = _key_of(named.member) if field == "member" else getattr(named, field)
-        await _complete(key, lambda: client.plan_group(named))
+        await _complete(client, key, lambda: client.plan_group(named))
     return named
 
 
@@ -41,14 +42,14 @@ def _key_of(item: pb.Item) -> pb.ObjectKey:
     return item.pod if item.HasField("pod") else item.run
 
 
-async def _complete(key: pb.ObjectKey, dry_run: Callable[[], Awaitable[object]]) -> None:
+async def _complete(client: Transport, key: pb.ObjectKey, dry_run: Callable[[], Awaitable[object]]) -> None:
     if key.uid or not key.name:
         return
     key.uid = "unknown"
     until = time.monotonic() + _WATCH_LAG_SECONDS
     while True:
         try:
-            await dry_run()
+            await client._repeat(dry_run)  # noqa: SLF001 - this read is a part of a call that reserves
         except AbortedError as error:
             key.uid = error.metadata["uid"]
         except NotFoundError:

@@ -668,8 +668,11 @@ class ReleaseGroupRequest(_message.Message):
     COMPOSITE_POD_GROUP_FIELD_NUMBER: _builtins.int
     MEMBER_FIELD_NUMBER: _builtins.int
     OWNER_TOKEN_FIELD_NUMBER: _builtins.int
+    ONLY_OWN_FIELD_NUMBER: _builtins.int
     owner_token: _builtins.str
     """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
+    only_own: _builtins.bool
+    """Never release the hold of another owner, even if the caller has the right to delete reservations."""
     @_builtins.property
     def pod_group(self) -> _resources_pb2.ObjectKey: ...
     @_builtins.property
@@ -683,10 +686,11 @@ class ReleaseGroupRequest(_message.Message):
         composite_pod_group: _resources_pb2.ObjectKey | None = ...,
         member: _resources_pb2.Item | None = ...,
         owner_token: _builtins.str = ...,
+        only_own: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "member", b"member", "pod_group", b"pod_group", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "member", b"member", "owner_token", b"owner_token", "pod_group", b"pod_group", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "member", b"member", "only_own", b"only_own", "owner_token", b"owner_token", "pod_group", b"pod_group", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["pod_group", "composite_pod_group", "member"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015

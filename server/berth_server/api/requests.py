@@ -177,12 +177,16 @@ class BindGroupRequest(Frozen):
 
 
 class ReleaseGroupRequest(Frozen):
-    """Asks to release a tree's reservations. With `of_others`, they may belong to any owner."""
+    """Asks to release a tree's reservations. With `of_others`, they may belong to any owner.
+
+    Authorization sets `of_others` for a caller that has the right, unless the caller has asked for `only_own`.
+    """
 
     what: GroupRef | ExistingItem
     owner: str
     of_others: bool = False
     read: ReadOptions = _DEFAULT_READ
+    only_own: bool = False
 
 
 class ReserveRequest(Frozen):

@@ -111,6 +111,8 @@ class AuthorizingService(Service):
     async def release_group(self, request: requests.ReleaseGroupRequest) -> int:
         """Even the owner needs a right: a group's name can be guessed, unlike a reservation ID."""
         await self._check(rights.RESERVE, request.what.namespace)
+        if request.only_own:
+            return await self._service.release_group(request)
         of_others = await self._authorizer.allows(rights.DELETE.within(request.what.namespace))
         return await self._service.release_group(replace(request, of_others=of_others))
 

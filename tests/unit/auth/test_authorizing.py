@@ -323,11 +323,12 @@ async def test_domains_are_told_to_those_who_may_list_candidates() -> None:
 
 
 async def test_the_group_of_another_owner_is_released_with_the_right_to_delete() -> None:
-    """Without that permission, the service releases only the caller's own reservations."""
+    """Without that permission, the service releases only the caller's own reservations. So it does with `only_own`."""
+    cases = (((RESERVE,), False, False), ((RESERVE, DELETE), False, True), ((RESERVE, DELETE), True, False))
     async with guarded() as server:
-        for rights, want in (((RESERVE,), False), ((RESERVE, DELETE), True)):
+        for rights, only_own, want in cases:
             server.may(*rights)
-            await server.call("ReleaseGroup", {"member": ITEM})
+            await server.call("ReleaseGroup", {"member": ITEM, "onlyOwn": only_own})
             question = server.rig.service.asked[-1]
             assert isinstance(question, ReleaseGroupRequest)
             assert question.of_others is want

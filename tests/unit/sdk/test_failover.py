@@ -1,4 +1,4 @@
-"""A call outlasts a failover, and nothing else."""
+"""Every call outlasts a failover. A call that reserves outlasts every passing error, and no other."""
 
 import asyncio
 
@@ -59,10 +59,42 @@ async def test_only_a_server_that_has_answered_is_waited_for(tmp_path, kind):
             await call
 
 
-@pytest.mark.parametrize("reason", [Reason.VIEW_TOO_OLD, Reason.RESERVATION_CONFLICT])
-async def test_other_errors_are_answers(reason):
-    async with serving() as rig:
+async def test_a_first_call_that_has_reached_the_server_outlasts_its_crash(tmp_path):
+    address = socket_in(tmp_path)
+    async with berth.Client(str(address), **PATIENT) as client:
+        async with serving(address) as rig:
+            rig.service.gate = asyncio.Event()
+            call = asyncio.create_task(client.plan(RUN))
+            await rig.service.entered.wait()
+            await asyncio.sleep(2 * transport._LOOK_SECONDS)
+            await rig.server.stop(0)
+        async with serving(address):
+            await call
+
+
+@pytest.mark.parametrize(
+    ("reason", "dry_run", "want_passing"),
+    [
+        pytest.param(Reason.VIEW_TOO_OLD, True, True, id="a passing error of a read"),
+        pytest.param(Reason.RESERVATION_CONFLICT, False, False, id="a final error"),
+        pytest.param(Reason.TOO_MANY_HELD, False, False, id="a final error with a retry delay"),
+    ],
+)
+async def test_other_errors_are_answers(reason, dry_run, want_passing):
+    async with serving() as rig, berth.Client(str(rig.server.addresses[0]), **PATIENT) as client:
         rig.service.failure = PlacementError(reason, "no.")
-        with pytest.raises(berth.BerthError):
-            await plan(berth.Client, str(rig.server.addresses[0]))
-        assert len(rig.service.asked) == 1
+        with pytest.raises(berth.BerthError) as raised:
+            await client.plan(RUN, dry_run=dry_run)
+        assert (len(rig.service.asked), raised.value.passing) == (1, want_passing)
+
+
+async def test_closing_ends_the_pause_before_a_repeat():
+    async with serving() as rig:
+        async with berth.Client(str(rig.server.addresses[0]), **PATIENT) as client:
+            rig.service.failure = PlacementError(Reason.OVER_LIMIT, "wait.", retry_after=200)
+            call = asyncio.create_task(client.plan(RUN))
+            await rig.counted("Plan", "RESOURCE_EXHAUSTED")
+            await asyncio.sleep(0.02)
+        with pytest.raises(berth.BerthError, match="closed") as raised:
+            await call
+        assert not raised.value.passing

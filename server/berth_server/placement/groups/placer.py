@@ -104,7 +104,7 @@ class GroupPlacer:
                         break
                     size = wait.size
                 else:
-                    result = _kept_changing(top, size)
+                    result = _kept_changing(top, size, is_from_driver=bool(request.attempt_id))
                 if request.attempt_id and isinstance(top, Group):
                     self._report(top.uid, *_why_not_evaluated(result.outcome))
                 return self._attempts.record(request.attempt_id, result).unwrap()
@@ -369,8 +369,11 @@ def _size(ready: ReadyTree) -> int:
     return sum(len(leaf.pending) for leaf in leaves(ready.tree))
 
 
-def _kept_changing(root: Group | IncompleteTree, size: int) -> _Result:
+def _kept_changing(root: Group | IncompleteTree, size: int, *, is_from_driver: bool) -> _Result:
+    """A caller repeats its call after this error. A driver calls Done, and the queue hands the tree out again."""
     title = root.title if isinstance(root, Group) else "the group"
     message = f"{title} was evaluated {TRIES} times, and each time the cluster changed before it could be reserved."
-    error = PlacementError(Reason.RESERVATION_CONFLICT, f"{message} Try again.", retry_after=1.0, passing=True)
+    error = PlacementError(
+        Reason.RESERVATION_CONFLICT, f"{message} Try again.", retry_after=1.0, passing=not is_from_driver
+    )
     return CycleResult(Wait(WaitReason.ERROR, message, size=size), error)

@@ -66,6 +66,7 @@ def release_group_question(
         what=_what(request, check),
         owner=parts.owner_of(identity, request.owner_token, check),
         read=ReadOptions(deadline=deadline),
+        only_own=request.only_own,
     )
     return check.passed(question)
 
