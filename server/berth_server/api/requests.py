@@ -225,6 +225,14 @@ class RenewBatchRequest(Frozen):
     authorize: Authorize | None = None
 
 
+class WaitScope(Enum):
+    """What a caller that waits is prepared to bind."""
+
+    ANY = "Any"
+    ITEM = "Item"
+    GROUP = "Group"
+
+
 class WaitRequest(Frozen):
     """Asks to wait in the queue for at most `wait` seconds, and to get the resulting reservations."""
 
@@ -233,6 +241,7 @@ class WaitRequest(Frozen):
     wait: float
     hold: float = 30.0
     read: ReadOptions = _DEFAULT_READ
+    scope: WaitScope = WaitScope.ANY
 
 
 class TransferRequest(Frozen):
@@ -251,6 +260,9 @@ class ReleaseRequest(Frozen):
     reservation_id: str
     owner: str
     of_others: bool = False
+    item: ExistingItem | None = None
+    """In place of the ID: the item whose reservation, or whose turn in the queue, the owner gives up."""
+    authorize: Authorize | None = None
 
 
 class BindRequest(Frozen):

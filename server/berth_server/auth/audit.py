@@ -136,7 +136,7 @@ class AuditedService(Service):
 
     @override
     async def release(self, request: requests.ReleaseRequest) -> bool:
-        about = self._reserved(request.reservation_id)
+        about = _item(request.item) if request.item else self._reserved(request.reservation_id)
         released = await self._logging_failure("release", request.owner, self._service.release(request), about)
         self._audit("release", request.owner, "Released" if released else "Nothing", about)
         return released

@@ -146,6 +146,8 @@ class AuthorizingService(Service):
     @override
     async def release(self, request: requests.ReleaseRequest) -> bool:
         """The owner needs no right; any other caller needs the right to delete reservations."""
+        if request.item is not None:
+            return await self._service.release(replace(request, authorize=partial(self._check, rights.RESERVE)))
         held = self._service.reservation(request.reservation_id)
         if held is None or held.owner == request.owner:
             return await self._service.release(request)

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 
 from typing_extensions import override
 
@@ -192,7 +193,7 @@ class PlacementService(Service):
     @override
     async def release_group(self, request: ReleaseGroupRequest) -> int:
         with self._as_leader():
-            return await self.groups.holds.release(request)
+            return await self.callers.line.release_group(request)
 
     @override
     async def reserve(self, request: ReserveRequest) -> results.ReserveResult:
@@ -222,6 +223,8 @@ class PlacementService(Service):
     @override
     async def release(self, request: ReleaseRequest) -> bool:
         with self._as_leader():
+            if request.item is not None:
+                request = replace(request, reservation_id=await self.callers.line.give_up_item(request, request.item))
             return await self.cycle.reserver.release(request)
 
     @override

@@ -46,6 +46,7 @@ WRITER: Final = "berth.v1.Writer"  # only a health check name, SERVING on the le
 DRAIN_QUIET: Final = 0.1
 DRAIN_LIMIT: Final = 2.0
 _MINUTE: Final = 60_000
+_PING_TIMEOUT: Final = 20_000
 
 OPTIONS: Final = (
     ("grpc.so_reuseport", 0),  # else a second server shares the port without an error
@@ -56,8 +57,12 @@ OPTIONS: Final = (
     # Go clients ping every 10 s; the default minimum of 5 min would end their connections with too_many_pings.
     ("grpc.http2.min_ping_interval_without_data_ms", 10_000),
     ("grpc.keepalive_permit_without_calls", 1),
+    # Notice a silent caller within 80 s, so that nothing more is evicted for its wait. gRPC applies the timeout of all
+    # pings to these too, and by default it stops pinging a connection on which a call waits without data.
     ("grpc.keepalive_time_ms", _MINUTE),
-    ("grpc.keepalive_timeout_ms", 20_000),
+    ("grpc.keepalive_timeout_ms", _PING_TIMEOUT),
+    ("grpc.http2.ping_timeout_ms", _PING_TIMEOUT),
+    ("grpc.http2.max_pings_without_data", 0),
     # Close connections periodically, so that clients find new replicas.
     ("grpc.max_connection_age_ms", 30 * _MINUTE),
     ("grpc.max_connection_age_grace_ms", _MINUTE),

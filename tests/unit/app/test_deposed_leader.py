@@ -25,8 +25,8 @@ from berth_server.objects.lease_timing import Timing
 from testkit.fakes.clock import FakeClock, rest
 from testkit.fakes.lease import FakeLease
 from testkit.fakes.log import NullLog
+from testkit.holders import ME, MINE, Gang, OnePod, error_of, hold_on, holding
 from testkit.pods import named, node_of, pod_json
-from tests.unit.placement.callers.holders import ME, MINE, Gang, OnePod, error_of, hold_on, holding
 
 DEADLINE = Timing().renew
 OTHER = "user:other"

@@ -113,12 +113,16 @@ class Roster:
                 members.live.append(item)
                 (members.pending if self._takes_part(item) else self.aside).append(item)
 
-    def wave(self, leaf: Group) -> Wave:
-        """Return the members of a PodGroup that count now. Call it after the last `add`."""
+    def waves(self, leaf: Group) -> list[Wave]:
+        """Return the wave of each run in a PodGroup, in turn. Call it after the last `add`."""
         members = self.groups[leaf.name]
         if not members.waves:
             members.waves = waves_of(self._state, leaf, members.live, members.ended)
-        first, *others = members.waves
+        return members.waves
+
+    def wave(self, leaf: Group) -> Wave:
+        """Return the members of a PodGroup that count now. Call it after the last `add`."""
+        first, *others = self.waves(leaf)
         return next((wave for wave in others if any(item.uid == self._member for item in wave.live)), first)
 
     def runs(self) -> list[list[str]]:
@@ -153,10 +157,10 @@ def root_of(state: ClusterState, group: Group) -> Group | IncompleteTree | Inval
 
 
 def assemble(
-    state: ClusterState, root: Group, *, takes_part: Predicate, is_gated: Predicate
+    state: ClusterState, root: Group, *, takes_part: Predicate, is_gated: Predicate, member: str = ""
 ) -> ReadyTree | IncompleteTree | InvalidTree:
     """Build the tree below `root` from the current state, in one step. See Roster for the arguments."""
-    roster = Roster(state, takes_part=takes_part, is_gated=is_gated)
+    roster = Roster(state, takes_part=takes_part, is_gated=is_gated, member=member)
     roster.add(members_below(state, root))
     return assemble_from(state, root, roster)
 

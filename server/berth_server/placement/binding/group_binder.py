@@ -29,7 +29,7 @@ from berth_server.placement.binding.pre_bind import PreBinder, waiting_for_claim
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.left_to_callers import caller_wait
-from berth_server.placement.groups.holds import GroupHolds, reserved_by_other
+from berth_server.placement.groups.holds import GroupHolds, reserved_by_other, taken_by_other_run
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.writes.dispatcher import AT_ONCE, Dispatcher
 from berth_server.state.reservations import End, Reservation, Reservations
@@ -75,6 +75,9 @@ class GroupBinder:
             raise nothing_held(request)
         held = self._reservations.of_group(root.uid)
         binding = next((ongoing for ongoing in reversed(self._bindings) if ongoing.held[0].group == root.uid), None)
+        member = self._trees.member(request.what)
+        if self._holds.is_of_other_run(held or (binding.held if binding else ()), member):
+            raise taken_by_other_run(root)
         if held and (binding is None or held[0] not in binding.held):
             binding = self._begin(root, self._holds.own(root, request.owner), request.attempt_id)
         if binding is None:
@@ -198,13 +201,17 @@ class GroupBinder:
         self._holds.own(root, request.owner)
         if fault_of(state, root) or not headcount(state, root).enough_soon:
             raise nothing_held(request)
+        other_runs = self._trees.other_runs(self._trees.member(request.what))
+        of_run = [item for item in self._holds.members(root) if item.uid not in other_runs]
         members = []
-        for item, written in [(item, self._reservations.of_item(item.uid)) for item in self._holds.members(root)]:
+        for item, written in [(item, self._reservations.of_item(item.uid)) for item in of_run]:
             if item.holds_capacity:
                 on = CandidateRef(item.assigned_name, state.occupancy.assigned_to(item) or "")
                 members.append(_member(item, BindResult(BindOutcome.ALREADY_BOUND, on, item.version)))
             elif written is not None:
                 members.append(await self._one(written))
+        if other_runs and not members:
+            raise nothing_held(request)  # the minimum is that of another run
         return BindGroupResult(members)
 
 

@@ -14,6 +14,7 @@ from berth_server.api.requests import (
 from berth_server.objects.item import is_waiting
 from berth_server.placement.binding.group_binder import nothing_held
 from berth_server.placement.callers.losses import Losses
+from berth_server.placement.callers.turns import Turns
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.trees import Trees
@@ -23,7 +24,10 @@ from berth_server.placement.status.reporter import Reporter
 class CallerAnswers:
     """Reports the outcome of a caller's own call. For a driver's attempt, the queue does that at Done."""
 
-    def __init__(self, context: ContextParts, reporter: Reporter, holds: GroupHolds, losses: Losses) -> None:
+    def __init__(
+        self, context: ContextParts, reporter: Reporter, holds: GroupHolds, losses: Losses, turns: Turns
+    ) -> None:
+        self._turns = turns
         self._reader = context.reader
         self._reporter = reporter
         self._holds = holds
@@ -68,14 +72,19 @@ class CallerAnswers:
             self._reporter.waits(item, plan.diagnosis.message)
 
     def planned_group(self, request: ReserveGroupRequest, plan: PlanGroupResult) -> None:
-        """Like `planned`, for ReserveGroup."""
-        if not request.attempt_id and plan.outcome is GroupOutcome.UNSCHEDULABLE:
-            self._reporter.group_waits(self._root_of(request.what), plan.message)
+        """Like `planned`, for ReserveGroup. If it has reserved, remember the member that it has named."""
+        if request.attempt_id:
+            return
+        root = self._root_of(request.what)
+        if plan.outcome is GroupOutcome.UNSCHEDULABLE:
+            self._reporter.group_waits(root, plan.message)
+        else:
+            self._turns.named(root, self._trees.member(request.what))
 
     def _root_of(self, what: GroupRef | ExistingItem) -> str:
         """Return the UID of the tree's root, or that of `what` if the tree is gone."""
         state = self._reader.state
-        member = state.items.get(what.uid)
+        member = self._trees.member(what)
         if member is not None:
             return (self._trees.root_of_member(member) or what).uid
         group = state.groups.get(what.uid) or state.groups.named(what.kind, what.namespace, what.name)

@@ -24,7 +24,7 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import EXTENDER, End, Reservation
 
 RETURN_SECONDS: Final = 10.0
-"""How long a caller may take to find a new leader."""
+"""How long a caller may take to find a new leader, or to repeat its wait."""
 _MOST_CLOCK_SKEW: Final = 3600 * SECOND
 _Members = Sequence[tuple[Item, StoredReservation]]
 

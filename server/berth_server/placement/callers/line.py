@@ -1,8 +1,8 @@
-"""Lets a caller wait in the ordinary queue.
+"""Lets a caller wait in the ordinary queue, and give up.
 
-Its item or tree has a key there already, which the driver leaves alone. While the caller's call is open, the driver's
-attempts treat that key like any other, and reserve for the caller: see `cycle.left_to_callers`. When the call ends, so
-do the key's preemption and its standing reservation.
+Its item or tree has a key there already, which the driver leaves alone. While the caller has a turn, the driver's
+attempts treat that key like any other, and reserve for the caller: see `cycle.left_to_callers`. This module checks and
+answers the calls. `turns` keeps the turn between them.
 """
 
 from collections.abc import Sequence
@@ -11,46 +11,43 @@ from typing import Final
 
 from berth_server.api import results
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.api.requests import ExistingItem, WaitRequest
-from berth_server.framework.eligibility import Ineligible, IneligibleReason
+from berth_server.api.requests import ExistingItem, ReleaseGroupRequest, ReleaseRequest, WaitRequest, WaitScope
+from berth_server.framework.eligibility import Ineligible, IneligibleReason, Member
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, fault_of, root_of
 from berth_server.groups.model.headcount import headcount
-from berth_server.kinds.pod.writes import UNSCHEDULABLE, shows_reason
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
+from berth_server.placement.callers.turns import Turns
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.reader import ANSWER_SECONDS
 from berth_server.placement.context.waiters import Waiter
 from berth_server.placement.cycle.descriptions import check_owner, not_eligible, reservation_info
-from berth_server.placement.cycle.left_to_callers import caller_wait
+from berth_server.placement.cycle.left_to_callers import TOO_MANY_HELD
 from berth_server.placement.cycle.quota import Quota
-from berth_server.placement.groups.holds import GroupHolds
+from berth_server.placement.groups.holds import GroupHolds, foreign_member, taken_by_other_run
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.preemption.parts import PreemptionParts
 from berth_server.placement.queueing.work_queue import WorkQueue
-from berth_server.state.reservations import End, Reservation
+from berth_server.placement.status.reporter import IN_LINE
+from berth_server.queue.wait import WaitReason
+from berth_server.state.reservations import Reservation
 
 _PASSING: Final = frozenset({IneligibleReason.SCHEDULING_GATED, IneligibleReason.RETRY_DELAY})
 
 
 class Line:
-    """Implements WaitForReservation. A key has at most one waiter, and only while that call is open."""
+    """Implements WaitForReservation. A key has at most one open call."""
 
-    def __init__(
-        self, context: ContextParts, quota: Quota, holds: GroupHolds, work: WorkQueue, preemption: PreemptionParts
-    ) -> None:
+    def __init__(self, context: ContextParts, quota: Quota, holds: GroupHolds, work: WorkQueue, turns: Turns) -> None:
         self._reader = context.reader
         self._reservations = context.reservations
-        self._ingest = context.ingest
         self._queue = context.queue
         self._waiters = context.reader.waiters
         self._trees = Trees(context.reader)
         self._quota = quota
         self._holds = holds
         self._work = work
-        self._preemption = preemption
-        self._returns = context.timers.deadlines(self._stop_expecting)
+        self._turns = turns
 
     async def wait(self, request: WaitRequest) -> results.WaitResult:
         """Wait for the reservations of an item or a tree. A repeated call renews those that the owner has."""
@@ -59,61 +56,165 @@ class Line:
         subject = await self._find(request)
         if isinstance(subject, IncompleteTree):
             return results.WaitResult(reason=subject.why.value, message=subject.message)
-        if held := self._own(subject, request.owner):
+        member = self._trees.member(request.what) if isinstance(subject, Group) else None
+        waiter = Waiter(request.owner, request.hold, member=member)
+        if held := self._own(subject, waiter):
             return self._granted(held, request.hold)
-        waiter = self._join(subject, request)
+        self._join(subject, waiter)
         timer = clock.call_at(until, waiter.time_out)
         try:
-            while not held and not waiter.is_timed_out:
-                await waiter.news.wait()
-                waiter.news.clear()
-                if waiter.error is not None:
-                    raise waiter.error
-                held = self._own(subject, request.owner)
-            return self._granted(held, request.hold) if held else self._why_not(subject)
+            held = await self._served(subject, waiter)
+        except PlacementError as error:
+            waiter.error = error
+            raise
         finally:
             timer.cancel()
-            self._leave(subject, waiter, is_served=bool(held))
+            self._leave(subject.uid, waiter, is_served=bool(held))
+        return self._granted(held, request.hold) if held else self._why_not(subject, waiter)
 
     def updated(self, change: Update) -> None:
-        """Wake the call whose item or root has changed, because it may be gone. Subscribe this to `Ingest`."""
-        if waiter := self._waiters.present.get(change.before.uid if change.before else change.group):
+        """Wake the call whose item or tree has changed: it may be gone, or have grown. Subscribe this to `Ingest`."""
+        if not self._waiters.present:
+            return
+        item = change.after or change.before
+        is_new_member = change.before is None and item is not None and bool(item.group)
+        root = self._trees.root_of_member(item) if item is not None and is_new_member else None
+        changed = root or item
+        if waiter := self._waiters.present.get(changed.uid if changed else change.group):
             waiter.news.set()
 
+    # --- giving up ------------------------------------------------------------------------------------------------
+
+    async def give_up_item(self, request: ReleaseRequest, named: ExistingItem) -> str:
+        """End the owner's turn for an item. Return the ID of the owner's reservation for it, or "" if it has none."""
+        item = self._reader.state.items.get(named.uid)
+        if item is None:
+            return ""
+        waiter = self._waiters.get(item.uid)
+        if waiter is not None and not waiter.owner and request.authorize:
+            await request.authorize(item.namespace)  # a new leader does not know whose turn this is
+        self._give_up(item.uid, request.owner)
+        held = self._reservations.of_item(item.uid)
+        return held.id if held is not None and held.owner == request.owner else ""
+
+    async def release_group(self, request: ReleaseGroupRequest) -> int:
+        """End the owner's turn and hold for a tree, unless they are another run's. Count the released reservations."""
+        root = self._trees.root(await self._trees.find(request.what, request.read))
+        if root is None:
+            return 0
+        member = self._trees.member(request.what)
+        waiter = self._waiters.get(root.uid)
+        if waiter is not None and not self._is_for_other_run(waiter, member):
+            self._give_up(root.uid, request.owner)
+        return self._holds.release(root, None if request.of_others else request.owner, member)
+
+    def _give_up(self, uid: str, owner: str) -> None:
+        waiter = self._waiters.get(uid)
+        if waiter is not None and waiter.owner in {owner, ""}:
+            self._turns.end(uid)
+            waiter.time_out()  # the cancellation of its call may arrive later
+
+    # --- the call -------------------------------------------------------------------------------------------------
+
     async def _find(self, request: WaitRequest) -> Item | Group | IncompleteTree:
-        """Return what the queue has a key for."""
-        if isinstance(request.what, ExistingItem):
-            item = await self._reader.locate(request.what, request.read)
+        """Return what the queue has a key for. Raises PlacementError if that is outside the scope of the request."""
+        what = request.what
+        if isinstance(what, ExistingItem) and request.scope is not WaitScope.GROUP:
+            item = await self._locate(what, request)
             if not item.group:
                 return item
-        await self._reader.wait_for_members(request.what.namespace, request.read)
-        group = await self._trees.find(request.what, request.read)
+            if request.scope is WaitScope.ITEM:
+                raise not_eligible(item, Member(item.group))
+        await self._reader.wait_for_members(what.namespace, request.read)
+        group = await self._trees.find(what, request.read)
         root = group if isinstance(group, IncompleteTree) else root_of(self._reader.state, group)
         if isinstance(root, InvalidTree):
             raise PlacementError(Reason.NOT_ELIGIBLE, f"{root.message}.", metadata={"why": "PodGroupError"})
         return root
 
-    def _own(self, subject: Item | Group, owner: str) -> Sequence[Reservation]:
+    async def _locate(self, what: ExistingItem, request: WaitRequest) -> Item:
+        """Return the item, or the deleted member under whose name the caller still has a turn."""
+        member = self._trees.member(what)
+        if member is not None and member.uid not in self._reader.state.items:
+            return member
+        return await self._reader.locate(what, request.read)
+
+    def _join(self, subject: Item | Group, waiter: Waiter) -> None:
+        if not self._work.has_driver:
+            message = "no driver takes work from this server's queue: start one, or repeat Plan or ReserveGroup."
+            raise PlacementError(Reason.NOT_ELIGIBLE, message, metadata={"why": "NoDriver"})
+        taken = PlacementError(Reason.RESERVED_BY_OTHER, f"another call waits for {subject.title}.")
+        open_call = self._waiters.present.get(subject.uid)
+        if open_call is not None and open_call.owner != waiter.owner:
+            raise taken
+        if open_call is not None and isinstance(subject, Group) and self._is_for_other_run(open_call, waiter.member):
+            raise taken_by_other_run(subject)
+        earlier = self._waiters.get(subject.uid)
+        waiter.items = self._waiting_items(subject, waiter.member)
+        self._quota.admit(waiter, subject.uid, continues_turn=bool(earlier and earlier.owner in {waiter.owner, ""}))
+        if earlier is not None and self._is_for_other_run(earlier, waiter.member):
+            self._turns.end(subject.uid)  # what is kept for that run is of no use to this one
+        if open_call is not None:
+            open_call.fail(taken)  # its connection has probably broken, and the server has yet to notice
+        self._turns.begin(subject.uid, waiter)
+
+    async def _served(self, subject: Item | Group, waiter: Waiter) -> Sequence[Reservation]:
+        """Wait for the reservations. There are none if the time is up."""
+        while True:
+            await waiter.news.wait()
+            waiter.news.clear()
+            if waiter.error is not None:
+                raise waiter.error
+            held = self._own(subject, waiter)
+            if held or waiter.is_timed_out:
+                return held
+            # A controller with a watch begins to wait as soon as the first member of a gang exists.
+            admitted = len(waiter.items)
+            waiter.items = self._waiting_items(subject, waiter.member)
+            if len(waiter.items) > admitted:
+                self._quota.admit(waiter, subject.uid)
+
+    def _leave(self, uid: str, waiter: Waiter, *, is_served: bool) -> None:
+        if self._waiters.present.get(uid) is not waiter:
+            return  # another call has replaced this one, or the caller has given up
+        if is_served:
+            self._turns.served(uid)
+        elif waiter.error is not None:
+            self._turns.end(uid)
+        else:
+            self._turns.interrupted(uid)
+
+    def _own(self, subject: Item | Group, waiter: Waiter) -> Sequence[Reservation]:
         """Return the owner's reservations, if it has them. Raises PlacementError if no wait can lead to any."""
-        state = self._reader.state
-        current = self._current(subject.uid)
-        if current is None:
-            metadata = {"kind": subject.kind, "namespace": subject.namespace, "name": subject.name}
-            raise PlacementError(Reason.UNKNOWN_ITEM, f"{subject.title} was deleted.", metadata=metadata)
+        current = self._current(subject)
         if isinstance(current, Group):
-            if not self._waiting_items(current) and not fault_of(state, current) and headcount(state, current).enough:
-                message = f"{current.title} is already placed."
-                raise PlacementError(Reason.NOT_ELIGIBLE, message, metadata={"why": "AlreadyAssigned"})
-            is_joined = current.uid in self._waiters.present
-            # While the call waits, an attempt may be halfway through the members, which would look like a bind.
-            return self._holds.own(current, owner) if self._reservations.of_group(current.uid) or not is_joined else ()
+            return self._own_of_tree(current, waiter)
         why = self._reader.ineligibility(current)
         if why is not None and not (isinstance(why, Ineligible) and why.why in _PASSING):
             raise not_eligible(current, why)
         if held := self._reservations.of_item(current.uid):
-            check_owner(held, owner)
+            check_owner(held, waiter.owner)
             return [held]
         return ()
+
+    def _own_of_tree(self, root: Group, waiter: Waiter) -> Sequence[Reservation]:
+        waiting = self._waiting_items(root, waiter.member)
+        if not waiting and self._is_placed(root, waiter.member):
+            message = f"{root.title} is already placed."
+            raise PlacementError(Reason.NOT_ELIGIBLE, message, metadata={"why": "AlreadyAssigned"})
+        if error := foreign_member(self._reader, waiting):
+            raise error
+        if root.uid in self._waiters.present and not self._reservations.of_group(root.uid):
+            return ()  # an attempt may be halfway through the members, which would look like a bind
+        return self._holds.own(root, waiter.owner, waiter.member)
+
+    def _is_placed(self, root: Group, member: Item | None) -> bool:
+        """Whether a tree without waiting members has started, as opposed to lacking its members."""
+        state = self._reader.state
+        if member is not None and self._trees.other_runs(member):
+            # The count of a PodGroup is that of its next run, which may be another one.
+            return member.uid in state.items and state.items[member.uid].assigned
+        return not fault_of(state, root) and headcount(state, root).enough
 
     def _granted(self, held: Sequence[Reservation], term: float) -> results.WaitResult:
         clock = self._reader.clock
@@ -122,81 +223,45 @@ class Line:
                 self._reservations.start_term(reservation, term, clock.monotonic())
         return results.WaitResult([reservation_info(clock, reservation) for reservation in held])
 
-    def _why_not(self, subject: Item | Group) -> results.WaitResult:
+    def _why_not(self, subject: Item | Group, waiter: Waiter) -> results.WaitResult:
+        """Name what has kept the caller from its reservations."""
+        current = self._current(subject)
+        # The queue does not try a gated item or an incomplete tree, so it may know nothing about them.
+        if isinstance(current, Item):
+            why = self._reader.ineligibility(current)
+            if isinstance(why, Ineligible):
+                return results.WaitResult(reason=why.why.value, message=f"{current.title} waits: {why.detail}")
+        else:
+            tree = self._trees.assembled(current, self._trees.live_member(waiter.member))
+            if isinstance(tree, IncompleteTree):
+                return results.WaitResult(reason=tree.why.value, message=tree.message)
         wait = self._queue.wait_of(subject.uid)
         if wait is not None and wait.message:
-            return results.WaitResult(reason=wait.reason.value, message=wait.message)
+            reason = TOO_MANY_HELD if TOO_MANY_HELD in wait.reasons else wait.reason.value
+            return results.WaitResult(reason=reason, message=wait.message)
+        # In a busy cluster, an event has often woken the key. Its status then has the result of the last attempt.
+        for item in self._waiting_items(current, waiter.member):
+            if item.message.endswith(IN_LINE):
+                message = item.message.removesuffix(IN_LINE)
+                return results.WaitResult(reason=WaitReason.UNSCHEDULABLE.value, message=message)
         return results.WaitResult(reason="Queued", message=f"{subject.title} still waits for its next attempt")
-
-    # --- joining and leaving --------------------------------------------------------------------------------------
-
-    def _join(self, subject: Item | Group, request: WaitRequest) -> Waiter:
-        if not self._work.has_driver:
-            message = "no driver takes work from this server's queue: start one, or repeat Plan or ReserveGroup."
-            raise PlacementError(Reason.NOT_ELIGIBLE, message, metadata={"why": "NoDriver"})
-        taken = PlacementError(Reason.RESERVED_BY_OTHER, f"another call waits for {subject.title}.")
-        earlier = self._waiters.present.get(subject.uid)
-        if earlier is not None and earlier.owner != request.owner:
-            raise taken
-        waiter = Waiter(request.owner, request.hold, self._waiting_items(subject))
-        self._quota.check(waiter.items, request.owner, replaced=subject.uid)
-        if earlier is not None:
-            earlier.fail(taken)  # its connection has probably broken, and the server has yet to notice
-        self._waiters.present[subject.uid] = waiter
-        self._waiters.expected.pop(subject.uid, None)
-        self._returns.cancel(subject.uid)
-        self._queue.activate(subject.uid, self._reader.clock.monotonic(), reset=True)
-        return waiter
-
-    def _leave(self, subject: Item | Group, waiter: Waiter, *, is_served: bool) -> None:
-        if self._waiters.present.get(subject.uid) is not waiter:
-            return
-        del self._waiters.present[subject.uid]
-        if is_served:
-            self._end_holds(subject.uid, "it is reserved for its caller", "scheduled")
-            return
-        # An attempt may have reserved just before the call was cancelled.
-        self._reservations.drop_all(filter(self._reservations.is_revocable, waiter.reserved), End.RELEASED)
-        self._abandon(subject.uid)
-
-    def _abandon(self, uid: str) -> None:
-        """Stop working for a key that nobody waits for, unless it is the driver's."""
-        if self._is_left_to_caller(uid):
-            self._end_holds(uid, "its caller no longer waits", "cancelled")
-        self._queue.activate(uid, self._reader.clock.monotonic(), reset=True)
-
-    def _end_holds(self, uid: str, why: str, result: str) -> None:
-        self._preemption.end(uid, why, result)
-        if standing := self._reader.state.holds.standing(uid):
-            self._reader.state.remove_related(standing.related.key)
-        self._ingest.flush_events()
-
-    # --- a new leader ---------------------------------------------------------------------------------------------
-
-    def expect_callers(self, seconds: float) -> None:
-        """Keep the turn of each caller's item that shows a failed attempt, because its caller may have been waiting."""
-        until = self._reader.clock.monotonic() + seconds
-        waiting = filter(is_waiting, self._reader.state.items.values())
-        rejected = (item for item in waiting if item.message and shows_reason(item, UNSCHEDULABLE))
-        for uid in filter(self._is_left_to_caller, dict.fromkeys(map(self._work.groups.key_of, rejected))):
-            self._waiters.expected[uid] = until
-            self._returns.set(uid, until)
-
-    def _stop_expecting(self, uid: str) -> None:
-        del self._waiters.expected[uid]
-        self._abandon(uid)
 
     # --- keys -----------------------------------------------------------------------------------------------------
 
-    def _current(self, uid: str) -> Item | Group | None:
-        return self._reader.state.items.get(uid) or self._reader.state.groups.get(uid)
+    def _current(self, subject: Item | Group) -> Item | Group:
+        state = self._reader.state
+        current = state.items.get(subject.uid) or state.groups.get(subject.uid)
+        if current is None:
+            metadata = {"kind": subject.kind, "namespace": subject.namespace, "name": subject.name}
+            raise PlacementError(Reason.UNKNOWN_ITEM, f"{subject.title} was deleted.", metadata=metadata)
+        return current
 
-    def _waiting_items(self, subject: Item | Group) -> list[Item]:
-        return [subject] if isinstance(subject, Item) else list(filter(is_waiting, self._holds.members(subject)))
+    def _waiting_items(self, subject: Item | Group, member: Item | None) -> list[Item]:
+        if isinstance(subject, Item):
+            return [subject]
+        other_runs = self._trees.other_runs(member)
+        return [item for item in self._holds.members(subject) if is_waiting(item) and item.uid not in other_runs]
 
-    def _is_left_to_caller(self, uid: str) -> bool:
-        subject = self._current(uid)
-        if subject is None:
-            return False
-        groups = self._trees.below(subject) if isinstance(subject, Group) else ()
-        return caller_wait(self._reader, [*groups, *self._waiting_items(subject)]) is not None
+    def _is_for_other_run(self, waiter: Waiter, member: Item | None) -> bool:
+        """Whether a turn is for another run than the one that `member` belongs to."""
+        return member is not None and member.uid in self._trees.other_runs(waiter.member)

@@ -3,13 +3,14 @@
 from berth_server.kinds.pod.devices.reserved import devices_in
 from berth_server.placement.binding.parts import BindingParts
 from berth_server.placement.callers.answers import CallerAnswers
-from berth_server.placement.callers.inheritance import RETURN_SECONDS, Inheritance
+from berth_server.placement.callers.inheritance import Inheritance
 from berth_server.placement.callers.line import Line
 from berth_server.placement.callers.losses import Losses
 from berth_server.placement.callers.records import ReservationRecords
 from berth_server.placement.callers.renewal import Renewer
 from berth_server.placement.callers.suspects import Suspects
 from berth_server.placement.callers.transfer import Transfers
+from berth_server.placement.callers.turns import Turns
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.cycle.validity import fingerprint_of
@@ -38,14 +39,16 @@ class CallerParts:
         self._has_taken_over = False
         self.losses = losses = Losses(context.reader, context.reservations)
         self.records = records = ReservationRecords(context, reporter)
-        self.answers = CallerAnswers(context, reporter, holds, losses)
+        self.turns = Turns(context, holds, work.groups, reporter, preemption)
+        self.answers = CallerAnswers(context, reporter, holds, losses, self.turns)
         self.renewer = Renewer(context, holds, losses)
-        self.line = Line(context, quota, holds, work, preemption)
+        self.line = Line(context, quota, holds, work, self.turns)
         self.transfers = Transfers(context, quota, losses, records)
         self._suspects = Suspects(context, records.store_soon)
 
         context.ingest.subscribe(self._suspects.updated)
         context.ingest.subscribe(self.line.updated)
+        context.ingest.subscribe(self.turns.updated)
         context.reservations.began = self._began
         context.reservations.held_again = self._held_again
         context.reservations.term_changed = records.store_soon
@@ -57,7 +60,7 @@ class CallerParts:
             return
         self._has_taken_over = True
         Inheritance(self._context, self.records, self.losses).restore()
-        self.line.expect_callers(RETURN_SECONDS)
+        self.turns.expect_callers()
 
     def _began(self, reservation: Reservation) -> None:
         if reservation.owner == EXTENDER:
@@ -82,3 +85,4 @@ class CallerParts:
         if reservation.is_callers:
             self.losses.ended(reservation.id, reservation.group, reservation.owner, end)
             self.records.ended(reservation, end)
+            self.turns.reservation_ended(reservation)

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
+from math import inf
 
 import msgspec
 
@@ -12,12 +13,19 @@ from berth_server.state.reservations import Reservation
 
 
 class Waiter(Mutable, eq=False):
-    """A caller's open call. A driver's attempt on its key reserves for this owner, and binds nothing."""
+    """A caller's turn. A driver's attempt on its key reserves for this owner, and binds nothing."""
 
-    owner: str
-    hold: float
-    items: Sequence[Item]
-    """What it waited for when it joined. They count against the caller's quota."""
+    owner: str = ""
+    """Empty if the caller has waited at the previous leader, and has yet to find this one."""
+    hold: float = 0.0
+    items: Sequence[Item] = ()
+    """The item, or the waiting members of the tree."""
+    member: Item | None = None
+    """The member by which the caller has named the tree. If runs overlap in its PodGroup, only its run is placed."""
+    is_counted: bool = False
+    """Whether `items` count against the caller's share of their pool. They do not while they need new candidates."""
+    back_by: float = inf
+    """Once the call has ended: the monotonic time by which the caller must repeat it."""
     reserved: Sequence[Reservation] = ()
     error: PlacementError | None = None
     is_timed_out: bool = False
@@ -41,11 +49,24 @@ class Waiter(Mutable, eq=False):
 
 
 class Waiters(Mutable):
-    """Both tables are by the UID of the queue key."""
+    """All tables are by the UID of the queue key. A key is never both present and expected."""
 
     present: dict[str, Waiter] = msgspec.field(default_factory=dict)
-    expected: dict[str, float] = msgspec.field(default_factory=dict)
-    """The keys whose caller may have waited at the previous leader, with the time by which it must be back."""
+    """The keys whose caller has a call open."""
+    expected: dict[str, Waiter] = msgspec.field(default_factory=dict)
+    """The keys that keep their turn between two calls, for example while the caller replaces a broken connection."""
+    named_by: dict[str, Item] = msgspec.field(default_factory=dict)
+    """The member by which a caller has named a tree, for as long as the caller's turn or hold lasts.
+
+    A Job may replace that Pod during a long wait. The caller must still be able to bind and release the tree.
+    """
+
+    def get(self, uid: str) -> Waiter | None:
+        """Return the turn of a key, whether its caller is present or expected."""
+        return self.present.get(uid) or self.expected.get(uid)
 
     def __contains__(self, uid: str) -> bool:
         return uid in self.present or uid in self.expected
+
+    def __bool__(self) -> bool:
+        return bool(self.present or self.expected)

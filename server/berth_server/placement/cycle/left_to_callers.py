@@ -17,23 +17,30 @@ from berth_server.placement.context.cycle_result import CycleResult, Done, put_b
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.waiters import Waiter
+from berth_server.placement.cycle.quota import Quota
 from berth_server.queue.key import Rank
 from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.holds import Hold
 
 WAITING_FOR_CALLER: Final = "WaitingForCaller"
 PARTLY_BOUND: Final = "PartlyBound"
+TOO_MANY_HELD: Final = "TooManyHeld"
 RESERVED_RETRY_SECONDS: Final = 1.0
 """When another owner binds its reservations, no event wakes the remaining members of the tree."""
+
+
+def placers_of(subjects: Sequence[Item | Group]) -> list[str]:
+    """Return the values of the label `berth.dev/placed-by` on an item, or on the groups and members of a tree."""
+    return [subject.labels[PLACED_BY] for subject in subjects if PLACED_BY in subject.labels]
 
 
 def caller_wait(reader: Reader, subjects: Sequence[Item | Group], *, only_present: bool = False) -> Wait | None:
     """Return why the driver leaves an item, or the tree with these groups and waiting members, alone. Or None.
 
-    Unless `only_present`, a caller that is expected back after a failover counts as waiting in line.
+    Unless `only_present`, a caller that is between two calls counts as waiting in line.
     """
     waiters = reader.waiters.present if only_present else reader.waiters
-    names = [subject.labels[PLACED_BY] for subject in subjects if PLACED_BY in subject.labels]
+    names = placers_of(subjects)
     if not names or any(subject.uid in waiters for subject in subjects):
         return None
     message = f"waits for {max(names) or 'a controller'} to place it (label {PLACED_BY})"
@@ -67,21 +74,33 @@ def handed_to(context: ContextParts, waiter: Waiter, attempt_id: str, subject: I
     return left_alone(subject.title, Wait(reason, "is reserved for its caller", until, (reason.value,)))
 
 
-def refused_to(waiter: Waiter, error: PlacementError, subject: Item | Group) -> CycleResult[Any]:
-    """Give the caller the error of its quota, and return the attempt's result."""
-    waiter.fail(error)
-    wait = Wait(WaitReason.NOT_ELIGIBLE, "exceeds the quota of its caller", reasons=(WAITING_FOR_CALLER,))
-    return left_alone(subject.title, wait)
+def over_quota(context: ContextParts, error: PlacementError, subject: Item | Group) -> CycleResult[Any]:
+    """Return the result of an attempt on a key that fits, but whose caller must first bind or release something else.
+
+    The key stays in line. For example, two Nodes arrive at once for two Pods, and the caller may hold only one.
+    """
+    until = context.reader.clock.monotonic() + RESERVED_RETRY_SECONDS
+    message = f"waits because {error.message.removesuffix('.')}"
+    return left_alone(subject.title, Wait(WaitReason.NOT_ELIGIBLE, message, until, (TOO_MANY_HELD,)))
 
 
-def kept_for_expected(context: ContextParts, uid: str, placed: Iterable[Placed]) -> CycleResult[Any] | None:
-    """If the key's caller has yet to find this leader, keep the places until then and return the attempt's result."""
-    until = context.reader.waiters.expected.get(uid)
-    if until is None:
+def kept_for_expected(
+    context: ContextParts, quota: Quota, subject: Item | Group, placed: Sequence[Placed]
+) -> CycleResult[Any] | None:
+    """If the key's caller is between two calls, keep the places until it is back, and return the attempt's result."""
+    waiter = context.reader.waiters.expected.get(subject.uid)
+    if waiter is None:
         return None
+    if error := quota.refusal_in_line(subject.uid, [member.item for member in placed]):
+        return over_quota(context, error, subject)
+    keep_places(context, placed, waiter.back_by)
+    return put_back(WaitReason.RESERVED_FOR_OTHER, "its place is kept until its caller is back", waiter.back_by)
+
+
+def keep_places(context: ContextParts, placed: Iterable[Placed], until: float) -> None:
+    """Keep these places from items of equal and lower priority, until a monotonic time."""
     seconds = until - context.reader.clock.monotonic()
     for member in placed:
         if candidate := context.state.candidates.get(member.candidate):
             context.ingest.put_own(Hold(candidate.name).related(member.item), seconds)
     context.ingest.flush_events()
-    return put_back(WaitReason.RESERVED_FOR_OTHER, "its place is kept until its caller finds the new leader", until)

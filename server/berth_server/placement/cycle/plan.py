@@ -38,7 +38,7 @@ from berth_server.placement.cycle.left_to_callers import (
     handed_to,
     kept_for_expected,
     left_alone,
-    refused_to,
+    over_quota,
 )
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest
@@ -80,6 +80,7 @@ class Planner:
         self._reserver = cycle.reserver
         self._warm_ups = cycle.warm_ups
         self._rivals = cycle.rivals
+        self._quota = cycle.quota
         self._post_filter = post_filter
 
     async def plan(self, request: PlanRequest, batch: _Batch | None = None) -> results.PlanResult:
@@ -190,7 +191,7 @@ class Planner:
         # A caller waits in line for this item, so the reservation is the caller's.
         if waiter := self._reader.waiters.present.get(item.uid):
             return self._reserve_for(waiter, cycle, row, diagnosis, request)
-        return kept_for_expected(self._context, item.uid, placed)
+        return kept_for_expected(self._context, self._quota, item, placed)
 
     def _snapshot(self, item: Item, profile: str) -> Cycle:
         with self._telemetry.tracer.span("snapshot"):
@@ -254,7 +255,7 @@ class Planner:
         try:
             result = self._reserve(cycle, row, diagnosis, PlanRequest(request.item, waiter.owner, hold=waiter.hold))
         except PlacementError as error:
-            return refused_to(waiter, error, cycle.item)
+            return over_quota(self._context, error, cycle.item)
         if result.code is not Done.RESERVED:
             return result
         return handed_to(self._context, waiter, request.attempt_id, cycle.item)

@@ -9,12 +9,16 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+import numpy as np
+
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.config.reservations import ReservationsConfig
+from berth_server.framework.contracts import PluginError
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.waiters import Waiter
 from berth_server.state.reservations import Reservations, State
 from berth_server.state.view import View
 
@@ -23,7 +27,10 @@ _SOON: Final = 0.1
 
 
 class Quota(Frozen):
-    """Counts a caller's holds, and what it waits for in the queue, so that nothing is evicted beyond the limits."""
+    """Counts a caller's holds, and what it waits for in the queue.
+
+    A wait is checked when it begins, and again before anything is evicted, kept or reserved for it.
+    """
 
     _reader: Reader
     _reservations: Reservations
@@ -35,18 +42,47 @@ class Quota(Frozen):
         `replaced` is the UID of the item or root whose wait or hold they take over. A caller's first hold in a pool is
         exempt from the limit on capacity.
         """
+        waiter = self._reader.waiters.get(replaced)
+        is_in_line = waiter is not None and waiter.owner == owner
+        if error := self._refusal(items, owner, replaced, is_in_line=is_in_line):
+            raise error
+
+    def admit(self, waiter: Waiter, key: str, *, continues_turn: bool = False) -> None:
+        """Raise PlacementError TOO_MANY_HELD if a caller may not wait for the items of `waiter`.
+
+        Items that need new candidates take no share of the present ones. Refusing them would keep their Pods from
+        asking an autoscaler for Nodes, for example when a pool of GPUs is scaled to zero.
+        """
+        if identity_of(waiter.owner) in TRUSTED:
+            return
+        waiter.is_counted = not _needs_new_candidates(self._reader, waiter.items)
+        counted = waiter.items if waiter.is_counted and not continues_turn else ()
+        if error := self._refusal(counted, waiter.owner, key, is_in_line=False):
+            raise error
+
+    def refusal_in_line(self, key: str, items: Sequence[Item]) -> PlacementError | None:
+        """Return TOO_MANY_HELD if a caller waits for this key, and may not be given places for `items` now."""
+        waiter = self._reader.waiters.get(key)
+        if waiter is None or not waiter.owner:
+            return None
+        return self._refusal(items, waiter.owner, key, is_in_line=True)
+
+    def _refusal(self, items: Sequence[Item], owner: str, replaced: str, *, is_in_line: bool) -> PlacementError | None:
         identity = identity_of(owner)
         if identity in TRUSTED:
-            return
-        holds, first_end = self._holds_of(identity)
+            return None
+        reserved, first_end = self._holds_of(identity)
+        holds = self._waits_of(identity, only_served=is_in_line) | reserved
         holds.pop(replaced, None)
-        if excess := self._excess(list(holds.values()), items):
-            raise PlacementError(
-                Reason.TOO_MANY_HELD,
-                f"{identity} {excess}: bind or release some reservations, or wait until one expires.",
-                metadata={"subject": identity},
-                retry_after=first_end and max(first_end - self._reader.clock.monotonic(), _SOON),
-            )
+        excess = self._excess(list(holds.values()), items)
+        if not excess:
+            return None
+        return PlacementError(
+            Reason.TOO_MANY_HELD,
+            f"{identity} {excess}: bind or release some reservations, or wait until one expires.",
+            metadata={"subject": identity},
+            retry_after=first_end and max(first_end - self._reader.clock.monotonic(), _SOON),
+        )
 
     def _holds_of(self, identity: str) -> tuple[dict[str, list[Item]], float | None]:
         """Return the items of each hold by the UID of its item or root, and when the first hold expires."""
@@ -58,10 +94,27 @@ class Quota(Frozen):
             if is_counted and identity_of(held.owner) == identity:
                 holds.setdefault(held.group or held.item.uid, []).append(held.item)
                 ends.append(held.held_until)
-        for uid, waiter in self._reader.waiters.present.items():
-            if identity_of(waiter.owner) == identity:
-                holds.setdefault(uid, list(waiter.items))
         return holds, min(ends, default=None)
+
+    def _waits_of(self, identity: str, *, only_served: bool) -> dict[str, list[Item]]:
+        """Return the items that count for each of a caller's waits, by the UID of its key.
+
+        With `only_served`, a wait counts only once places are freed or kept for it. Otherwise two waits that exceed
+        the limit together would block each other for ever.
+        """
+        waiters = self._reader.waiters
+        is_nominee = self._reader.state.holds.is_nominee
+        # A caller whose wait has run out may turn to something else at once, so its turn does not hinder a new call.
+        turns = waiters.present | waiters.expected if only_served else waiters.present
+        waits = {}
+        for uid, waiter in turns.items():
+            if identity_of(waiter.owner) != identity:
+                continue
+            if waiter.is_counted and not only_served:
+                waits[uid] = list(waiter.items)
+            elif (served := [item for item in waiter.items if is_nominee(item.uid)]) or not only_served:
+                waits[uid] = served
+        return waits
 
     def _excess(self, holds: Sequence[Sequence[Item]], items: Sequence[Item]) -> str:
         """Describe the limit that `items` would exceed, or return ""."""
@@ -86,6 +139,29 @@ class Quota(Frozen):
 def identity_of(owner: str) -> str:
     """Return the identity of an owner, without the token that the caller chose."""
     return owner.partition("/")[0]
+
+
+def _needs_new_candidates(reader: Reader, items: Sequence[Item]) -> bool:
+    """Whether the items could not be placed even if all present candidates were empty."""
+    examples = {(item.pool, item.requests): item for item in items}.values()
+    views = {item.pool: reader.state.view(item) for item in examples}
+    if any(asked > _capacity(views[pool], resource) for (pool, resource), asked in _requested(items).items()):
+        return True
+    return any(_fits_no_candidate(reader, item) for item in examples)
+
+
+def _fits_no_candidate(reader: Reader, item: Item) -> bool:
+    """Whether each candidate is too small for the item, or rejects it for a reason that no eviction lifts."""
+    cycle = reader.new_cycle(item)
+    columns = cycle.view.columns
+    try:
+        is_possible = np.isin(cycle.filter(), [0, *cycle.profile.resolvable])
+    except PluginError:
+        return False  # its attempt reports that
+    for resource, amount in item.requests:
+        if (index := columns.resources.get(resource)) is not None:
+            is_possible &= columns.capacity[index] >= amount
+    return not is_possible.any()
 
 
 def _capacity(view: View, resource: str) -> int:

@@ -3,12 +3,11 @@
 A hold is kept or released as a whole. This module must not create reservations or write to the cluster.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.api.requests import ReleaseGroupRequest
 from berth_server.groups.algorithm.context import PinnedError, PlacementContext
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree, members_below
 from berth_server.groups.model.headcount import headcount
@@ -18,6 +17,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.cycle.descriptions import not_eligible
 from berth_server.placement.cycle.validity import invalidity
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import End, Reservation, Reservations, State
@@ -52,27 +52,35 @@ class GroupHolds:
             held for held in reserved if held.state.is_unsent or (held.outlasts_bind and held.state is not State.BOUND)
         ]
 
-    def own(self, root: Group, owner: str | None) -> list[Reservation]:
-        """Return the tree's reservations, if any. Unless `owner` is None, they must belong to `owner`.
+    def own(self, root: Group, owner: str | None, member: Item | None = None) -> list[Reservation]:
+        """Return the tree's reservations, if any. They must be those of `owner` and of the run of `member`, if given.
 
-        Raises PlacementError: RESERVED_BY_OTHER if they do not, or BIND_IN_PROGRESS while members are waiting to be
+        Raises PlacementError: RESERVED_BY_OTHER if they are not, or BIND_IN_PROGRESS while members are waiting to be
         bound.
         """
         hold = self._reservations.of_group(root.uid)
         unbound = hold or self.unbound(root)
         if unbound and owner not in (None, unbound[0].owner):
             raise reserved_by_other(root)
+        if self.is_of_other_run(unbound, member):
+            raise taken_by_other_run(root)
         first = next((reservation for reservation in unbound if reservation.state.is_unsent), None)
         if first is not None and (not hold or first.state is State.PRE_BINDING):
             message = f"{root.title} is being bound: call BindGroup to wait for the result."
             raise PlacementError(Reason.BIND_IN_PROGRESS, message, metadata=about(root))
         return hold
 
-    async def release(self, request: ReleaseGroupRequest) -> int:
-        """Release the reservations of a group tree, and return how many there were."""
-        root = self._trees.root(await self._trees.find(request.what, request.read))
-        owner = None if request.of_others else request.owner
-        held = [] if root is None else self.own(root, owner)
+    def is_of_other_run(self, held: Sequence[Reservation], member: Item | None) -> bool:
+        """Whether a hold is for another run than the one that `member` belongs to."""
+        if member is None or not held or any(one.item.owner_uid == member.owner_uid for one in held):
+            return False
+        return not self._trees.other_runs(member).isdisjoint(one.item.uid for one in held)
+
+    def release(self, root: Group, owner: str | None, member: Item | None) -> int:
+        """Release the reservations of a tree, unless they are another run's. Return how many were released."""
+        if self.is_of_other_run(self.unbound(root), member):
+            return 0
+        held = self.own(root, owner)
         self._reservations.drop_all(held, End.RELEASED)
         return len(held)
 
@@ -149,6 +157,20 @@ def _why_invalid(held: Reservation, end: End, error: PlacementError) -> str:
 def about(group: Group) -> dict[str, str]:
     """Return the metadata of an error about a group."""
     return {"kind": group.kind, "namespace": group.namespace, "name": group.name}
+
+
+def foreign_member(reader: Reader, members: Iterable[Item]) -> PlacementError | None:
+    """Return NOT_ELIGIBLE if a waiting member belongs to another scheduler, because its bind would be refused."""
+    for item in members:
+        if not reader.kind(item).eligibility.is_ours(item) and (why := reader.member_ineligibility(item)):
+            return not_eligible(item, why)
+    return None
+
+
+def taken_by_other_run(root: Group) -> PlacementError:
+    """Return the error for a tree that is held or waited for on behalf of another run than the caller has named."""
+    message = f"another run in {root.title} is reserved or waits in line: bind or release that run first."
+    return PlacementError(Reason.RESERVED_BY_OTHER, message, metadata={**about(root), "why": "OtherRun"})
 
 
 def reserved_by_other(root: Group) -> PlacementError:

@@ -30,21 +30,22 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.cycle_result import CycleResult, Done
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.cycle.descriptions import not_eligible, reservation_info
+from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.left_to_callers import (
     PARTLY_BOUND,
     RESERVED_RETRY_SECONDS,
+    WAITING_FOR_CALLER,
     caller_wait,
     handed_to,
     is_left_to_caller,
     kept_for_expected,
     left_alone,
-    refused_to,
+    over_quota,
 )
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.groups.commit import GroupCommitter, GroupDecision
-from berth_server.placement.groups.holds import GroupHolds
+from berth_server.placement.groups.holds import GroupHolds, foreign_member
 from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.rejections import Rejections
 from berth_server.placement.groups.trees import Trees
@@ -82,6 +83,7 @@ class GroupPlacer:
         self._tracer = context.telemetry.tracer
         self._warm_ups = cycle.warm_ups
         self._rivals = cycle.rivals
+        self._quota = cycle.quota
         self._trees = Trees(self._reader)
         self._committer = GroupCommitter(
             self._reader, self._reservations, self._attempts, context.decisions, self._trees, cycle.quota
@@ -93,12 +95,11 @@ class GroupPlacer:
         self._attempts.of(request.attempt_id)
         top = await self._trees.find(request.what, request.read)
         root = self._trees.root(top)
-        member = "" if request.attempt_id else self._trees.member_uid(request.what)
         async with self._locks.setdefault("" if root is None else root.uid, asyncio.Lock()):
             with self._tracer.span("group_cycle"):
                 size = 0
                 for _ in range(TRIES):
-                    result = await self._cycle(top, request, member)
+                    result = await self._cycle(top, request, self._run_asked_for(root, request))
                     wait = result.outcome
                     if not isinstance(wait, Wait) or wait.reason is not WaitReason.CONFLICT:
                         break
@@ -108,6 +109,16 @@ class GroupPlacer:
                 if request.attempt_id and isinstance(top, Group):
                     self._report(top.uid, *_why_not_evaluated(result.outcome))
                 return self._attempts.record(request.attempt_id, result).unwrap()
+
+    def _run_asked_for(self, root: Group | None, request: ReserveGroupRequest) -> str:
+        """Return the UID of a member of the run to place, or "" for any. An attempt places the run of its waiter."""
+        if not request.attempt_id:
+            return self._trees.member_uid(request.what) or self._trees.live_member(self._trees.member(request.what))
+        return "" if root is None else self._run_waited_for(root)
+
+    def _run_waited_for(self, root: Group) -> str:
+        waiter = self._reader.waiters.get(root.uid)
+        return "" if waiter is None else self._trees.live_member(waiter.member)
 
     async def wait_for_members(self, request: ReserveGroupRequest) -> None:
         """Wait until the view has the group and the members that a caller may have created a moment ago."""
@@ -126,10 +137,11 @@ class GroupPlacer:
     async def would_fit(self, root: Group) -> bool:
         """Whether an attempt on the tree would reserve capacity now. Changes nothing."""
         pause = ShortSteps(self._reader.clock)
-        ready = await self._trees.assembled_in_steps(root, pause)
-        if isinstance(ready, ReadyTree):
+        member = self._run_waited_for(root)
+        ready = await self._trees.assembled_in_steps(root, pause, member)
+        if isinstance(ready, ReadyTree) and not member:
             ready = await self._planner.next_run(ready, "", pause)
-        if not isinstance(ready, ReadyTree) or self._foreign_member(ready) or self._left_alone(ready):
+        if not isinstance(ready, ReadyTree) or foreign_member(self._reader, _pending(ready)) or self._left_alone(ready):
             return False
         outcome = await evaluate(self._trees.context("", pause), ready.tree, skip=True)
         return outcome.fits and not await if_unjudged(self._reader, outcome.placed, "", pause)
@@ -230,9 +242,19 @@ class GroupPlacer:
 
     def _not_ours_to_place(self, ready: ReadyTree, attempt: Attempt | None) -> _Result | None:
         """Return the result if another scheduler or a caller must place the tree, or else None."""
-        if error := self._foreign_member(ready):
+        if error := foreign_member(self._reader, _pending(ready)):
             return CycleResult(Wait(WaitReason.NOT_ELIGIBLE, error.message, reasons=(error.metadata["why"],)), error)
-        return self._left_alone(ready) if attempt else None
+        return (self._left_alone(ready) or self._not_waited_for(ready)) if attempt else None
+
+    def _not_waited_for(self, ready: ReadyTree) -> _Result | None:
+        """Return the result if a caller waits in line for the tree, but not for the run that `ready` has."""
+        waiter = self._reader.waiters.get(ready.tree.uid)
+        member = None if waiter is None else waiter.member
+        if member is None or self._trees.other_runs(member).isdisjoint(item.uid for item in _pending(ready)):
+            return None
+        message = f"its caller waits for the run of {member.title}, which has no member to place"
+        wait = Wait(WaitReason.NOT_ELIGIBLE, message, reasons=(WAITING_FOR_CALLER,))
+        return left_alone(ready.objects[ready.tree.uid].title, wait)
 
     def _left_alone(self, ready: ReadyTree) -> _Result | None:
         wait = caller_wait(self._reader, [*ready.objects.values(), *_pending(ready)])
@@ -245,13 +267,15 @@ class GroupPlacer:
         root = ready.objects[ready.tree.uid]
         present = self._reader.waiters.present
         waiter = present.get(root.uid)
+        if left := self._left_alone(ready) or self._not_waited_for(ready):
+            return left
         if waiter is None:
-            return self._left_alone(ready) or kept_for_expected(self._context, root.uid, decision.outcome.placed)
+            return kept_for_expected(self._context, self._quota, root, decision.outcome.placed)
         own = replace(request, owner=waiter.owner, hold=waiter.hold, attempt_id="")
         try:
             held = await self._commit(replace(decision, request=own), pause)
         except PlacementError as error:
-            return refused_to(waiter, error, root)
+            return over_quota(self._context, error, root)
         if held is None or present.get(root.uid) is not waiter:
             self._reservations.drop_all(held or (), End.RELEASED)
             return CycleResult(Wait(WaitReason.CONFLICT, size=_size(ready)), ReserveGroupResult(plan))
@@ -277,7 +301,7 @@ class GroupPlacer:
     async def _renew(self, root: Group, request: ReserveGroupRequest, attempt: Attempt | None) -> _Result | None:
         """Renew the tree's hold and return the result, or return None if the tree has no hold."""
         try:
-            held = self._holds.own(root, request.owner)
+            held = self._holds.own(root, request.owner, None if attempt else self._trees.member(request.what))
         except PlacementError as error:
             if attempt and attempt.parts:
                 return CycleResult(Done.NOTHING, error)  # the attempt is binding its own hold, and keeps its result
@@ -292,15 +316,6 @@ class GroupPlacer:
         message = f"{root.title} is reserved"
         plan = PlanGroupResult(snapshot, GroupOutcome.FITS, message=message, verdict=PLACED)
         return CycleResult(Done.NOTHING, replace(self._held_by(plan, held, request), renewed=True))
-
-    def _foreign_member(self, ready: ReadyTree) -> PlacementError | None:
-        """Return NOT_ELIGIBLE if a waiting member belongs to another scheduler, because its bind would be refused."""
-        for item in _pending(ready):
-            if not self._reader.kind(item).eligibility.is_ours(item) and (
-                why := self._reader.member_ineligibility(item)
-            ):
-                return not_eligible(item, why)
-        return None
 
     def _not_judged(self, ready: ReadyTree, message: str, rejected_for: Sequence[str] = ()) -> _Result:
         """Events that may lift one of `rejected_for` wake the tree too: it may then fit without that member."""

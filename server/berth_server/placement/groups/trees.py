@@ -19,7 +19,8 @@ from berth_server.groups.model.assembly import (
 )
 from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.group import POD_GROUP, Group
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, is_waiting
+from berth_server.objects.workload import owner_of
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.inline_group import Draft, draft_of
 from berth_server.state.cluster import ClusterState
@@ -43,7 +44,13 @@ class Trees:
             if what.kind in self._reader.kinds.followed:
                 await self._reader.wait_for(what.kind, what.min_version, read)
             return self._named(what)
-        item = await self._reader.locate(what, read)
+        try:
+            item = await self._reader.locate(what, read)
+        except PlacementError as error:
+            is_gone = error.reason in {Reason.UNKNOWN_ITEM, Reason.STALE_ITEM}
+            if is_gone and (root := self._once_named_by(what)):
+                return root
+            raise
         if not item.group:
             raise invalid_field("member", f"{item.title} is not in a group: call Plan with dry_run instead")
         group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group)
@@ -68,9 +75,61 @@ class Trees:
         """Return the UID of the member that a request names, or "" if it names a group."""
         return self._reader.state.item_uids.get((what.kind, what.namespace, what.name), "")
 
-    def assembled(self, found: Group | IncompleteTree) -> ReadyTree | IncompleteTree | InvalidTree:
-        """Assemble the current tree that a group belongs to."""
-        return self._assembled(self._reader.state, self._root_now(found))
+    def member(self, what: GroupRef | ExistingItem) -> Item | None:
+        """Return the member that a request names, also one that `find` accepts although it was deleted."""
+        if root := self._once_named_by(what):
+            return self._reader.waiters.named_by[root.uid]
+        return self._reader.state.items.get(self.member_uid(what))
+
+    def _once_named_by(self, what: GroupRef | ExistingItem) -> Group | None:
+        """Return the root of the tree that a caller still waits for or holds under the name of a deleted member."""
+        state = self._reader.state
+        if isinstance(what, GroupRef) or what.uid in state.items:
+            return None
+        for root_uid, member in self._reader.waiters.named_by.items():
+            if (member.uid, member.namespace) == (what.uid, what.namespace):
+                return state.groups.get(root_uid)
+        return None
+
+    def other_runs(self, member: Item | None) -> set[str]:
+        """Return the UIDs of the members that share a PodGroup with `member`, but belong to another run.
+
+        For example, two Jobs of one CronJob overlap, and their Pods name the same PodGroup. The run of a member is
+        that of its Job, so `member` may have been deleted.
+        """
+        group = self._shared_group(member)
+        if member is None or group is None:
+            return set()
+        state = self._reader.state
+        roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated)
+        roster.add(state.groups.linked(group))
+        runs = [wave.live for wave in roster.waves(group)]
+        is_only_run = len(runs) == 1 and member.uid in state.items
+        if is_only_run:
+            return set()
+        others = (run for run in runs if all(item.owner_uid != member.owner_uid for item in run))
+        return {item.uid for run in others for item in run}
+
+    def live_member(self, member: Item | None) -> str:
+        """Return the UID of a member that selects the run of `member`: see Roster. Return "" if any run will do."""
+        group = self._shared_group(member)
+        if member is None or group is None:
+            return ""
+        state = self._reader.state
+        members = (state.items[uid] for uid in state.groups.linked(group))
+        of_same_job = (item for item in members if item.owner_uid == member.owner_uid)
+        return next((item.uid for item in of_same_job if is_waiting(item) and not item.gates), member.uid)
+
+    def _shared_group(self, member: Item | None) -> Group | None:
+        """Return the member's PodGroup if runs can overlap in it. That needs Jobs, and a group of the Workload API."""
+        if member is None or not member.group or not owner_of(member).is_job:
+            return None
+        group = self._reader.state.groups.named(POD_GROUP, member.namespace, member.group)
+        return None if group is None or group.source else group
+
+    def assembled(self, found: Group | IncompleteTree, member: str = "") -> ReadyTree | IncompleteTree | InvalidTree:
+        """Assemble the current tree that a group belongs to. See Roster for `member`."""
+        return self._assembled(self._reader.state, self._root_now(found), member)
 
     async def assembled_in_steps(
         self, found: Group | IncompleteTree, pause: Pause, member: str = ""
@@ -108,11 +167,11 @@ class Trees:
         return root_of(self._reader.state, root) if isinstance(root, Group) else root
 
     def _assembled(
-        self, state: ClusterState, root: Group | IncompleteTree | InvalidTree
+        self, state: ClusterState, root: Group | IncompleteTree | InvalidTree, member: str = ""
     ) -> ReadyTree | IncompleteTree | InvalidTree:
         if not isinstance(root, Group):
             return root
-        return assemble(state, root, takes_part=self._takes_part, is_gated=self._is_gated)
+        return assemble(state, root, takes_part=self._takes_part, is_gated=self._is_gated, member=member)
 
     def context(self, profile: str, pause: Pause = never) -> PlacementContext:
         """Return a context in which to evaluate a tree. Its tentative placements do not change the real state."""

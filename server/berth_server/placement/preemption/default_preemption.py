@@ -25,6 +25,7 @@ from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.left_to_callers import caller_wait
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
+from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.preemption.actuator import DID_NOT_FIT, Actuator, Ongoing, subject_of
 from berth_server.placement.preemption.bind_check import BindCheck
 from berth_server.placement.preemption.departures import Departures
@@ -80,6 +81,7 @@ class DefaultPreemption(PostFilter):
         self._telemetry = telemetry = context.telemetry
         self._decisions = context.decisions
         self._reservations = reservations = context.reservations
+        self._quota = Quota(reader, reservations, context.given.reservations)
         timers = context.timers
         self._tainter = tainter
         self._lock = asyncio.Lock()
@@ -276,6 +278,8 @@ class DefaultPreemption(PostFilter):
         why = await self._validator.objection(preemptor, plan, request.profile, request.pause)
         if why or not self._reader.replica.leader or not self._is_available(plan) or not self._is_wanted(preemptor):
             return _Ending(why or "the cluster has changed", WaitReason.PREEMPTION_BLOCKED, SOON_SECONDS, own=True)
+        if excess := self._quota.refusal_in_line(subject_of(preemptor).uid, [member.item for member in plan.placed]):
+            return _Ending(excess.message, WaitReason.PREEMPTION_LIMITED, RECHECK_SECONDS, own=True)
         return self._start(request, plan, is_exact=generation == self._reader.state.generation)
 
     def _is_available(self, plan: Preemption) -> bool:

@@ -5,6 +5,7 @@ from dataclasses import replace
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.rivals import Rivals
+from berth_server.placement.preemption.actuator import Ongoing
 from berth_server.placement.preemption.default_preemption import DefaultPreemption
 from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.search.units import InFlight
@@ -37,8 +38,12 @@ class PreemptionParts:
 
     def end(self, uid: str, why: str, result: str) -> None:
         """End the preemption of a queue key, if it has one. `result` is the label of the metric."""
-        if self.post_filter is not None and (ongoing := self.post_filter.actuator.ongoing.get(uid)):
+        if self.post_filter is not None and (ongoing := self.ongoing(uid)):
             self.post_filter.actuator.end(ongoing, why, result)
+
+    def ongoing(self, uid: str) -> Ongoing | None:
+        """Return the preemption of a queue key, if it has one."""
+        return None if self.post_filter is None else self.post_filter.actuator.ongoing.get(uid)
 
     def _in_flight(self) -> InFlight:
         flight = self.post_filter.in_flight() if self.post_filter else InFlight()

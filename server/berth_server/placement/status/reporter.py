@@ -27,6 +27,7 @@ from berth_server.objects.item import Item, Stage, is_waiting
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.groups.trees import Trees
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import WriteRequest, note_item, ref_of
@@ -38,6 +39,8 @@ from berth_server.state.trial import Trial
 
 _WHAT: Final = "a status message"
 WAITING_FOR_CLAIMS: Final = "WaitingForClaims"
+IN_LINE: Final = "; its caller waits in line"
+"""Ends the message of a rejected item while its caller has a turn. That tells a new leader whom to expect."""
 _WITHDRAWN: Final = Hold("", HoldCause.WITHDRAWN)
 NOTE_PAUSE_SECONDS: Final = 60.0
 _URGENT_PAUSE_SECONDS: Final = 1.0
@@ -144,12 +147,33 @@ class Reporter:
             self._drop(item.uid)
 
     def _is_news(self, item: Item, waiting: _Waiting) -> bool:
-        return not same_reasons(item.message, waiting.message) or self._is_urgent(item, waiting)
+        return not same_reasons(item.message, self._text(item, waiting)) or self._is_urgent(item, waiting)
 
     def _is_urgent(self, item: Item, waiting: _Waiting) -> bool:
         is_first = bool(waiting.message) and not item.message
         has_new_reason = not shows_reason(item, waiting.reason)
-        return is_first or has_new_reason or waiting.is_owed or bool(item.nominated and waiting.reason)
+        has_new_turn = item.message.endswith(IN_LINE) != self._text(item, waiting).endswith(IN_LINE)
+        return is_first or has_new_reason or has_new_turn or waiting.is_owed or bool(item.nominated and waiting.reason)
+
+    def _text(self, item: Item, waiting: _Waiting) -> str:
+        """Return the message for the item's status."""
+        is_rejection = bool(waiting.message) and not waiting.reason
+        return waiting.message + IN_LINE if is_rejection and self._is_in_line(item) else waiting.message
+
+    def _is_in_line(self, item: Item) -> bool:
+        waiters = self._reader.waiters
+        if not waiters:
+            return False
+        root = Trees(self._reader).root_of_member(item) if item.group else None
+        return (root or item).uid in waiters
+
+    def correct_turn(self, item: Item) -> None:
+        """If the item's status says that its caller waits in line, and that is no longer true, remove those words."""
+        if item.message.endswith(IN_LINE) and self._reader.replica.leader and not self._is_in_line(item):
+            waiting = self._wanted.get(item.uid) or _Waiting(item.message.removesuffix(IN_LINE))
+            if is_waiting(item) and self._is_true(item, waiting):
+                self._wanted[item.uid] = waiting
+                self._schedule_write(item)
 
     def _ends_nomination(self, item: Item, waiting: _Waiting) -> bool:
         if not item.nominated:
@@ -255,7 +279,7 @@ class Reporter:
             self._noted_at[uid] = self._reader.clock.monotonic()
         hold = self._reader.state.holds.nomination(item)
         patch = self._reader.kind(item).writes.waiting(
-            waiting.message, waiting.reason, hold.candidate if hold else None
+            self._text(item, waiting), waiting.reason, hold.candidate if hold else None
         )
         return note_item(item, patch).then(partial(self._written, uid, waiting))
 

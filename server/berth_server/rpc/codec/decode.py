@@ -25,6 +25,7 @@ from berth_server.api.requests import (
     ScoreRequest,
     TransferRequest,
     WaitRequest,
+    WaitScope,
     existing,
 )
 from berth_server.api.results import Failure
@@ -35,6 +36,11 @@ from berth_server.rpc.codec.violations import Violations
 DEFAULT_ROWS: Final = 10
 MAX_BATCH: Final = 1000
 DEFAULT_WAIT: Final = 30.0
+_WAIT_SCOPES: Final = {
+    pb.WAIT_SCOPE_UNSPECIFIED: WaitScope.ANY,
+    pb.WAIT_SCOPE_ITEM: WaitScope.ITEM,
+    pb.WAIT_SCOPE_GROUP: WaitScope.GROUP,
+}
 
 
 def filter_question(request: pb.FilterRequest, *, deadline: float | None) -> FilterRequest:
@@ -151,9 +157,13 @@ def wait_request(request: pb.WaitForReservationRequest, *, identity: str, deadli
     owner = parts.owner_of(identity, request.owner_token, check)
     wait = fields.seconds(request.wait, "wait", check) or DEFAULT_WAIT
     hold = parts.hold_seconds(request.hold, check)
+    if request.scope not in _WAIT_SCOPES:
+        check.add("scope", "must be WAIT_SCOPE_ITEM or WAIT_SCOPE_GROUP, or be left out")
+    elif request.scope == pb.WAIT_SCOPE_ITEM and isinstance(what, GroupRef):
+        check.add("scope", "cannot be WAIT_SCOPE_ITEM in a request that names a group")
     check.passed(None)
     subject = what if isinstance(what, GroupRef) else existing(what)
-    return WaitRequest(subject, owner, wait, hold, ReadOptions(deadline=deadline))
+    return WaitRequest(subject, owner, wait, hold, ReadOptions(deadline=deadline), _WAIT_SCOPES[request.scope])
 
 
 def transfer_request(
@@ -170,8 +180,14 @@ def transfer_request(
 
 
 def release_question(request: pb.ReleaseRequest, *, identity: str) -> ReleaseRequest:
-    """Decode a Release from the caller `identity`."""
+    """Decode a Release from the caller `identity`. It names either a reservation or an item."""
     check = Violations()
+    if request.HasField("item"):
+        if request.reservation_id:
+            check.add("reservation_id", "must be empty if item is set")
+        item = parts.item_ref(request.item, "item", check, uid_required=True)
+        owner = check.passed(parts.owner_of(identity, request.owner_token, check))
+        return ReleaseRequest("", owner, item=existing(item))
     question = ReleaseRequest(
         reservation_id=fields.required(request.reservation_id, "reservation_id", check),
         owner=parts.owner_of(identity, request.owner_token, check),

@@ -1,6 +1,6 @@
 import pytest
 
-from tests.unit.placement.callers.holders import (
+from testkit.holders import (
     Gang,
     OnePod,
 )

@@ -8,9 +8,7 @@ from berth_server.api.errors import Reason
 from berth_server.api.requests import RenewRequest
 from berth_server.config.reservations import ReservationsConfig
 from berth_server.kinds.pod.writes import RECORD_PREFIX
-from testkit.pods import node_json, pod_json
-from testkit.preempting import Preempting
-from tests.unit.placement.callers.holders import (
+from testkit.holders import (
     MINE,
     OnePod,
     add,
@@ -22,6 +20,8 @@ from tests.unit.placement.callers.holders import (
     holding,
     successor,
 )
+from testkit.pods import node_json, pod_json
+from testkit.preempting import Preempting
 
 
 def resized(h, name, cpu):

@@ -6,8 +6,7 @@ import pytest
 
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.ports import ConflictError, FencedError, OutcomeUnknownError, RefusedError, ThrottledError
-from testkit.pods import named, node_of, pod_json
-from tests.unit.placement.callers.holders import (
+from testkit.holders import (
     Gang,
     OnePod,
     assert_binds,
@@ -17,6 +16,7 @@ from tests.unit.placement.callers.holders import (
     running,
     successor,
 )
+from testkit.pods import named, node_of, pod_json
 
 PASSING = {
     "429": ThrottledError("busy", retry_after=1),

@@ -9,42 +9,19 @@ from berth_server.api.requests import (
     WaitRequest,
 )
 from berth_server.config.queue import QueueConfig
-from testkit.pods import named, node_json, node_of, pod_json
-from testkit.preempting import Preempting
-from tests.unit.placement.callers.holders import (
+from testkit.holders import (
     ME,
     MINE,
-    assert_binds,
+    assert_served,
     error_of,
+    full,
+    give_up,
     running,
     successor,
+    waiting,
 )
-
-
-async def full(caller, *more, priority=10):
-    h = await Preempting(node_json(), running(priority), *caller.objects(), *more).start()
-    await h.drive()
-    return h
-
-
-async def waiting(h, name="mine", owner=ME, seconds=600):
-    call = asyncio.create_task(h.service.wait_for_reservation(WaitRequest(named(name), owner, seconds)))
-    await h.rest()
-    await h.run_for(1)
-    return call
-
-
-async def assert_served(h, caller, call):
-    await h.run_for(2)
-    held = call.result().reservations
-    assert {(one.owner, one.candidate.name) for one in held} == {(ME, "n1")}
-    assert (node_of(h, "mine"), h.condition("mine")["reason"]) == ("", "Reserved")
-    assert not h.service.state.holds
-    await caller.reserve(h)
-    assert caller.id == held[0].id
-    await assert_binds(caller, h)
-    await h.run_for(2)
-    assert [row.key.uid for row in h.service.queue.rows() if row.key.priority == 10] == []
+from testkit.pods import named, node_json, node_of, pod_json
+from testkit.preempting import Preempting
 
 
 @pytest.mark.parametrize(("priority", "want"), [(0, ""), (20, "n1")], ids=["a lower rival", "a higher rival"])
@@ -64,7 +41,7 @@ async def test_equal_items_are_served_in_turn():
     await h.drive()
     calls = [await waiting(h, name, "local") for name in "abcd"]
     calls[0].cancel()
-    await h.rest()
+    await give_up(h, "a", "local")
     await h.delete("Pod", "running")
     await h.run_for(2)
     assert sorted(held.item.name for held in h.reservations) == ["b", "c"]
@@ -94,6 +71,7 @@ async def test_it_gets_a_standing_reservation(caller, is_served):
         await assert_served(h, caller, call)
     else:
         call.cancel()
+        await caller.give_up(h)
         await h.run_for(2)
         assert node_of(h, "small")
 
@@ -109,6 +87,7 @@ async def test_nothing_is_evicted_or_kept_for_a_caller_that_has_gone(caller, has
     assert h.service.state.holds
     call.cancel()
     await h.rest()
+    await caller.give_up(h)
     h.store.held = False
     for write in list(h.store.writes):
         await h.store.answer(write)

@@ -15,9 +15,7 @@ from berth_server.placement.callers.losses import LOSSES
 from berth_server.placement.cycle import validity
 from berth_server.state.reservations import End
 from testkit.group_objects import member_pod
-from testkit.pods import budget_json, named, node_json, node_of, pod_json
-from testkit.preempting import Preempting
-from tests.unit.placement.callers.holders import (
+from testkit.holders import (
     ME,
     MINE,
     Gang,
@@ -32,6 +30,8 @@ from tests.unit.placement.callers.holders import (
     running,
     successor,
 )
+from testkit.pods import budget_json, named, node_json, node_of, pod_json
+from testkit.preempting import Preempting
 
 ENDS = {
     "not renewed": ("Expired", lambda h, _: h.advance(30)),

@@ -13,9 +13,7 @@ from berth_server.api.requests import (
 )
 from testkit.devices import device_claim, device_class, device_slice, results_of, taint_rule, uses
 from testkit.group_objects import member_pod, pod_group
-from testkit.pods import named, node_json, node_of, pod_json
-from testkit.preempting import Preempting
-from tests.unit.placement.callers.holders import (
+from testkit.holders import (
     ME,
     MINE,
     OnePod,
@@ -28,6 +26,8 @@ from tests.unit.placement.callers.holders import (
     running,
     successor,
 )
+from testkit.pods import named, node_json, node_of, pod_json
+from testkit.preempting import Preempting
 
 
 def transfer(h, reservation_id, name="real", owner=ME):

@@ -1,5 +1,7 @@
 """A caller that holds one Pod, and one that holds a gang, with the same steps."""
 
+import asyncio
+
 import pytest
 
 from berth_server.api.errors import PlacementError
@@ -14,6 +16,8 @@ from berth_server.api.requests import (
     RenewRequest,
     ReserveGroupRequest,
     ReserveRequest,
+    WaitRequest,
+    WaitScope,
 )
 from berth_server.api.results import Failure
 from berth_server.objects.item import PLACED_BY
@@ -47,6 +51,9 @@ class OnePod:
     async def release(self, h):
         await h.service.release(ReleaseRequest(self.id, ME))
 
+    async def give_up(self, h, owner=ME):
+        return await give_up(h, "mine", owner)
+
 
 class Gang(OnePod):
     def objects(self, **spec):
@@ -62,6 +69,9 @@ class Gang(OnePod):
 
     async def release(self, h):
         await h.service.release_group(ReleaseGroupRequest(self.group, ME))
+
+    async def give_up(self, h, owner=ME):
+        return await h.service.release_group(ReleaseGroupRequest(named("mine"), owner))
 
 
 def raise_first(results):
@@ -94,6 +104,38 @@ async def assert_binds(caller, h):
     await caller.renew(h)
     await caller.bind(h)
     assert node_of(h, "mine") == "n1"
+
+
+async def full(caller, *more, priority=10):
+    """Start with one Node, which a running Pod fills."""
+    h = await Preempting(node_json(), running(priority), *caller.objects(), *more).start()
+    await h.drive()
+    return h
+
+
+async def waiting(h, name="mine", owner=ME, seconds=600, scope=WaitScope.ANY):
+    """Begin a wait in line, let a second pass, and return the call."""
+    call = asyncio.create_task(h.service.wait_for_reservation(WaitRequest(named(name), owner, seconds, scope=scope)))
+    await h.rest()
+    await h.run_for(1)
+    return call
+
+
+async def give_up(h, name, owner=ME):
+    return await h.service.release(ReleaseRequest("", owner, item=named(name)))
+
+
+async def assert_served(h, caller, call):
+    await h.run_for(2)
+    held = call.result().reservations
+    assert {(one.owner, one.candidate.name) for one in held} == {(ME, "n1")}
+    assert (node_of(h, "mine"), h.condition("mine")["reason"]) == ("", "Reserved")
+    assert not h.service.state.holds
+    await caller.reserve(h)
+    assert caller.id == held[0].id
+    await assert_binds(caller, h)
+    await h.run_for(2)
+    assert [row.key.uid for row in h.service.queue.rows() if row.key.priority == 10] == []
 
 
 async def cause_of(call):

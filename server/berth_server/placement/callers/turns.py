@@ -1,0 +1,160 @@
+"""Keeps a caller's turn in the queue, from its first WaitForReservation until it is served or has gone.
+
+    present ──the call ends unserved──▶ expected ──RETURN_SECONDS pass──▶ gone
+       ▲                                    │
+       └────────the call is repeated────────┘
+
+While a caller is expected, its key keeps its position and all capacity that was freed or kept for it, but evicts
+nobody. That bridges a broken connection, a change of leader, and the gap between two short waits. A caller that gives
+up is gone at once. This module knows no requests: see `line`.
+"""
+
+from collections.abc import Sequence
+from dataclasses import InitVar, dataclass
+
+from berth_server.groups.model.outcome import Placed
+from berth_server.objects.item import Item, is_waiting
+from berth_server.placement.callers.inheritance import RETURN_SECONDS
+from berth_server.placement.context.ingest import Update
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.context.waiters import Waiter
+from berth_server.placement.cycle.left_to_callers import keep_places, placers_of
+from berth_server.placement.groups.holds import GroupHolds
+from berth_server.placement.groups.trees import Trees
+from berth_server.placement.preemption.parts import PreemptionParts
+from berth_server.placement.queueing.group_keys import GroupKeys
+from berth_server.placement.status.reporter import IN_LINE, Reporter
+from berth_server.state.holds import Hold
+from berth_server.state.reservations import End, Reservation
+
+
+@dataclass(eq=False)
+class Turns:
+    """The only writer of `Reader.waiters`. Each `uid` is that of a queue key: an item, or the root of a tree."""
+
+    context: InitVar[ContextParts]
+    _holds: GroupHolds
+    _keys: GroupKeys
+    _reporter: Reporter
+    _preemption: PreemptionParts
+
+    def __post_init__(self, context: ContextParts) -> None:
+        self._context = context
+        self._reader = context.reader
+        self._reservations = context.reservations
+        self._waiters = context.reader.waiters
+        self._trees = Trees(context.reader)
+        self._returns = context.timers.deadlines(self.end)
+
+    def begin(self, uid: str, waiter: Waiter) -> None:
+        """Start a turn, or continue the one that the key has."""
+        self._waiters.present[uid] = waiter
+        self._waiters.expected.pop(uid, None)
+        self._returns.cancel(uid)
+        self.named(uid, waiter.member)
+        self._activate(uid)
+
+    def served(self, uid: str) -> None:
+        """End a turn whose caller has got its reservations."""
+        del self._waiters.present[uid]
+        self._free_capacity(uid, "it is reserved for its caller", "scheduled")
+
+    def interrupted(self, uid: str) -> None:
+        """Expect a caller back whose call has ended unserved. A key that the driver may place does not wait for it."""
+        if not self._is_labelled(uid):
+            self.end(uid)
+            return
+        waiter = self._waiters.present.pop(uid)
+        self._expect(uid, waiter)
+        unclaimed = self._unclaimed(waiter)
+        places = [Placed(held.item, held.candidate.uid) for held in unclaimed]
+        ongoing = self._preemption.ongoing(uid)
+        if ongoing is not None and ongoing.is_writing:
+            # Call off the evictions that are still to come. What the earlier ones free stays the caller's.
+            places = places or list(ongoing.plan.placed)
+            self._preemption.end(uid, "its caller has no call open", "cancelled")
+            self._activate(uid)
+        keep_places(self._context, places, waiter.back_by)
+        self._reservations.drop_all(unclaimed, End.RELEASED)
+
+    def end(self, uid: str) -> None:
+        """End a turn unserved. Unless the driver may place the key, nothing more is evicted or kept for it."""
+        waiter = self._waiters.present.pop(uid, None) or self._waiters.expected.pop(uid)
+        self._returns.cancel(uid)
+        self._reservations.drop_all(self._unclaimed(waiter), End.RELEASED)
+        if self._is_labelled(uid):
+            self._free_capacity(uid, "its caller no longer waits", "cancelled")
+        for item in self._waiting_items(uid):
+            self._reporter.correct_turn(item)
+        self._forget_name(uid)
+        self._activate(uid)
+
+    def expect_callers(self) -> None:
+        """Give the callers that waited at the previous leader time to find this one. Their items' status names them."""
+        waiting = filter(is_waiting, self._reader.state.items.values())
+        in_line = [item for item in waiting if item.message.endswith(IN_LINE)]
+        for uid in filter(self._is_labelled, dict.fromkeys(map(self._keys.key_of, in_line))):
+            self._expect(uid, Waiter())
+        for item in in_line:
+            self._reporter.correct_turn(item)
+
+    def named(self, uid: str, member: Item | None) -> None:
+        """Remember the member by which a caller has named the tree that it waits for or holds."""
+        if member is not None and (uid in self._waiters or self._reservations.of_group(uid)):
+            self._waiters.named_by[uid] = member
+
+    def updated(self, change: Update) -> None:
+        """Correct a status that was on its way when the turn ended. Subscribe this to `Ingest`."""
+        if change.after is not None:
+            self._reporter.correct_turn(change.after)
+
+    def reservation_ended(self, reservation: Reservation) -> None:
+        """Follow the end of a caller's reservation. If that was brief, the item's status still shows the turn."""
+        if item := self._reader.state.items.get(reservation.item.uid):
+            self._reporter.correct_turn(item)
+        self._forget_name(reservation.group)
+
+    def _expect(self, uid: str, waiter: Waiter) -> None:
+        waiter.back_by = self._reader.clock.monotonic() + RETURN_SECONDS
+        self._waiters.expected[uid] = waiter
+        self._returns.set(uid, waiter.back_by)
+
+    def _unclaimed(self, waiter: Waiter) -> list[Reservation]:
+        """Return what an attempt has reserved just before the call ended. The caller has never learnt of it."""
+        existing = (held for held in waiter.reserved if self._reservations.get(held.id))
+        return list(filter(self._reservations.is_revocable, existing))
+
+    def _free_capacity(self, uid: str, why: str, result: str) -> None:
+        state = self._reader.state
+        self._preemption.end(uid, why, result)
+        if standing := state.holds.standing(uid):
+            state.remove_related(standing.related.key)
+        for item in self._waiting_items(uid):
+            state.remove_related(Hold("").related(item).key)
+        self._context.ingest.flush_events()
+
+    def _forget_name(self, uid: str) -> None:
+        member = self._waiters.named_by.get(uid)
+        if member is None or uid in self._waiters:
+            return
+        state = self._reader.state
+        root = state.groups.get(uid)
+        # A BindGroup that has failed for some members is repeated under the same name.
+        is_still_needed = member.uid not in state.items and root is not None and self._holds.unbound(root)
+        if not is_still_needed:
+            del self._waiters.named_by[uid]
+
+    def _activate(self, uid: str) -> None:
+        self._context.queue.activate(uid, self._reader.clock.monotonic(), reset=True)
+
+    def _waiting_items(self, uid: str) -> Sequence[Item]:
+        state = self._reader.state
+        if root := state.groups.get(uid):
+            return list(filter(is_waiting, self._holds.members(root)))
+        return [state.items[uid]] if uid in state.items else []
+
+    def _is_labelled(self, uid: str) -> bool:
+        """Whether the driver leaves the key alone while no caller waits for it."""
+        root = self._reader.state.groups.get(uid)
+        groups = list(self._trees.below(root)) if root else []
+        return bool(placers_of([*groups, *self._waiting_items(uid)]))
