@@ -122,6 +122,22 @@ class ResolvableFilter(Protocol):
     RESOLVABLE: ClassVar[Mapping[str, Lifted]]
 
 
+class Refusal(Frozen):
+    """A rejection that applies to every candidate, also to one that does not exist yet."""
+
+    reason: str
+    message: str
+
+
+@runtime_checkable
+class RefusingFilter(Protocol):
+    """A filter that can reject an item without looking at a candidate, for example if its claim does not exist."""
+
+    def refusal(self, item: Item, view: View) -> Refusal | None:
+        """Return why no candidate could take the item, or None."""
+        ...
+
+
 @runtime_checkable
 class CapacityFilter(Protocol):
     """A filter that compares requests with free capacity."""

@@ -24,6 +24,7 @@ from berth_server.framework.contracts import (
     Lifted,
     Plugin,
     QueueOrder,
+    RefusingFilter,
     ResolvableFilter,
     Score,
     WarmsUp,
@@ -176,6 +177,17 @@ class Profile:
     def reasons(self) -> tuple[tuple[str, str], ...]:
         """All (plugin, reason) pairs, in filter-chain order."""
         return tuple((plugin.NAME, reason) for plugin in self.filters for reason in plugin.REASONS)
+
+    @cached_property
+    def refusing(self) -> Mapping[str, RefusingFilter]:
+        """The filters that can reject an item on all candidates at once, by name."""
+        return {plugin.NAME: plugin for plugin in self.filters if _implements(plugin, RefusingFilter)}
+
+    @cached_property
+    def hold_readers(self) -> tuple[str, ...]:
+        """The names of the filters through which a hold can cover more than capacity, such as a host port."""
+        resolvable = {self.reasons[code - 1][0] for code in self.resolvable}.difference(self.custom)
+        return tuple(plugin.NAME for plugin in self.filters if plugin.NAME in resolvable and not plugin.ROW_LOCAL)
 
     @cached_property
     def unresolvable(self) -> frozenset[int]:

@@ -44,6 +44,7 @@ from berth_server.placement.cycle.left_to_callers import (
 )
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
+from berth_server.placement.groups.blocked_member import with_blocked_member
 from berth_server.placement.groups.commit import GroupCommitter, GroupDecision
 from berth_server.placement.groups.holds import GroupHolds, foreign_member
 from berth_server.placement.groups.planner import GroupPlanner
@@ -341,6 +342,8 @@ class GroupPlacer:
                 PostFilterRequest(ready, wait.message, request.owner, request.read.profile, pause)
             )
             wait = post_filter.applied_to(wait)
+            if wait.reason is WaitReason.UNSCHEDULABLE:
+                wait = await with_blocked_member(self._reader, ready.tree, request.read.profile, wait, pause)
         if plan.outcome is not GroupOutcome.SCHEDULED:
             self._decided(ready, replace(outcome, message=outcome.message + post_filter.suffix))
         return CycleResult(wait, ReserveGroupResult(plan), decision_id=decision_id)

@@ -26,7 +26,10 @@ TOPOLOGY: Final = "TopologyConstraint"
 """An extra reason for every unschedulable group with a topology key, because a label change may make it fit."""
 SKIPPED: Final = "DomainsSkipped"
 """An extra reason if the evaluation skipped domains. Their reasons are unknown, so any change may help."""
+MEMBER_BLOCKED: Final = "MemberBlocked"
+"""An extra reason if the group needs a member that no candidate could take. That member's own reason has the hints."""
 HINTS: Final[QueueingHints] = {
+    MEMBER_BLOCKED: frozenset(),
     SKIPPED: frozenset(QueueingHint(change, Scope.NAMESPACE) for change in ChangeKind),
     TOPOLOGY: frozenset(
         {

@@ -18,6 +18,7 @@ from berth_server.placement.context.cycle_result import CONFLICT, FAILED_BINDS, 
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, is_left_to_caller
+from berth_server.placement.groups.rejections import MEMBER_BLOCKED
 from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
@@ -210,5 +211,7 @@ def _status_reason(wait: Wait, *, is_group: bool) -> str | None:
             return None if is_group or not wait.message else SCHEDULER_ERROR
         case WaitReason.NOT_ELIGIBLE | WaitReason.NOT_JUDGED:
             return None if is_group else wait.reasons[0]
+        case WaitReason.UNSCHEDULABLE if MEMBER_BLOCKED in wait.reasons:
+            return MEMBER_BLOCKED
         case _:
             return "" if wait.reason in REJECTED else None

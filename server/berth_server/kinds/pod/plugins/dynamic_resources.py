@@ -7,7 +7,7 @@ import numpy as np
 from typing_extensions import override
 
 from berth_server.framework.binding import PreBindStep, Releaser
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lifted, Nearest, Score, WarmsUp
+from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lifted, Nearest, Refusal, Score, WarmsUp
 from berth_server.framework.fast_paths import Alike
 from berth_server.kinds.pod.devices import claim_writes, explain, extended
 from berth_server.kinds.pod.devices.demand import Demand
@@ -56,6 +56,13 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
         if not needs.resource_claims and not needs.extended:
             return None
         return demand_of(item, view)
+
+    def refusal(self, item: Item, view: View) -> Refusal | None:
+        """Return why no Node could serve one of the Pod's claims. Implements `RefusingFilter`."""
+        demand = demand_of(item, view) if needs_of(item).resource_claims else None
+        if demand is None or demand.refusal is None:
+            return None
+        return Refusal(REASONS[demand.refusal.reason - 1], demand.refusal.message)
 
     @override
     def class_key(self, item: Item) -> Hashable:

@@ -10,7 +10,7 @@ from typing import ClassVar, Final, Literal
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Configurable, Filter, Lifted, Nearest, WarmsUp
+from berth_server.framework.contracts import Codes, Configurable, Filter, Lifted, Nearest, Refusal, WarmsUp
 from berth_server.kinds.pod.model.disks import BETA_REGION, BETA_ZONE, REGION, ZONE, InlineDisk
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
@@ -128,6 +128,18 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
         for reason, rows, cause in _used_by_others(item, view):
             reject(reason, rows, cause)
         return _Filtered(codes, causes)
+
+    def refusal(self, item: Item, view: View) -> Refusal | None:
+        """Return why no Node could mount one of the Pod's claims. Implements `RefusingFilter`."""
+        if not needs_of(item).claims:
+            return None
+        if refused := refusal(item, view):
+            return Refusal(refused.reason, refused.message)
+        for reason, rows, _ in _used_by_others(item, view):
+            is_everywhere = rows.any() and rows.all()
+            if reason == "ClaimInUse" and is_everywhere and _CHECK_OF[reason] not in self.disabled_checks:
+                return Refusal(reason, _MESSAGES[reason])
+        return None
 
     @override
     def class_key(self, item: Item) -> Hashable:

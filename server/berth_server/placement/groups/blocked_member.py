@@ -1,0 +1,55 @@
+"""Recognizes a gang that no new Node could start, because a member that it needs is refused on every Node.
+
+A launcher may name a claim that does not exist. If its workers said `Unschedulable`, an autoscaler would add Nodes for
+them, and those would stay empty for as long as the gang waits. So the members get another reason.
+"""
+
+from collections.abc import Container
+from dataclasses import replace
+
+from berth_server.framework.contracts import PluginError, Refusal
+from berth_server.framework.cycle_state import guarded
+from berth_server.groups.algorithm.context import Pause
+from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.objects.item import Item
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.groups.rejections import MEMBER_BLOCKED
+from berth_server.queue.wait import Wait
+
+
+async def with_blocked_member(reader: Reader, tree: Tree, profile: str, wait: Wait, pause: Pause) -> Wait:
+    """Return the wait of a rejected tree, with the reason MEMBER_BLOCKED if more capacity would not help."""
+    members = [item for leaf in leaves(tree) for item in leaf.pending]
+    refused: dict[str, Refusal] = {}
+    for item in members:
+        await pause()
+        if refusal := _refusal(reader, item, profile):
+            refused[item.uid] = refusal
+    # If every member is refused, an autoscaler finds by itself that no Node would help.
+    if len(refused) in (0, len(members)) or _can_start_without(tree, refused):
+        return wait
+    first = next(item for item in members if item.uid in refused)
+    message = wait.message
+    if refused[first.uid].message not in message:  # the evaluation may have failed before it reached this member
+        message = f"{first.title} fits no Node: {refused[first.uid].message}; {message}"
+    # The members' own reasons select the events that wake the tree, such as the creation of the claim.
+    reasons = dict.fromkeys((*wait.reasons, *(refusal.reason for refusal in refused.values()), MEMBER_BLOCKED))
+    return replace(wait, message=message, reasons=tuple(reasons), shared=False)
+
+
+def _refusal(reader: Reader, item: Item, profile: str) -> Refusal | None:
+    filters = reader.profile_of(item, profile).refusing
+    if not filters:
+        return None
+    view = reader.state.view(item)
+    try:
+        return next(filter(None, (guarded(name, plugin.refusal, item, view) for name, plugin in filters.items())), None)
+    except PluginError:
+        return None  # an evaluation that reaches this member reports it
+
+
+def _can_start_without(tree: Tree, uids: Container[str]) -> bool:
+    if isinstance(tree, Leaf):
+        others = [item for item in tree.pending if item.uid not in uids]
+        return len(others) >= tree.needed and not any(uid in uids for uid in tree.required)
+    return sum(_can_start_without(child, uids) for child in tree.children) >= tree.minimum
