@@ -58,11 +58,14 @@ class QueueKey(Frozen):
     rank: Rank = Rank.FRESH
     sort_key: int = 0
     """The answer of the QueueSort plugin. Smaller keys go first."""
+    ordinal: int = 0
+    """The position among the keys that were created in the same second, by when Berth first saw each."""
 
     @property
     def turn(self) -> int:
         """The position within a level: the sort key, then the arrival. Smaller goes first."""
-        return (self.sort_key << 64) + self.arrival
+        # `arrival` has whole seconds, so the ordinal takes the place of its microseconds.
+        return (self.sort_key << 64) + self.arrival + self.ordinal
 
     @property
     def level(self) -> int:

@@ -20,7 +20,6 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.standing.forecast import declared_end
-from berth_server.queue.key import QueueKey
 from berth_server.state.view import Rows
 
 HORIZON_SECONDS: Final = 366 * 86400.0
@@ -39,7 +38,7 @@ async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool
     rows = _short_of_room_only(cycle) if item.group is None and cycle.cycle_state.row_local else None
     if rows is None or not len(rows):
         return None
-    forecast = _Forecast(cycle, rows, now, queued=queued)
+    forecast = _Forecast(reader, cycle, rows, now, queued=queued)
     pause = ShortSteps(reader.clock)
     async for other in pause.each(list(reader.state.items.values())):
         if other.pool != item.pool or other.uid == item.uid:
@@ -68,7 +67,7 @@ class _Forecast:
     Lists of amounts follow the order of the item's requests.
     """
 
-    def __init__(self, cycle: Cycle, rows: Rows, now: int, *, queued: bool) -> None:
+    def __init__(self, reader: Reader, cycle: Cycle, rows: Rows, now: int, *, queued: bool) -> None:
         view = cycle.view
         columns = cycle.view.columns
         item = cycle.item
@@ -79,7 +78,9 @@ class _Forecast:
         self._item = item
         self._class_keys = [(plugin, plugin.class_key(item)) for plugin in cycle.profile.filters]
         self._now = now
-        self._turn = _turn(cycle, item) if queued else (_turn(cycle, item)[0], float("inf"), "")
+        self._reader = reader
+        key = reader.queue_key(item)
+        self._turn = (key if queued else key.last_of_level()).order
         self._needs = self._amounts(item)
         self._free: dict[str, list[int]] = dict(
             zip((columns.uids[row] for row in rows), free[cells].T.tolist(), strict=True)
@@ -100,7 +101,8 @@ class _Forecast:
         An item that the filters treat differently may fit first, whatever its position in the queue.
         """
         amounts = self._amounts(other)
-        follows = other.group is None and _turn(self._cycle, other) > self._turn and self._is_alike(other)
+        is_later = other.group is None and self._reader.queue_key(other).order > self._turn
+        follows = is_later and self._is_alike(other)
         if not follows and _covers(self._largest_capacity, amounts):
             self.rival_seconds += other.max_run_time or float("inf")
             self._largest_rival = list(map(max, self._largest_rival, amounts))
@@ -159,10 +161,6 @@ def _short_of_room_only(cycle: Cycle) -> Rows | None:
     codes = np.where(np.count_nonzero(verdicts, axis=0) == 1, verdicts.max(axis=0, initial=0), 0)
     nearest = {code: cycle.nearest(np.flatnonzero(codes == code), code) for code in set(codes.tolist()) if code}
     return np.flatnonzero(np.isin(codes, [code for code, reason in nearest.items() if reason and reason.lacks]))
-
-
-def _turn(cycle: Cycle, item: Item) -> tuple[int, float, str]:
-    return QueueKey(item.uid, item.pool, item.priority, item.arrival, sort_key=cycle.profile.sort_key(item)).order
 
 
 def _covers(have: Sequence[int], needs: Sequence[int]) -> bool:

@@ -36,9 +36,11 @@ from berth_server.objects.item import Item
 from berth_server.objects.resources import Resource
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import instant
+from berth_server.placement.context.arrivals import Arrivals
 from berth_server.placement.context.ingest import CONFIRM_SECONDS, Ingest
 from berth_server.placement.context.replica import Replica
 from berth_server.placement.context.waiters import Waiters
+from berth_server.queue.key import QueueKey
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 
@@ -62,6 +64,8 @@ class Reader:
         self.clock = clock
         self.replica = replica
         self.waiters = Waiters()
+        self.arrivals = Arrivals(ingest.state)
+        ingest.subscribe(self.arrivals.updated)
         self.amend: Callable[[Item, str], Item] = lambda item, _: item
         """Changes the item of the manifest with a given field. A simulation sets it to try a remedy."""
         self.manifest_caveats: tuple[str, ...] = ()
@@ -200,7 +204,7 @@ class Reader:
 
     def require_leader(self) -> None:
         """Unless this replica is the leader, raise PlacementError NOT_LEADER, or NO_LEADER if none is known."""
-        if not self.replica.leader:
+        if not self.replica.leader or self.replica.is_taking_over:
             raise self.replica.not_leader()
 
     def engine(self, profile: str, kind: str) -> Engine:
@@ -225,6 +229,11 @@ class Reader:
     def sorts_queue(self) -> bool:
         """Whether a QueueSort plugin orders the queue."""
         return any(engine.profile.queue_order is not None for engine in self.engines_of("").values())
+
+    def queue_key(self, item: Item) -> QueueKey:
+        """Return the key under which an item without a group waits."""
+        ordinal = self.arrivals.ordinal(item.uid)
+        return QueueKey(item.uid, item.pool, item.priority, item.arrival, sort_key=self.sort_key(item), ordinal=ordinal)
 
     def sort_key(self, item: Item) -> int:
         """Return the item's place in the queue among those of its priority. Smaller goes first."""

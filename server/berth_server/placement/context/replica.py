@@ -15,6 +15,8 @@ class Replica:
         self.instance = instance
         self._is_promoted = leader
         self.has_lease = lambda: True
+        self.is_taking_over = False
+        """Whether it leads, but has yet to derive what the last leader kept. Callers must come back later."""
         self.elects = elects
         """Whether this replica takes part in leader election or observes it."""
         self.other = False
@@ -37,7 +39,7 @@ class Replica:
 
     def not_leader(self) -> PlacementError:
         """Return the error for a call that needs the leader: NOT_LEADER, or NO_LEADER if none is known."""
-        if self.elects and not self.other:
+        if self.is_taking_over or (self.elects and not self.other):
             return PlacementError(
                 Reason.NO_LEADER, "there is no leader at the moment: try again shortly. Filter and Score still work."
             )

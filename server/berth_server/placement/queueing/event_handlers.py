@@ -19,7 +19,6 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.placement.status.reporter import Reporter
 from berth_server.queue.events import ClusterEvent
-from berth_server.queue.key import QueueKey
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import WaitReason
 from berth_server.state.events import StateEvent
@@ -121,8 +120,7 @@ class EventHandlers:
         if self._groups.has(item):
             self._queue.remove(item.uid, self._reader.clock.monotonic())
             return
-        key = QueueKey(item.uid, item.pool, item.priority, item.arrival, sort_key=self._reader.sort_key(item))
-        self._queue.add(key, self._reader.clock.monotonic(), reset=reset)
+        self._queue.add(self._reader.queue_key(item), self._reader.clock.monotonic(), reset=reset)
 
     def _forget(self, uid: str) -> None:
         self._queue.remove(uid, self._reader.clock.monotonic())

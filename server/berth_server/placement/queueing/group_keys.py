@@ -282,7 +282,8 @@ class GroupKeys:
         first, *others = sorted(pools, reverse=True)
         rank = rank_of(self._reader.state, self._reader.kinds, top)
         sort_key = min(map(self._reader.sort_key, waiting)) if self._reader.sorts_queue else 0
-        return QueueKey(uid, first, top.priority, top.arrival, True, tuple(others), rank, sort_key)
+        ordinal = self._reader.arrivals.ordinal(uid)
+        return QueueKey(uid, first, top.priority, top.arrival, True, tuple(others), rank, sort_key, ordinal)
 
     def signature(self, uid: str) -> Signature:
         """Return the values that determine whether a tree fits, or None if it must be tried separately.
