@@ -20,6 +20,7 @@ from benchmarks.latency import latency
 from benchmarks.linting import linting
 from benchmarks.lived_in.holds import holds
 from benchmarks.lived_in.leader import leader
+from benchmarks.lived_in.steering import steering
 from benchmarks.measure import Figure, yardstick
 from benchmarks.memory import memory
 from benchmarks.plugins import plugins
@@ -57,6 +58,7 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "hopeless-gang": hopeless_gang,
     "busy-leader": leader,
     "holds": holds,
+    "steering": steering,
     "linting": linting,
     "reading": reading,
     "starting": starting,

@@ -172,6 +172,8 @@
   limit: {at_least: 1}
 - name: busy leader, longest step in renew deadlines
   limit: {at_most: 0.05}
+- name: four waiting gangs, CPU of each other Pod against none
+  limit: {at_most: 1.2}
 - name: holds, share kept
   limit: {at_least: 1}
 - name: holds, share of a core

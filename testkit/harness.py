@@ -18,6 +18,7 @@ from berth_server.app.dump_records import RECORDS
 from berth_server.app.wiring import engines_of
 from berth_server.config.file import Config
 from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.queue import QueueConfig
 from berth_server.config.reservations import ReservationsConfig
 from berth_server.driver.loop import OWNER, Driver
 from berth_server.framework.engine import Engine
@@ -89,6 +90,7 @@ class Harness:
         preemption: PreemptionConfig | None = None,
         recorder: Recorder | None = None,
         reservations: ReservationsConfig | None = None,
+        queue: QueueConfig | None = None,
     ) -> None:
         self.clock = clock or FakeClock(wall=wall)
         self.kinds = kinds
@@ -117,6 +119,7 @@ class Harness:
                 tracer=tracer or NoTracer(),
                 preemption=preemption or PreemptionConfig(),
                 reservations=reservations or ReservationsConfig(),
+                queue=queue or QueueConfig(reserve_after=0.0),
                 recorder=recorder or NoEvents(),
             )
         )

@@ -1303,7 +1303,10 @@ type ScoredCandidate struct {
 	Total     int64                  `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
 	Scores    []*PluginScore         `protobuf:"bytes,3,rep,name=scores,proto3" json:"scores,omitempty"`
 	// Set if the candidate is not feasible, in which case it has no scores.
-	Rejection     *Rejection `protobuf:"bytes,4,opt,name=rejection,proto3" json:"rejection,omitempty"`
+	Rejection *Rejection `protobuf:"bytes,4,opt,name=rejection,proto3" json:"rejection,omitempty"`
+	// Set if a waiting gang wants this capacity, and says which. Such a candidate is ranked after the others, whatever
+	// its total.
+	Steered       string `protobuf:"bytes,5,opt,name=steered,proto3" json:"steered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1364,6 +1367,13 @@ func (x *ScoredCandidate) GetRejection() *Rejection {
 		return x.Rejection
 	}
 	return nil
+}
+
+func (x *ScoredCandidate) GetSteered() string {
+	if x != nil {
+		return x.Steered
+	}
+	return ""
 }
 
 // Capacity reserved for one item on one candidate.
@@ -2111,12 +2121,13 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"normalized\x18\x03 \x01(\x03R\n" +
 	"normalized\x12\x16\n" +
 	"\x06weight\x18\x04 \x01(\x03R\x06weight\x12\x1a\n" +
-	"\bweighted\x18\x05 \x01(\x03R\bweighted\"\xbf\x01\n" +
+	"\bweighted\x18\x05 \x01(\x03R\bweighted\"\xd9\x01\n" +
 	"\x0fScoredCandidate\x124\n" +
 	"\tcandidate\x18\x01 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x03R\x05total\x12-\n" +
 	"\x06scores\x18\x03 \x03(\v2\x15.berth.v1.PluginScoreR\x06scores\x121\n" +
-	"\trejection\x18\x04 \x01(\v2\x13.berth.v1.RejectionR\trejection\"\xc2\x04\n" +
+	"\trejection\x18\x04 \x01(\v2\x13.berth.v1.RejectionR\trejection\x12\x18\n" +
+	"\asteered\x18\x05 \x01(\tR\asteered\"\xc2\x04\n" +
 	"\vReservation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
 	"\x04item\x18\x02 \x01(\v2\x13.berth.v1.ObjectKeyR\x04item\x124\n" +

@@ -80,6 +80,11 @@ class Site:
         """Wait for a number of Nodes."""
         await self.until(f"{count} Nodes", lambda: self.objects.listed("Node"), lambda nodes: len(nodes) == count)
 
+    async def boot(self, node: JSON) -> None:
+        """Make one of Karpenter's Nodes ready, and remove its start-up taints."""
+        await _report_ready(self.objects, node)
+        await self.objects.patch(node, {"spec": {"taints": None}})
+
     async def domains(self, pods: list[JSON], key: str) -> set[str]:
         """Return the values of a label on the Nodes of these Pods."""
         labels = {node["metadata"]["name"]: node["metadata"]["labels"] for node in await self.objects.listed("Node")}
@@ -117,8 +122,12 @@ async def site(
     with_karpenter: bool = False,
     operator: Operator | None = None,
     config: Config = CONFIG,
+    boots_nodes: bool = True,
 ) -> AsyncIterator[Site]:
-    """Run a cluster without Nodes. kube-scheduler always runs, and Berth too if it is the `scheduler`."""
+    """Run a cluster without Nodes. kube-scheduler always runs, and Berth too if it is the `scheduler`.
+
+    Without `boots_nodes`, Karpenter's Nodes stay as it creates them, until `Site.boot`.
+    """
     # The network namespace has no default route from which the API server could take its address.
     binaries, flags = require(), (*admission_flags("ServiceAccount"), "--advertise-address=127.0.0.1")
     async with AsyncExitStack() as stack:
@@ -141,7 +150,8 @@ async def site(
         if scheduler == "berth":
             berth = await stack.enter_async_context(serving(cluster.kubeconfig(), config=config))
         tasks = await stack.enter_async_context(asyncio.TaskGroup())
-        stack.callback(tasks.create_task(_boot_nodes(objects)).cancel)
+        if boots_nodes:
+            stack.callback(tasks.create_task(_boot_nodes(objects)).cancel)
         yield Site(cluster, objects, kubelet, scheduler, berth)
 
 
@@ -150,10 +160,11 @@ async def _boot_nodes(objects: Objects) -> None:
     while True:
         for node in await objects.listed("Node"):
             if not node["status"].get("conditions"):
-                status = {
-                    "capacity": node["status"]["allocatable"],
-                    "conditions": [{"type": "Ready", "status": "True"}],
-                }
                 with suppress(NotFoundError):
-                    await objects.patch(node, {"status": status}, "/status")
+                    await _report_ready(objects, node)
         await asyncio.sleep(0.5)
+
+
+async def _report_ready(objects: Objects, node: JSON) -> None:
+    status = {"capacity": node["status"]["allocatable"], "conditions": [{"type": "Ready", "status": "True"}]}
+    await objects.patch(node, {"status": status}, "/status")

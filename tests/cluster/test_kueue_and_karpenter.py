@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.queue import QueueConfig
 from berth_server.kube.memory.mergepatch import merge_patch
 from testkit.cluster.berth import until
 from testkit.cluster.terminal import Terminal
@@ -18,7 +19,7 @@ pytestmark = [
     pytest.mark.neighbours,
     pytest.mark.timeout(600),
 ]
-ZONE, RACK = "topology.kubernetes.io/zone", "example.com/rack"
+ZONE, RACK, HOST = "topology.kubernetes.io/zone", "example.com/rack", "kubernetes.io/hostname"
 
 
 @pytest.fixture(params=SCHEDULERS)
@@ -73,6 +74,36 @@ async def test_a_pod_that_gets_no_node_does_not_block_others(tmp_path, scheduler
         await asyncio.sleep(12)  # two of the checks that would make a standing reservation
         await here.apply(deployment("web", 1, "1"))
         await here.running("web", 1)
+
+
+async def test_small_pods_leave_a_gang_its_new_nodes(tmp_path):
+    """The Nodes become ready one by one. Each is the emptiest when a small Pod arrives that has room elsewhere."""
+    node_class, pool = example("node-pool")
+    booting = {"startupTaints": [{"key": "booting", "effect": "NoSchedule"}]}
+    pool = merge_patch(pool, {"spec": {"template": {"spec": booting}, "disruption": {"consolidateAfter": "Never"}}})
+    gang = queued("train", 4)
+    gang["spec"]["template"]["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "3700m"
+    config = replace(CONFIG, queue=QueueConfig())
+    async with site(tmp_path, "berth", with_karpenter=True, config=config, boots_nodes=False) as here:
+        await here.kubelet.add_node("old", {"cpu": "3", "memory": "8Gi"})
+        await here.apply(node_class, pool, deployment("service", 1, "1"))
+        await here.running("service", 1)
+        await here.apply(gang)
+
+        def registered(nodes):
+            return [node for node in nodes if "karpenter.sh/registered" in node["metadata"]["labels"]]
+
+        nodes = await here.until("4 new Nodes", lambda: here.objects.listed("Node"), lambda n: len(registered(n)) == 4)
+        *first, last = new = registered(nodes)
+        for number, node in enumerate(first):
+            await here.boot(node)
+            await here.apply(deployment(f"small{number}", 1, "500m"))
+            assert await here.domains(await here.running(f"small{number}", 1), HOST) == {"old"}
+        await here.boot(last)
+        assert {pod["spec"]["nodeName"] for pod in await here.running("train", 4)} == names(new)
+        await here.nodes(5)
+        refusals = [event for event in await here.objects.listed("Event") if event["reason"] == "FailedScheduling"]
+        assert not [event for event in refusals if event["involvedObject"]["name"].startswith("small")]
 
 
 async def test_consolidation_spares_a_gang_only_with_the_annotation(tmp_path, scheduler):

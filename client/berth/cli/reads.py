@@ -156,7 +156,7 @@ def ranking(rows: Any, *, raw: bool = False) -> Table:
 
     def verdict(row: "pb.ScoredCandidate") -> str:
         if not row.HasField("rejection"):
-            return ""
+            return f"used last: {row.steered}" if row.steered else ""
         detail = f": {row.rejection.detail}" if row.rejection.detail else ""
         return f"{row.rejection.reason}{detail}"
 

@@ -661,7 +661,12 @@ class ScoredCandidate(_message.Message):
     TOTAL_FIELD_NUMBER: _builtins.int
     SCORES_FIELD_NUMBER: _builtins.int
     REJECTION_FIELD_NUMBER: _builtins.int
+    STEERED_FIELD_NUMBER: _builtins.int
     total: _builtins.int
+    steered: _builtins.str
+    """Set if a waiting gang wants this capacity, and says which. Such a candidate is ranked after the others, whatever
+    its total.
+    """
     @_builtins.property
     def candidate(self) -> Global___CandidateRef: ...
     @_builtins.property
@@ -677,10 +682,11 @@ class ScoredCandidate(_message.Message):
         total: _builtins.int = ...,
         scores: _abc.Iterable[Global___PluginScore] | None = ...,
         rejection: Global___Rejection | None = ...,
+        steered: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "rejection", b"rejection"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "rejection", b"rejection", "scores", b"scores", "total", b"total"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "rejection", b"rejection", "scores", b"scores", "steered", b"steered", "total", b"total"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

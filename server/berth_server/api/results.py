@@ -109,6 +109,8 @@ class ScoredCandidate(Struct, frozen=True):
     total: int = 0
     scores: Sequence[PluginScore] = ()
     rejection: Rejection | None = None
+    steered: str = ""
+    """Why the candidate is used last, whatever its total. Empty for most."""
 
 
 class ScoreResult(Frozen):

@@ -130,6 +130,7 @@ class Candidacy:
             return  # it lapsed while the watches caught up
         self._replica.leader = True
         service.callers.take_over()
+        await service.derive_standing_reservations()
         self._log.info("leading", after_seconds=round(self._clock.monotonic() - began, 3))
         await lead()
         await asyncio.gather(*optional.values())  # raises the exception of one that ends late
@@ -183,5 +184,6 @@ async def drive(driver: Driver) -> None:
 async def keep_health(service: PlacementService, tell: Callable[[bool], Awaitable[None]]) -> None:
     """Report every second, until cancelled, whether this process is the leader and its watches are up to date."""
     while True:
-        await tell(service.reader.replica.leader and service.reader.view_age() <= FRESH_SECONDS)
+        replica = service.reader.replica
+        await tell(replica.leader and not replica.is_taking_over and service.reader.view_age() <= FRESH_SECONDS)
         await asyncio.sleep(_HEALTH_SECONDS)

@@ -134,6 +134,8 @@ async def _start(parts: Parts) -> None:
     if parts.candidacy is not None:
         await parts.candidacy.look()
     await parts.service.start(needs_all=parts.connection is None)
+    if parts.candidacy is None:
+        await parts.service.derive_standing_reservations()
 
 
 def _serve_metrics(parts: Parts, settings: Settings, address: TcpAddress) -> Exposition:

@@ -254,6 +254,7 @@ def build_parts(
             partial_timeout=config.groups.partial_timeout,
             preemption=preemption_of(settings, config) if may_evict else replace(config.preemption, enabled=False),
             reservations=config.reservations,
+            queue=config.queue,
             recorder=cluster.recorder,
             tracer=NoTracer() if tracer is None else tracer,
         )

@@ -1,8 +1,13 @@
-"""The rules that override the scores: a nominated candidate goes first, and one that has refused the item last."""
+"""The rules that override the scores.
+
+A nominated candidate goes first. A candidate that a waiting gang wants goes late, and one that has refused the item
+goes last.
+"""
 
 import numpy as np
 
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.steering import ranking, steering_of
 from berth_server.objects.item import Item
 from berth_server.state.refusals import Refusals
 from berth_server.state.view import Rows
@@ -22,6 +27,8 @@ def chosen(cycle: Cycle, best: int, feasible: Rows | None = None) -> int:
     Pass the `feasible` rows if only a part of the pool is allowed.
     """
     columns = cycle.view.columns
+    if cycle.view.steers and not cycle.is_steered:
+        best = _steered(cycle, best, feasible)
     name = cycle.item.nominated
     uids = avoided(cycle.item, cycle.view.index(Refusals))
     if best < 0 or not (name or uids):
@@ -37,4 +44,11 @@ def chosen(cycle: Cycle, best: int, feasible: Rows | None = None) -> int:
     rows = np.flatnonzero(cycle.filter() == 0) if feasible is None else feasible
     others = np.setdiff1d(rows, refused)
     # If all have refused, they take turns, because any of them may have recovered.
-    return cycle.score(others).best() if len(others) else next(row for row in refused if row in rows)
+    return ranking(cycle, others).best() if len(others) else next(row for row in refused if row in rows)
+
+
+def _steered(cycle: Cycle, best: int, feasible: Rows | None) -> int:
+    steering = steering_of(cycle)
+    if steering is None or not steering.concerns(best) or not steering.costs()[best]:
+        return best
+    return ranking(cycle, np.flatnonzero(cycle.filter() == 0) if feasible is None else feasible).best()

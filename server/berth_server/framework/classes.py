@@ -31,9 +31,10 @@ from berth_server.framework.cycle_state import (
 )
 from berth_server.framework.fast_paths import ArgmaxScore, RowArgmaxScore
 from berth_server.framework.scored import Scored, fixed_filter_codes, merge_codes, scored
+from berth_server.framework.steering import best_of_totals
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
-from berth_server.state.pool import Columns, Pool
+from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.view import Rows, View
 
 MAX_CLASSES = 256
@@ -224,7 +225,18 @@ def _with_volatile(cycle: Cycle, known: _Class, totals: Scored, volatile: Contai
     for score, weight, prepared in cycle.cycle_state.scores:
         if prepared is not None and score.NAME in volatile:
             total += cycle.scores_of(score, prepared, rows) * weight
-    return rows.item(total.argmax()), counts
+    best = rows.item(total.argmax())
+    if not cycle.view.steers:
+        return best, counts
+    by_row = np.full(len(codes), -1, np.int64)
+    by_row[rows] = total
+    return _steered(cycle, best, by_row), counts
+
+
+def _steered(cycle: Cycle, best: int, totals: Int64s) -> int:
+    """Apply steering while the totals of all rows are at hand. `choice.chosen` would have to compute them again."""
+    cycle.is_steered = True
+    return best_of_totals(cycle, best, totals)
 
 
 def _key(speaking: Sequence[Plugin], item: Item) -> list[Hashable]:
@@ -350,7 +362,8 @@ def _best_row(
     # The caller goes on to Reserve and to explain rejections. With the class's values it need not prepare again.
     cycle.cycle_state = known.cycle_state
     if known.scored is not None:
-        return known.scored.best(), known.counts
+        best = known.scored.best()
+        return _steered(cycle, best, known.scored.total) if cycle.view.steers else best, known.counts
     assert known.leading is not None
     plugin, prepared = known.leading
     return guarded(plugin.NAME, plugin.leader, prepared, cycle.view, known.measures), known.counts

@@ -42,25 +42,33 @@ class Ranked(Frozen):
     """One array of scores for each score plugin."""
     total: Int64s
     """The weighted sum of the scores."""
+    costs: Int64s | None = None
+    """A row with a lower cost goes first, whatever its total. See `framework.steering`."""
 
     def best(self) -> int:
-        """Return the row with the highest total, or -1 if no row is feasible. Ties are broken by candidate name."""
-        return int(self.rows[np.argmax(self.total)]) if len(self.rows) else -1
+        """Return the first row of `order`, or -1 if no row is feasible."""
+        return int(self.rows[np.argmax(self.merit())]) if len(self.rows) else -1
+
+    def merit(self) -> Int64s:
+        """Return one number for each row that combines its cost and its total. Higher is better."""
+        return self.total if self.costs is None else self.total - self.costs * (self.total.max(initial=0) + 1)
 
     def order(self) -> Rows:
         """Return the positions in `rows`, best first. Ties are in name order."""
-        return np.argsort(-self.total, kind="stable")
+        return np.argsort(-self.merit(), kind="stable")
 
 
 class Cycle:
     """Runs the plugins for one item on one view. Like the view, it is valid until the next await."""
 
-    __slots__ = ("_prepared", "item", "profile", "view")
+    __slots__ = ("_prepared", "is_steered", "item", "profile", "view")
 
     def __init__(self, profile: Profile, item: Item, view: View) -> None:
         self.profile = profile
         self.item = item
         self.view = view
+        self.is_steered = False
+        """Whether the engine has already applied `framework.steering` to the row that it chose."""
         self._prepared: CycleState | None = None
 
     @property

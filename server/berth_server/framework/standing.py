@@ -8,11 +8,11 @@ from typing_extensions import override
 
 from berth_server.framework.contracts import Codes, Lifted, Nearest
 from berth_server.framework.fast_paths import Alike
+from berth_server.framework.profile import Profile
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
-from berth_server.state.hold_table import summed
 from berth_server.state.holds import Standing
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
@@ -45,7 +45,7 @@ class StandingReservations(Alike):
         """Skip the filter unless a standing reservation applies to the item."""
         if not view.standings:
             return None
-        kept = _kept(view)
+        kept = view.kept()
         known = view.columns.resources
         asked = [(known[name], amount, kept[known[name]]) for name, amount in item.requests if name in known]
         return _Kept(item, view.standings, asked)
@@ -53,14 +53,14 @@ class StandingReservations(Alike):
     @override
     def class_key(self, item: Item) -> Hashable:
         """Return what decides which reservations apply. An owner's view is never shared, so it needs no key."""
-        return item.requests, item.priority, item.max_run_time, item.had_its_turn, item.namespace, item.group
+        return item.requests, item.priority, item.max_run_time, item.passes_kept_capacity, item.namespace, item.group
 
     @override
     def signature(self, item: Item, view: View) -> Hashable:
         """The result does not depend on the current reservations, so that the queue's classes last."""
         if not view.pool.is_contested:
             return None
-        return item.priority, item.max_run_time, item.had_its_turn, view.is_owner and item.uid
+        return item.priority, item.max_run_time, item.passes_kept_capacity, view.is_owner and item.uid
 
     @override
     def filter(self, prepared: _Kept, view: View, rows: Rows | slice) -> Codes:
@@ -78,7 +78,7 @@ class StandingReservations(Alike):
         there = [standing for standing in prepared.standings if view.columns.uids[row] in standing.kept]
         first = min(there, key=lambda standing: standing.order)
         window = int(min(standing.window for standing in there))
-        owner = first.title if first.namespace == prepared.item.namespace else f"a {first.kind} of another namespace"
+        owner = first.title_for(prepared.item.namespace)
         backfill = f"; a maximum run time of {window}s or less may use it" if window else ""
         return f"reserved for {owner}, which has waited long{backfill}"
 
@@ -88,13 +88,7 @@ class StandingReservations(Alike):
         return Nearest(int(rows[0]), self.detail(prepared, view, int(rows[0]), code))
 
 
-def _kept(view: View) -> Int64s:
-    """Return the capacity that `view.standings` keep, as int64[resources, rows]. The pool caches it."""
-    key = " ".join(("kept", *(standing.uid for standing in view.standings)))
-    columns = view.columns
-    if key not in view.pool.derived:
-        kept = (pair for standing in view.standings for pair in standing.kept.items())
-        row_of = columns.row_of_uid
-        view.pool.derived[key] = summed(columns, ((row_of[uid], requests) for uid, requests in kept if uid in row_of))
-    cached: Int64s = view.pool.derived[key]
-    return cached
+def unkept(profile: Profile, view: View) -> Int64s:
+    """Return the free capacity that no standing reservation keeps from the view's item. It can be negative."""
+    is_blocked = view.standings and any(reason == REASON for _, reason in profile.reasons)
+    return view.free() - view.kept() if is_blocked else view.free()

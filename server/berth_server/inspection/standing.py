@@ -1,12 +1,14 @@
 """Shows standing reservations in lists and in the answer of Explain."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from berth_server.api import results
+from berth_server.framework.steering import steering_of
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
 from berth_server.objects.selectors import Selector
 from berth_server.objects.timestamps import instant
+from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.state.cluster import ClusterState
 
 
@@ -35,11 +37,31 @@ def standing_rows(state: ClusterState, namespace: str, selector: Selector) -> It
 def standing_notes(state: ClusterState, item: Item, now: int) -> list[str]:
     """Return a sentence if capacity is kept for the item. `now` is in wall microseconds."""
     standing = state.holds.standing_of(item.uid)
-    kept = standing.kept if standing else ()
-    names = sorted(state.candidates[uid].name for uid in kept if uid in state.candidates)
-    if standing is None or not names:
+    if standing is None:
         return []
-    where = names[0] + (f" and {len(names) - 1} more" if len(names) > 1 else "")
-    start = standing.expected_start
-    when = "" if start is None else f" By declared run times, all of it is free in {max(start - now, 0) // SECOND}s."
-    return [f"{standing.title} has a standing reservation: capacity that is freed on {where} is kept for it.{when}"]
+    if standing.is_soft:
+        where = _some_of(state, {*standing.kept, *(candidate for _, candidate in standing.gathered)})
+        note = f"{standing.title} gathers capacity on {where}: others use it only if they fit nowhere else."
+    else:
+        where = _some_of(state, standing.kept)
+        note = f"{standing.title} has a standing reservation: capacity that is freed on {where} is kept for it."
+        if standing.expected_start is not None:
+            note += f" By declared run times, all of it is free in {max(standing.expected_start - now, 0) // SECOND}s."
+    return [note] if where else []
+
+
+def steering_notes(evaluation: Evaluation) -> list[str]:
+    """Return a sentence if steering keeps an item that fits off the candidate with the highest score."""
+    ranked = evaluation.ranked
+    steering = steering_of(evaluation.cycle)
+    top = int(ranked.rows[ranked.total.argmax()])
+    if steering is None or top == ranked.best():
+        return []
+    name = evaluation.cycle.view.columns.names[top]
+    return [f"{name} has the highest score, but is used last: {steering.detail(top)}."]
+
+
+def _some_of(state: ClusterState, uids: Iterable[str]) -> str:
+    """Name some candidates, as in `n1 and 3 more`. Return "" if all are gone."""
+    names = sorted(state.candidates[uid].name for uid in uids if uid in state.candidates)
+    return f"{names[0]} and {len(names) - 1} more" if len(names) > 1 else "".join(names)

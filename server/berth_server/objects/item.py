@@ -146,6 +146,15 @@ class Item:
         return any(owner.startswith(("DaemonSet/", "Node/")) for owner in self.owners)
 
     @property
+    def passes_kept_capacity(self) -> bool:
+        """Whether no standing reservation blocks the item.
+
+        Kueue has its own order, and frees capacity for what it admits. The Pod of a DaemonSet has no other Node, and
+        its Node may not work without it.
+        """
+        return self.had_its_turn or self.is_daemon
+
+    @property
     def retried_by(self) -> object:
         """The fields outside the spec whose change makes the queue retry the item. Berth's own message is not one."""
         return self.labels, self.group, self.attempt, self.status, self.nominated, self.generation

@@ -41,6 +41,7 @@ from berth_server.placement.preemption.parts import PreemptionParts
 from berth_server.placement.queueing.parts import QueueingParts, queueing_hints
 from berth_server.placement.recovery.parts import RecoveryParts
 from berth_server.placement.standing.keeper import StandingKeeper
+from berth_server.placement.standing.post_filter import Gatherer
 from berth_server.placement.status.parts import StatusParts
 from berth_server.placement.writes.parts import WriteParts
 from berth_server.queue.unschedulable import Signature
@@ -84,14 +85,15 @@ class PlacementService(Service):
         self._post_filter = ClaimReleaser(self.reader, binding.claim_writer, given.log, self.preemption.post_filter)
         self._planner = Planner(context, cycle, self._post_filter)
         keys = self.queueing.keys
+        self.standing = StandingKeeper(context, binding.health)
+        for_groups = Gatherer(self.standing, self._post_filter)
         self.groups = GroupParts(
-            context, cycle, self._post_filter, decided=status.group_reporter.decided, report=keys.report_later
+            context, cycle, for_groups, decided=status.group_reporter.decided, report=keys.report_later
         )
 
         self.callers = CallerParts(
             context, cycle.quota, self.groups.holds, status.reporter, binding, self.queueing.work, self.preemption
         )
-        self.standing = StandingKeeper(context, binding.health)
         self.recovery = RecoveryParts(context, writes, cycle, self.groups, keys)
 
     # --- the five calls from a package to one that is built after it ------------------------------------------------
@@ -125,6 +127,15 @@ class PlacementService(Service):
         """List the cluster's objects and start watching them."""
         await self.ingest.start(needs_all=needs_all)
         self.callers.take_over()
+
+    async def derive_standing_reservations(self) -> None:
+        """Call this once the replica leads. Meanwhile it refuses calls, which could take the kept capacity."""
+        self.reader.replica.is_taking_over = True
+        try:
+            self.queueing.keys.flush()
+            await self.standing.take_over()
+        finally:
+            self.reader.replica.is_taking_over = False
 
     async def drain(self) -> None:
         """Wait until all writes in flight have finished, without cancelling any."""

@@ -12,7 +12,7 @@ the filters reject a member. A member that cannot be tried now is skipped.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from dataclasses import replace
 from math import inf
 
@@ -292,13 +292,21 @@ class PendingQueue:
         """Return the UIDs of the keys that wait for an event, unordered. Members of a cleared class are left out."""
         return list(self._places.waiting.without_cure())
 
-    def short_of_capacity(self) -> Iterator[QueueKey]:
-        """Yield the first key of each class that the end of an item would wake, and the keys that are already woken."""
+    def short_of_capacity(self, look_behind: Container[str] = ()) -> Iterator[QueueKey]:
+        """Yield the first key of each class that the end of an item would wake, and the keys that are already woken.
+
+        If the UID of a class's first key is in `look_behind`, yield all keys of that class.
+        """
         freed = ChangeKind.CAPACITY_RELEASED, ChangeKind.TARGET_REMOVED
         for known in self._places.waiting.classes():
             if any(hint.kind in freed for hint in known.hints) and (first := known.line.head()):
-                yield self._places.entries[first[1]].key
+                uids = known.members if first[1] in look_behind else [first[1]]
+                yield from (self._places.entries[uid].key for uid in uids)
         yield from (self._places.entries[uid].key for uid in self._places.precedence.uids())
+
+    def all_keys(self) -> list[QueueKey]:
+        """Return all keys, unordered."""
+        return [entry.key for entry in self._places.entries.values()]
 
     def key(self, uid: str) -> QueueKey | None:
         """Return the key with this UID, or None if it is unknown."""

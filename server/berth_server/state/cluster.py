@@ -353,6 +353,11 @@ class ClusterState:
             self._follow_nominee(self.items[record.uid])
 
     def _standing_changed(self, old: Standing | None, new: Standing | None) -> None:
+        # No filter reads the soft parts, so their changes wake nobody, and leave the cached results valid.
+        old = _blocking_part(old)
+        new = _blocking_part(new)
+        if old == new:
+            return
         pools = {key for standing in filter(None, (old, new)) for key in standing.pools}
         for key in pools & self.pools.keys():
             self.pools[key].standing_changed()
@@ -412,3 +417,7 @@ def _less(before: Presence, after: Presence | None) -> bool:
     """Whether `after` requests less of any resource than `before`."""
     left = dict(after.requests) if after is not None else {}
     return any(left.get(resource, 0) < amount for resource, amount in before.requests)
+
+
+def _blocking_part(standing: Standing | None) -> Standing | None:
+    return None if standing is None or standing.is_soft else replace(standing, gathered=())

@@ -11,9 +11,10 @@ from operator import attrgetter
 from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from berth_server.objects.candidate import Candidate
-from berth_server.objects.frozen import Mutable
+from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.item import Item, Requests, Stage, is_waiting
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.related import Related
@@ -40,18 +41,48 @@ class _Counted(Mutable):
     """The sum of their requests. It is replaced and never changed, because views share it."""
 
 
+class Wanted(Frozen):
+    """What some standing reservations want of one layout of a pool. The arrays have one column for each of `rows`."""
+
+    columns: Columns
+    rows: NDArray[np.intp]
+    row_set: AbstractSet[int]
+    kept: Int64s
+    """The sum of what the owners plan to use."""
+    gathered: Int64s
+    """The most that one owner could use right now. Two gangs may count the same free Node, so this is no sum."""
+    standings: tuple[Standing, ...]
+    """The reservations, each with its gathered members among its `assignments`."""
+    has_terms: bool
+    """Whether a member has terms, such as anti-affinity, which can affect an item that has none."""
+
+
 class HoldTable:
     """It is false while nothing is held. An item that is reserved or assigned must not be among the nominees."""
 
-    __slots__ = ("_by_name", "_groups", "_items", "_known", "_last", "_records", "standings")
+    __slots__ = (
+        "_by_name",
+        "_groups",
+        "_items",
+        "_known",
+        "_last",
+        "_records",
+        "_wanted",
+        "all_standings",
+        "standings",
+    )
 
     def __init__(self, groups: Groups, items: Mapping[str, Item]) -> None:
         self._groups = groups
         self._items = items
         self._records: dict[tuple[str, str], Related] = {}
         """By kind and the owner's UID."""
-        self.standings: tuple[Standing, ...] = ()
+        self.all_standings: tuple[Standing, ...] = ()
         """The standing reservations among them, in queue order. There are only a few."""
+        self.standings: tuple[Standing, ...] = ()
+        """Those that block other items, that is, all but the soft ones."""
+        self._wanted: dict[tuple[object, ...], Wanted] = {}
+        """The results of `wanted_by_others`, by the pool and the UIDs of the owners."""
         self._by_name: dict[Named, dict[str, Item]] = {}
         self._known: dict[str, Named] = {}
         self._last: _Counted | None = None
@@ -65,8 +96,12 @@ class HoldTable:
         else:
             self._records[record.kind, record.uid] = record
         if record.kind == STANDING:
-            others = [standing for standing in self.standings if standing.uid != record.uid]
-            self.standings = tuple(sorted(others if is_removed else [*others, record.value], key=attrgetter("order")))
+            remaining = [standing for standing in self.all_standings if standing.uid != record.uid]
+            if not is_removed:
+                remaining.append(record.value)
+            self.all_standings = tuple(sorted(remaining, key=attrgetter("order")))
+            self.standings = tuple(standing for standing in self.all_standings if not standing.is_soft)
+            self._wanted = {}
 
     def records(self) -> Iterable[Related]:
         """Return all records."""
@@ -98,25 +133,57 @@ class HoldTable:
     # --- standing reservations ------------------------------------------------------------------------------------
 
     def standing(self, owner: str) -> Standing | None:
-        """Return the standing reservation of the item or root group with this UID."""
-        return next((standing for standing in self.standings if standing.uid == owner), None)
+        """Return the standing reservation of the item or root group with this UID. It may be soft."""
+        return next((standing for standing in self.all_standings if standing.uid == owner), None)
 
     def standing_of(self, member: str) -> Standing | None:
-        """Return the standing reservation that is kept for the item with this UID."""
-        return next((standing for standing in self.standings if member in standing.members), None)
+        """Return the standing reservation that is kept for the item with this UID. It may be soft."""
+        return next((standing for standing in self.all_standings if member in standing.members), None)
+
+    def is_owner(self, member: str) -> bool:
+        """Whether a standing reservation blocks other items for the item with this UID."""
+        return any(member in standing.members for standing in self.standings)
 
     def standings_against(self, item: Item) -> tuple[Standing, ...]:
-        """Return the standing reservations whose capacity the item may not use.
+        """Return the standing reservations whose capacity the item may not use."""
+        return () if item.passes_kept_capacity else self._ahead_of(item, self.standings)
 
-        It may use its own, those of lower priority, those that it will leave in time, and, if it has one itself, those
-        of later owners. Kueue has its own order, and frees capacity for what it admits, so those items may use all.
+    def wanted_by_others(self, item: Item, columns: Columns) -> Wanted | None:
+        """Return the capacity that the item should use last, or None if no standing reservation goes before it."""
+        ahead = [standing for standing in self._ahead_of(item, self.all_standings) if standing.steers]
+        if not ahead:
+            return None
+        key = (columns.key, *(standing.uid for standing in ahead))
+        wanted = self._wanted.get(key)
+        if wanted is None or wanted.columns is not columns:
+            wanted = self._wanted[key] = self._wanted_of(ahead, columns)
+        return wanted if len(wanted.rows) else None
+
+    def _wanted_of(self, standings: Sequence[Standing], columns: Columns) -> Wanted:
+        gathered = np.zeros(columns.used.shape, np.int64)
+        whole = []
+        for standing in standings:
+            fitting = self.members_of([replace(standing, assignments=standing.gathered)], columns, ())
+            gathered = np.maximum(gathered, summed(columns, ((row, item.requests) for row, item in fitting)))
+            both = dict.fromkeys((*standing.assignments, *standing.gathered))
+            whole.append(replace(standing, assignments=tuple(both)))
+        members = self.members_of(whole, columns, ())
+        row_set = {row for row, _ in members}
+        rows = np.array(sorted(row_set), np.intp)
+        has_terms = any(item.terms for _, item in members)
+        kept = kept_by(standings, columns)
+        return Wanted(columns, rows, row_set, kept[:, rows], gathered[:, rows], tuple(whole), has_terms)
+
+    def _ahead_of(self, item: Item, standings: Sequence[Standing]) -> tuple[Standing, ...]:
+        """Return those of `standings` that go before the item.
+
+        That leaves out its own, those of lower priority, those that it will leave in time (backfill), and, if it has
+        one itself, those of later owners.
         """
-        if item.had_its_turn:
-            return ()
-        own = self.standing_of(item.uid)
+        own = next((standing for standing in standings if item.uid in standing.members), None)
         priority = self._groups.priority_of(item)
         against = []
-        for standing in self.standings:
+        for standing in standings:
             if item.pool not in standing.pools or standing.priority < priority:
                 continue
             is_ahead = own is None or standing.order < own.order
@@ -250,6 +317,13 @@ class HoldTable:
 
 def _row_of(columns: Columns, name: Named) -> int | None:
     return columns.row_of_name.get(name[2]) if name[:2] == columns.key[:2] else None
+
+
+def kept_by(standings: Iterable[Standing], columns: Columns) -> Int64s:
+    """Add up `Standing.kept` on each row, as a read-only int64[resources, candidates]."""
+    row_of = columns.row_of_uid
+    kept = (pair for standing in standings for pair in standing.kept.items())
+    return summed(columns, ((row_of[uid], requests) for uid, requests in kept if uid in row_of))
 
 
 def summed(columns: Columns, kept: Iterable[tuple[int, Requests]], start: Int64s | None = None) -> Int64s:

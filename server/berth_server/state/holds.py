@@ -13,6 +13,9 @@ and ends when its owner no longer waits.
 
 Each record is a related object, so it is part of dumps, replays and simulations. `state.hold_table` indexes them, and
 filters read them as `View.holds`. Scores ignore holds, and so does required affinity: the owner may never come.
+
+A standing reservation also has a soft form, which no filter reads. It only changes the order of the feasible
+candidates: see `framework.steering`.
 """
 
 from collections.abc import Mapping
@@ -82,11 +85,25 @@ class Standing(Frozen):
     """An item whose maximum run time is at most this many seconds may use the capacity (backfill)."""
     assignments: tuple[tuple[str, str], ...] = ()
     """The UID of each member that is to be placed, with that of its candidate."""
+    is_soft: bool = False
+    """True if it blocks nobody. Other items may then use `kept`, but only if they fit nowhere else."""
+    gathered: tuple[tuple[str, str], ...] = ()
+    """Like `assignments`, for the members of a gang that would fit right now, for example on a Node that has just been
+    added. This part is always soft."""
 
     @property
     def title(self) -> str:
         """The owner's name for messages: `PodGroup ml/train`."""
         return f"{self.kind} {self.namespace}/{self.name}"
+
+    @property
+    def steers(self) -> bool:
+        """Whether items that it does not block use its capacity last. That of a single item has no such effect."""
+        return self.is_soft or len(self.members) > 1 or bool(self.gathered)
+
+    def title_for(self, namespace: str) -> str:
+        """Return the owner's name for a reader in that namespace, who must not learn the names of other tenants."""
+        return self.title if namespace == self.namespace else f"a {self.kind} of another namespace"
 
     @property
     def related(self) -> Related:

@@ -11,6 +11,7 @@ is read-only and valid only until the next await.
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from copy import copy
 from types import MappingProxyType
 from typing import Any, TypeVar
 
@@ -28,7 +29,8 @@ from berth_server.objects.related import FORBIDDEN, OLDER_API, Related
 from berth_server.objects.selectors import SelectingTerm, Selector
 from berth_server.state.catalog import OwnedTerm
 from berth_server.state.domains import Domains, domains_by, domains_of, topology_value
-from berth_server.state.holds import HeldRow
+from berth_server.state.hold_table import Wanted, kept_by
+from berth_server.state.holds import HeldRow, Standing
 from berth_server.state.indexes import RelatedIndex
 from berth_server.state.occupancy import Occupancy, Place
 from berth_server.state.placed_terms import PlacedTerms
@@ -62,7 +64,8 @@ class View:
     `used` is the resource usage, without the item's own.
     `nominees` are the holds of single items that count against the item. Filters read `holds`, which has them all.
     `nominated` is the capacity held for the nominees, or None if there is none.
-    `standings` are the standing reservations that apply to the item, and `is_owner` says whether it has one itself.
+    `standings` are the standing reservations that block the item, and `is_owner` says whether it has such a one itself.
+    `steers` says whether the item may have to use some candidates last. See `framework.steering`.
     """
 
     __slots__ = (
@@ -80,6 +83,7 @@ class View:
         "nominees",
         "pool",
         "standings",
+        "steers",
         "used",
     )
 
@@ -108,7 +112,8 @@ class View:
         self.nominees, self.nominated = holds.nominees_against(columns, item, besides)
         # An item that has its capacity already keeps it, so that a new standing reservation cannot fail a bind.
         self.standings = holds.standings_against(item) if holds.standings and not presences else ()
-        self.is_owner = bool(holds.standings) and holds.standing_of(item.uid) is not None
+        self.is_owner = bool(holds.standings) and holds.is_owner(item.uid)
+        self.steers = bool(holds.all_standings) and not presences
 
     @property
     def shared(self) -> bool:
@@ -124,6 +129,24 @@ class View:
         if not self.standings:
             return self.nominees
         return [*self.nominees, *self._around.holds.members_of(self.standings, self.columns, self._tried)]
+
+    def kept(self) -> Int64s:
+        """Return the capacity that `standings` keep from the item, as int64[R, N]. The pool caches it."""
+        key = " ".join(("kept", *(standing.uid for standing in self.standings)))
+        if key not in self.pool.derived:
+            self.pool.derived[key] = kept_by(self.standings, self.columns)
+        kept: Int64s = self.pool.derived[key]
+        return kept
+
+    def wanted_by_others(self, item: Item) -> Wanted | None:
+        """Return the capacity that the item should use last, or None if there is none."""
+        return self._around.holds.wanted_by_others(item, self.columns) if self.steers else None
+
+    def blocked_by(self, standings: tuple[Standing, ...]) -> "View":
+        """Return a copy in which the members of these standing reservations are among the `holds`."""
+        view = copy(self)
+        view.standings = standings
+        return view
 
     def rank_among_holds(self, item: Item) -> tuple[int, str]:
         """Return what decides which nominations count against an item: its priority, and its UID if it has one."""

@@ -1,7 +1,7 @@
 """Histories in which large Pods and gangs compete with small Pods that their controllers keep replacing.
 
-`promises`, `callers`, `troubles` and `yielding` have the invariants. In the end, the older Pods are replaced one by one
-while a standing reservation waits, and then no Pod ends any more.
+`promises`, `callers`, `troubles`, `yielding` and `turns` have the invariants. In the end, the older Pods are replaced
+one by one while a standing reservation waits, and then no Pod ends any more.
 The faults are those under which the promises hold: watches lag, controllers stall, and a write fails a few times.
 """
 
@@ -20,6 +20,7 @@ from testkit.machine.holds.callers import LONGEST_SECONDS, Caller, Habits
 from testkit.machine.holds.needs import NEEDS, NODE_CPU, node_with_supplies
 from testkit.machine.holds.promises import STANDING
 from testkit.machine.holds.troubles import check_trouble
+from testkit.machine.holds.turns import check_steering, check_turn
 from testkit.machine.holds.world import HoldsWorld, Workload
 from testkit.machine.holds.yielding import check_yield
 from testkit.machine.machine import PlacementMachine
@@ -171,6 +172,8 @@ class HoldsMachine(RuleBasedStateMachine):
                 self._refusals.clear()
                 check_trouble(self.world, self.coverage, pick=self.world.network.written)
                 check_yield(self.world, self.coverage)
+                check_steering(self.world, self.coverage)
+                check_turn(self.world, self.coverage, pick=self.world.network.written)
         finally:
             self.world.close()
 

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from berth_server.api.decisions import Result
+from berth_server.framework.cycle import Cycle
+from berth_server.objects.item import Item
 from testkit.builders import Json
 from testkit.machine.cluster import uid_of
 from testkit.machine.preemption.pods import group_of, node_of, priority_of
@@ -80,9 +82,22 @@ class Promises:
         if promise is not None and promise not in self._open:
             self._open.append(promise)
 
+    def _check_not_steered_away(self, item: Item) -> None:
+        """The invariant STEER: a Pod that has found no place would find none without the soft reservations either."""
+        service = self._replica.service
+        if not any(standing.is_soft for standing in service.state.holds.all_standings):
+            return
+        self._coverage["Pods rejected beside a soft reservation"] += 1
+        view = service.state.view(item)
+        hard = tuple(standing for standing in view.standings if not standing.is_soft)
+        if not Cycle(service.reader.profile_of(item), item, view.blocked_by(hard)).filter().all():
+            self._replica.loop.fail(AssertionError(f"STEER: {item.name} fits, and is left unplaced"))
+
     def _recorded(self, subject: Any, result: Result, *more: Any) -> str:
         self.check()
         preemption = result.preemption
+        if isinstance(subject, Item) and not result.placements and preemption is None:
+            self._check_not_steered_away(subject)
         if preemption is not None or result.placements:
             self.excuse(subject.priority)
         if preemption is not None:

@@ -49,6 +49,8 @@ class HoldsWorld(PreemptingWorld):
     def __init__(self, coverage: Counter[str], *, latency: int) -> None:
         self.preemptions: list[tuple[float, int]] = []
         """The time and the priority of each so far."""
+        self.queue_config: QueueConfig | None = None
+        """That of the last check of standing reservations, with which a new leader starts."""
         self.forbidden: set[str] = set()
         """The Pods of which the history has refused a bind, or a write of a claim, for good."""
         super().__init__(coverage, PREEMPTION, latency=latency, ending="slow")
@@ -94,6 +96,7 @@ class HoldsWorld(PreemptingWorld):
         self.network.held = self.network.latency > 0
 
     def check_standings(self, config: QueueConfig = STANDING) -> None:
+        self.queue_config = config
         self.run(self.replica.service.standing.check(config))
 
     def _create_pod(self, workload: Workload, **metadata: object) -> str:
@@ -136,7 +139,14 @@ class HoldsWorld(PreemptingWorld):
 
     def _start_replica(self) -> None:
         self.replica = PreemptingReplica(
-            self.kind, self.network, self.gates, self.loop, self.clock, heartbeats=False, preemption=self.config
+            self.kind,
+            self.network,
+            self.gates,
+            self.loop,
+            self.clock,
+            heartbeats=False,
+            preemption=self.config,
+            queue=self.queue_config,
         )
         self.safety = self.promises(self.replica, self._coverage, self.preemptions)
         self.replica_started_at = self.loop.time()

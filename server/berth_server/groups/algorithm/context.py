@@ -17,6 +17,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
+from berth_server.framework.steering import steering_of
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Leaf, Tree, leaves, seats
 from berth_server.objects.item import Item
@@ -66,6 +67,8 @@ class PlacementContext:
         """`engines` holds the engines of one profile, by item kind."""
         self.trial = trial
         self.kinds = kinds
+        self.steers = False
+        """Whether members avoid the capacity that other gangs wait for. `evaluate` sets it for its second pass."""
         self._state = state
         self._refusals = state.indexes.get(Refusals)
         self._engines = engines
@@ -88,7 +91,9 @@ class PlacementContext:
 
     def cycle(self, item: Item) -> Cycle:
         """Create a scheduling cycle for one member."""
-        return self._engines[item.kind].cycle(item, self.trial.view(item))
+        view = self.trial.view(item)
+        view.steers &= self.steers
+        return self._engines[item.kind].cycle(item, view)
 
     def profile_of(self, item: Item) -> Profile:
         """Return the plugins for an item."""
@@ -110,6 +115,25 @@ class PlacementContext:
         """Count the members that are placed on a candidate which they avoid."""
         members = placed if self._refusals else ()
         return sum(member.candidate in avoided(member.item, self._refusals) for member in members)
+
+    async def steering_cost(self, placed: Sequence[Placed]) -> int:
+        """Add up these members' costs of `framework.steering`. The members must not be in the trial."""
+        standings = self._state.holds.all_standings
+        wanted = {uid for standing in standings for _, uid in (*standing.assignments, *standing.gathered)}
+        total = 0
+        mark = self.trial.mark()
+        for member in placed if wanted else ():
+            if member.candidate not in wanted:
+                continue
+            await self.pause()
+            cycle = self._engines[member.item.kind].cycle(member.item, self.trial.view(member.item))
+            steering = steering_of(cycle)
+            row = cycle.view.columns.row_of_uid.get(member.candidate)
+            if steering is not None and row is not None:
+                total += steering.costs().item(row)
+                self.trial.place(member.item, member.candidate, member.assumed)
+        self.trial.undo(mark)
+        return total
 
     def rows(self, view: View, region: Region) -> Rows:
         """Return the rows of a pool that are in the region, ascending."""

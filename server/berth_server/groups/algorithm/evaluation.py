@@ -38,7 +38,13 @@ NOWHERE: Final = "no feasible placements found"
 
 
 async def evaluate(
-    context: PlacementContext, root: Tree, explain: Explain = unexplained, *, search: bool = True, skip: bool = False
+    context: PlacementContext,
+    root: Tree,
+    explain: Explain = unexplained,
+    *,
+    search: bool = True,
+    skip: bool = False,
+    steer: bool = True,
 ) -> Outcome:
     """Evaluate a whole tree, and leave the trial unchanged.
 
@@ -48,8 +54,31 @@ async def evaluate(
 
     With `skip`, members are not placed one by one in domains that cannot win. The placements and the message are the
     same, but the outcome does not describe every domain.
+
+    With `steer`, the members leave the capacity that other gangs wait for, as far as they fit elsewhere.
     """
     await context.warm_up([item for leaf in leaves(root) for item in leaf.pending])
+    outcome = await _evaluate_once(context, root, explain, search=search, skip=skip)
+    if not steer:
+        return outcome
+    # Steering comes second, because a greedy pass that avoids some candidates can miss a placement that exists.
+    try:
+        cost = await context.steering_cost(outcome.placed)
+        if not cost:
+            return outcome
+        context.steers = True
+        steered = await _evaluate_once(context, root, explain, search=search, skip=skip)
+        is_better = len(steered.placed) >= len(outcome.placed) and await context.steering_cost(steered.placed) < cost
+    except PluginError as error:
+        return Outcome(root, OutcomeCode.ERROR, message=str(error))
+    finally:
+        context.steers = False
+    return steered if is_better else outcome
+
+
+async def _evaluate_once(
+    context: PlacementContext, root: Tree, explain: Explain, *, search: bool, skip: bool
+) -> Outcome:
     mark = context.trial.mark()
     evaluation = _Evaluation(context, explain, skip=skip)
     try:
@@ -128,6 +157,8 @@ class _Evaluation:
     async def _in_all_places(self, leaf: Leaf, places: list[Region]) -> Outcome | None:
         """Evaluate a leaf in all places at once, without the trial. Return None if members must be tried one by one."""
         context = self._context
+        if leaf.key and context.steers:
+            return None  # domains are then compared by where each member goes, and counting does not tell that
         shapes = None if is_unresolvable(leaf) else await shapes_of(context, leaf.pending)
         if shapes is None:
             return None
@@ -163,7 +194,7 @@ class _Evaluation:
             outcome, _ = by_place[place] = await quiet._tentative(group, place)
             # The ranking assumes that all members fit. Once that is true of a place, no later one can score higher.
             is_complete = outcome.fits and outcome.found == len(members)
-            if ranked and is_complete and not self._context.count_refused(outcome.placed):
+            if ranked and is_complete and not any(await self._drawbacks(outcome)):
                 break
         if not any(outcome.fits for outcome, _ in by_place.values()):
             # A failure is described and explained by its first place.
@@ -185,6 +216,12 @@ class _Evaluation:
             trial.undo(max(trial.mark() - CHUNK, mark))
             await self._context.pause()
 
+    async def _drawbacks(self, outcome: Outcome) -> tuple[int, int]:
+        """Return what counts against a place before its score does: refused candidates, then the cost of steering."""
+        context = self._context
+        cost = await context.steering_cost(outcome.placed) if context.steers else 0
+        return context.count_refused(outcome.placed), cost
+
     async def _taken(self, group: Tree, found: Sequence[tuple[Outcome, Load]], places: int) -> Outcome:
         """Return the best feasible outcome, or the first if none is feasible, with a record of all places tried."""
         outcomes = [outcome for outcome, _ in found]
@@ -193,9 +230,9 @@ class _Evaluation:
             first = outcomes[0]
             message = f"0/{places} placements are available, first placement status: {first.message}"
             return replace(first, message=message, tried=_tried(outcomes, {}))
-        refused = [self._context.count_refused(outcomes[number].placed) for number in feasible]
-        fewest = min(refused)
-        feasible = [number for number, count in zip(feasible, refused, strict=True) if count == fewest]
+        drawbacks = [await self._drawbacks(outcomes[number]) for number in feasible]
+        least = min(drawbacks)
+        feasible = [number for number, own in zip(feasible, drawbacks, strict=True) if own == least]
         if len(feasible) == 1:
             return replace(outcomes[feasible[0]], tried=_tried(outcomes, {}))
         there = len(seats(group))

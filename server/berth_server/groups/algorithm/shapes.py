@@ -18,6 +18,7 @@ from berth_server.framework.contracts import Codes, Prepared, Score
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded, on_feasible
 from berth_server.framework.fast_paths import Comparable, IncrementalScore
+from berth_server.framework.steering import steering_of
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
@@ -45,6 +46,9 @@ class Shape:
             if index is not None and amount:
                 asked[index] = min(asked.get(index, 0) + amount, MAX_UNITS)
         self._asked = [(cycle.view.used[index], amount) for index, amount in asked.items()]
+        self._steering = steering_of(cycle)
+        if self._steering is not None:
+            self._steering.conflicts()  # this reads the live state, so it cannot wait until `keys` needs it
         self._repulsions = _repulsions(cycle)
         self._repelled = [(codes, codes.copy(), beside) for codes, beside in self._repulsions.values() if beside.any()]
 
@@ -128,6 +132,8 @@ class Shape:
             if parts is None:
                 raise IncomparableError
             keys = np.array(parts)
+        if self._steering is not None:
+            keys = np.vstack((self._steering.costs()[rows], keys))
         np.putmask(keys[0], rejected != 0, INFEASIBLE)
         return keys
 

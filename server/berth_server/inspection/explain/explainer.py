@@ -18,13 +18,14 @@ from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import IneligibleReason, Member
 from berth_server.framework.kind import Kind
+from berth_server.framework.steering import ranking
 from berth_server.groups.model.assembly import refusal_of, root_of
 from berth_server.inspection.explain.causes import CauseFinder, WaitCause
 from berth_server.inspection.explain.expected_start import expected_start
 from berth_server.inspection.explain.reason import ItemStatus, QueueSource, reason_of, wait_of
 from berth_server.inspection.explain.reserved import RESERVED_FOR_ANOTHER
 from berth_server.inspection.hints import hints
-from berth_server.inspection.standing import standing_notes
+from berth_server.inspection.standing import standing_notes, steering_notes
 from berth_server.objects.advice import Cause
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.group import POD_GROUP, Group
@@ -109,6 +110,8 @@ class Explainer:
             matrix=_matrix(cycle, plan, request.matrix_rows),
             notes=[] if is_foreign else list(self._notes(item, wait.cause, now, is_rejected=is_rejected)),
         )
+        if isinstance(plan.result, Fits) and not is_foreign:
+            answer = replace(answer, notes=[*answer.notes, *steering_notes(evaluation)])
         if is_rejected:
             answer = replace(answer, would_fit_if=self._hints(cycle), nearest=_nearest(kind, cycle, wait.nearest, now))
         if plan.result == Unschedulable() and status.ineligibility is None and not status.is_unjudged:
@@ -212,7 +215,7 @@ def matrix(cycle: Cycle, limit: int) -> Matrix:
     """Return at most `limit` candidates: the best first, then those that the fewest filters reject."""
     verdicts = cycle.verdicts()
     against = np.count_nonzero(verdicts, axis=0)
-    rows = [MatrixRow(scored) for scored in best_rows(cycle, cycle.score(np.flatnonzero(against == 0)), limit)]
+    rows = [MatrixRow(scored) for scored in best_rows(cycle, ranking(cycle, np.flatnonzero(against == 0)), limit)]
     rejected = np.flatnonzero(against)
     order = rejected[np.argsort(against[rejected], kind="stable")]
     rows += _rejected(cycle, verdicts, order[: limit - len(rows)].tolist())

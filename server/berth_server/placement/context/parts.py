@@ -6,6 +6,7 @@ import msgspec
 
 from berth_server.api.ports import NoEvents, Recorder, Store, Writer
 from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.queue import QueueConfig
 from berth_server.config.reservations import ReservationsConfig
 from berth_server.framework.engine import Engines
 from berth_server.framework.kinds import Kinds
@@ -50,6 +51,8 @@ class Dependencies(Frozen):
     tracer: Tracer = msgspec.field(default_factory=NoTracer)
     preemption: PreemptionConfig = msgspec.field(default_factory=PreemptionConfig)
     reservations: ReservationsConfig = msgspec.field(default_factory=ReservationsConfig)
+    queue: QueueConfig = msgspec.field(default_factory=lambda: QueueConfig(reserve_after=0.0))
+    """The policy of standing reservations. Without one, there are none."""
 
 
 class ContextParts:

@@ -16,6 +16,7 @@ from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Inel
 from berth_server.framework.engine import Choice, Engine
 from berth_server.framework.kind import Kind
 from berth_server.framework.recheck import unjudged
+from berth_server.framework.steering import ranking
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import CANDIDATES
@@ -130,7 +131,7 @@ class Evaluation:
     def ranked(self) -> Ranked:
         """The scores of the feasible rows."""
         if self._ranked is None:
-            self._ranked = self.cycle.score(np.flatnonzero(self.codes == 0))
+            self._ranked = ranking(self.cycle, np.flatnonzero(self.codes == 0))
         return self._ranked
 
     @property

@@ -11,6 +11,7 @@ import numpy as np
 from berth_server.api import results
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle, Ranked
+from berth_server.framework.steering import steering_of
 from berth_server.objects.candidate import CandidateRef
 
 _MAX_DETAIL: Final = 2048
@@ -65,4 +66,7 @@ def _scored(cycle: Cycle, ranked: Ranked, position: int) -> results.ScoredCandid
             cycle.profile.scores, cycle.raw(row), ranked.normalized, strict=True
         )
     ]
-    return results.ScoredCandidate(candidate_at(cycle, row), ranked.total.item(position), scores)
+    has_cost = ranked.costs is not None and ranked.costs.item(position) > 0
+    steering = steering_of(cycle) if has_cost else None
+    steered = "" if steering is None else steering.detail(row)
+    return results.ScoredCandidate(candidate_at(cycle, row), ranked.total.item(position), scores, steered=steered)

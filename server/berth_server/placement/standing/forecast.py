@@ -6,6 +6,7 @@ about as long again as it has so far. A guess only chooses where to reserve; bac
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from math import inf
 
 import numpy as np
@@ -55,6 +56,21 @@ class Forecast:
         for key in pools:
             if key in self._state.pools and key not in self._pools:
                 self._pools[key] = await self._read(self._state.pools[key].columns(), now, pause)
+
+    def by_use(self) -> "Forecast":
+        """Return a forecast in which all candidates drain at one pace, so that the emptiest is free first.
+
+        Its times are the shares of a candidate's capacity that have been freed.
+        """
+        forecast = Forecast(self._state)
+        for key, ends in self._pools.items():
+            capacity = np.maximum(ends.columns.capacity.T[ends.rows], 1)
+            shares = (ends.amounts / capacity).max(axis=1, initial=0.0)
+            freed = shares.cumsum()
+            # The items are sorted by row, so this is what the earlier rows contribute to the running sum.
+            earlier = (freed - shares)[np.searchsorted(ends.rows, ends.rows)]
+            forecast._pools[key] = replace(ends, seconds=freed - earlier)
+        return forecast
 
     def times(self) -> list[float]:
         """Return the seconds from now at which any item ends, ascending."""

@@ -1,45 +1,38 @@
 """Creates, moves and ends standing reservations. docs/design/queue.md describes the policy.
 
-The owner of a reservation is a key of the queue: an item or a tree of groups. A lone item is evaluated as a tree with
-one member. Nothing is stored in the cluster: a new leader derives the reservations again.
+The owner of a reservation is a key of the queue: an item or a tree of groups. A reservation has two forms:
+
+- The *hard* form blocks other items. An owner gets it after `reserveAfter`, if it could fit on Nodes that no autoscaler
+  counts.
+- The *soft* form only steers other items away. A gang has it whenever it cannot have the hard form.
+
+Both count towards `maxReservations`, and a soft one always makes room for a hard one. Nothing is stored in the cluster:
+a new leader derives the reservations again.
 """
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from math import inf
 from typing import Final
 
-import numpy as np
-from typing_extensions import override
-
 from berth_server.config.queue import QueueConfig
-from berth_server.framework.contracts import PluginError
-from berth_server.groups.algorithm.bounds import classify
-from berth_server.groups.algorithm.context import Pause, PlacementContext
-from berth_server.groups.algorithm.evaluation import evaluate
-from berth_server.groups.algorithm.recheck import place_again, placed_leaves
+from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.assembly import ReadyTree, seat_of
-from berth_server.groups.model.outcome import Placed, Region
-from berth_server.groups.model.tree import Leaf, Tree, leaves
-from berth_server.kinds.pod.model.neighbours import is_autoscaled, is_of_karpenter, runs_autoscaler
-from berth_server.kinds.pod.preemption import may_block
+from berth_server.groups.model.outcome import Placed
 from berth_server.objects.clock import SECOND
-from berth_server.objects.frozen import Frozen, Mutable
-from berth_server.objects.group import Group
-from berth_server.objects.item import Item
+from berth_server.objects.frozen import Mutable
+from berth_server.objects.item import Requests
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.left_to_callers import caller_wait
-from berth_server.placement.groups.trees import Trees
-from berth_server.placement.standing.forecast import Blockers, Blocks, Forecast, OutdatedError, prospect
+from berth_server.placement.standing.forecast import OutdatedError, prospect
+from berth_server.placement.standing.owners import Owner, Owners
 from berth_server.placement.standing.patience import Patience
+from berth_server.placement.standing.planner import Plan, Planner
 from berth_server.queue.key import QueueKey
 from berth_server.state.holds import Standing
-from berth_server.state.trial import Trial
-from berth_server.state.view import Rows, View
 
 PERIOD_SECONDS: Final = 5.0
 """How often `check` must be called. The backfill window is shortened by this much, since it is updated only then."""
@@ -48,389 +41,417 @@ REVIEW_SECONDS: Final = 30.0
 HOPELESS_SECONDS: Final = 120.0
 """How long a key is passed over after it was found not to fit even on empty candidates."""
 TRIES_A_CHECK: Final = 8
-_BISECTIONS: Final = 10
 
-
-class _Plan(Frozen):
-    """Where an owner is to go."""
-
-    placed: list[tuple[Region, Placed]]
-    blocks: Blocks | None
-    """Set if the owner waits for more than capacity: whether a placed item may be in its way."""
+_Prospect = tuple[float, float]
+"""The seconds until a plan's capacity is free by declared run times, and the share of it that is in use."""
 
 
 class _Progress(Mutable):
     """The history of one reservation. Times are monotonic seconds."""
 
-    plan: _Plan
+    plan: Plan
     priority: int
+    is_soft: bool
     review_at: float
     counted_until: float
-    """The end of the time that has been added to `Patience`."""
+    """The end of the time that has been added to `Patience`. For a soft reservation, when it last made progress."""
     least_missing: float
     """The lowest share of its capacity that was in use so far. A new low is progress."""
     promised: float
     """The earliest expected start so far. Until then, waiting counts as progress."""
 
 
-class _Owner(Frozen):
-    key: QueueKey
-    subject: Item | Group
-    tree: Tree
-    members: list[Item]
-
-
-class _Check(Frozen):
-    """What the steps of one check share."""
-
-    config: QueueConfig
-    forecast: Forecast
-    pause: Pause
-    """There is only one, because many short evaluations with a pause each would never yield."""
-    autoscaled: frozenset[str]
-    """The UIDs of the Nodes on which nothing is kept: their autoscaler would see it as free, and add no Node."""
-
-
-class _OpenCandidates(PlacementContext):
-    """Places nothing on the candidates whose UIDs are in `closed`."""
-
-    def __init__(self, reader: Reader, trial: Trial, pause: Pause, closed: frozenset[str]) -> None:
-        super().__init__(reader.state, reader.engines_of(""), reader.kinds, trial, pause)
-        self._closed = closed
-
-    @override
-    def rows(self, view: View, region: Region) -> Rows:
-        rows = super().rows(view, region)
-        if region or not self._closed:
-            return rows  # the rows of a region are chosen among those of the whole pool
-        row_of = view.columns.row_of_uid
-        return np.delete(rows, [row_of[uid] for uid in self._closed if uid in row_of])
-
-
 class StandingKeeper:
     """Maintains the standing reservations of the state."""
 
     def __init__(self, context: ContextParts, health: BindHealth) -> None:
-        self._health = health
+        self._config = context.given.queue
         self._reader = context.reader
+        self._clock = context.reader.clock
         self._state = context.state
-        self._trees = Trees(context.reader)
+        self._holds = context.state.holds
+        self._owners = Owners(context.reader, health)
         self._queue = context.queue
         self._ingest = context.ingest
         self._telemetry = context.telemetry
         self._progress: dict[str, _Progress] = {}
-        self._hopeless: dict[str, float] = {}
-        """The keys that are passed over, with the time until which they are."""
+        self._hopeless: dict[tuple[str, bool], float] = {}
+        """Until when a key is passed over, by its UID and by whether that applies to the soft form."""
         self._patience = Patience()
-        self._given_up_at: dict[str, int] = {}
-        """When the last reservation of a key was given up, in wall microseconds."""
+        self._given_up_at: dict[tuple[str, bool], int] = {}
+        """When a key's last reservation was given up, in wall microseconds. It has the same keys as `_hopeless`."""
+
+    # --- the three occasions ----------------------------------------------------------------------------------------
 
     async def check(self, config: QueueConfig) -> None:
-        """Update the existing reservations, then make one for the first key that needs it."""
-        if not (config.reserve_after and self._reader.replica.leader):
+        """Update the existing reservations, then make new ones. `config` applies from now on."""
+        self._config = config
+        if not self._is_on:
             return
-        self._forget_past(config)
-        due = self._reader.clock.wall() - round(config.reserve_after * SECOND)
-        if not self._state.holds.standings and not any(self._waiting_since(due)):
-            return
-        pause = ShortSteps(self._reader.clock)
-        autoscaled = await self._autoscaled(pause)
-        check = _Check(config, Forecast(self._state), pause, autoscaled)
+        self._forget_past()
+        planner = Planner(self._reader, ShortSteps(self._clock))
         given_up_priority = -inf
         try:
-            for standing in self._state.holds.standings:
-                # One without a history comes from a dump.
-                if standing.uid in self._progress and await self._maintain(standing, check):
-                    given_up_priority = max(given_up_priority, standing.priority)
+            # One without a history comes from a dump.
+            for uid in [standing.uid for standing in self._holds.all_standings if standing.uid in self._progress]:
+                priority = await self._maintain(uid, planner)
+                given_up_priority = max(given_up_priority, priority)
             # The items that were blocked go first: a gang may also need the candidate that would be kept next.
-            await self._create(check, above_priority=given_up_priority)
+            await self._create([key for key in self._line() if key.priority > given_up_priority], planner)
+            await self._create(self._line(), planner, is_soft=True)
         except OutdatedError:
             pass  # the next check starts again
         finally:
             self._ingest.flush_events()
 
-    def _waiting_since(self, due: int) -> Iterator[QueueKey]:
-        """Yield the keys that have waited long enough for a reservation, and may get one."""
-        skipped = {*self._hopeless, *(standing.uid for standing in self._state.holds.standings)}
-        return (key for key in self._queue.short_of_capacity() if key.arrival <= due and key.uid not in skipped)
+    async def gang_failed(self, ready: ReadyTree, pause: Pause) -> None:
+        """Note where the members of a gang fit, after an attempt in which too few did.
 
-    async def _autoscaled(self, pause: ShortSteps) -> frozenset[str]:
-        items = list(self._state.items.values())
-        is_running = bool(await pause.filtered(items, runs_autoscaler))
-        candidates = self._state.candidates.values()
-        has_autoscaler = is_running or any(map(is_of_karpenter, candidates))
-        return frozenset(node.uid for node in candidates if is_autoscaled(node, has_autoscaler=has_autoscaler))
+        A new Node wakes the gang before any later item. So this is in time for the next small Pod, and a check is not.
+        """
+        key = self._queue.key(ready.tree.uid)
+        if key is None or not self._is_on:
+            return
+        key = self._in_turn(key, is_soft=True)
+        if self._holds.standing(key.uid) is None and not self._has_room_for(key, is_soft=True):
+            return
+        owner = await self._owners.of_tree(key, ready.objects[key.uid], ready.tree, pause)
+        gathered = () if owner is None else await Planner(self._reader, pause).gathered(owner)
+        if owner is None or not self._owners.still_waits(owner):
+            return
+        if standing := self._holds.standing(key.uid):
+            progress = self._progress.get(key.uid)
+            if progress is not None and progress.is_soft and len(gathered) > len(standing.gathered):
+                progress.counted_until = self._clock.monotonic()
+            self._store(replace(standing, gathered=_pairs(gathered)))
+        elif gathered and self._has_room_for(key, is_soft=True):
+            self._begin(owner, Plan(), gathered, (inf, inf), is_soft=True)
+            # The plan needs a forecast, for which the next item must not wait.
+            self._progress[key.uid].review_at = -inf
 
-    def _forget_past(self, config: QueueConfig) -> None:
+    async def take_over(self) -> None:
+        """Derive the reservations that the last leader had, before this one places anything.
+
+        This leader has tried no key yet, so it goes by the message that the last leader left on each waiting item.
+        """
+        if not self._is_on:
+            return
+        pause = ShortSteps(self._clock)
+        state = self._state
+        due = self._due()
+        keys = await pause.filtered(self._queue.all_keys(), lambda key: key.is_group or key.arrival <= due)
+        keys.sort(key=lambda key: key.order)
+        deadline = self._clock.monotonic() + PERIOD_SECONDS
+        planner = Planner(self._reader, pause)
+        for is_soft in (False, True):
+            hopeless: set[Hashable] = set()
+            async for key in pause.each(keys):
+                if not self._may_have(key, is_soft=is_soft):
+                    continue
+                if not self._has_room_for(key, is_soft=is_soft):
+                    break
+                if self._clock.monotonic() > deadline:
+                    self._telemetry.log.warning("not all standing reservations were derived in time")
+                    break
+                item = state.items.get(key.uid)
+                template = key.uid if item is None else item.template
+                owner = None if template in hopeless else await self._owners.of_key(key, pause)
+                if owner is None or not any(member.message for member in owner.members):
+                    continue
+                if not await self._inherit(owner, planner, is_soft=is_soft):
+                    hopeless.add(template)  # thousands of replicas may wait behind this one
+        self._ingest.flush_events()
+
+    async def _inherit(self, owner: Owner, planner: Planner, *, is_soft: bool) -> bool:
+        """Like `_reserve`, but with a second try if a candidate comes or goes meanwhile."""
+        for _ in range(2):
+            with suppress(OutdatedError):
+                return await self._reserve(owner, planner, is_soft=is_soft, is_inherited=True)
+            planner.forget()
+        return False
+
+    @property
+    def _is_on(self) -> bool:
+        return bool(self._config.reserve_after) and self._reader.replica.leader
+
+    # --- existing reservations --------------------------------------------------------------------------------------
+
+    def _forget_past(self) -> None:
         """Account for the reservations that the state has ended, and drop what has expired."""
         state = self._state
-        now = self._reader.clock.monotonic()
-        for uid in [uid for uid in self._progress if state.holds.standing(uid) is None]:
+        now = self._clock.monotonic()
+        for uid in [uid for uid in self._progress if self._holds.standing(uid) is None]:
             progress = self._progress.pop(uid)
+            if progress.is_soft:
+                continue
             members = filter(None, (state.items.get(member.item.uid) for _, member in progress.plan.placed))
             # Only a start is progress, and only where it happens. A deleted owner leaves its time to the next one.
             started_on = filter(None, (seat_of(state, item) for item in members))
             self._patience.renew(started_on, progress.priority)
             self._count("ended")
-        if self._patience.expire(now, config.give_up_after):
+        if self._patience.expire(now, self._config.give_up_after):
             self._hopeless.clear()  # they may fit on the candidates that are open again
-        self._hopeless = {uid: until for uid, until in self._hopeless.items() if until > now}
-        self._given_up_at = {uid: at for uid, at in self._given_up_at.items() if uid in self._queue}
+        self._hopeless = {key: until for key, until in self._hopeless.items() if until > now}
+        self._given_up_at = {key: at for key, at in self._given_up_at.items() if key[0] in self._queue}
 
-    async def _maintain(self, standing: Standing, check: _Check) -> bool:
-        """Update or end a reservation. Return whether it was given up."""
-        progress = self._progress[standing.uid]
-        now = self._reader.clock.monotonic()
-        if not check.autoscaled.isdisjoint(standing.kept):
-            self._end(standing, "ended")
-            return False
-        if now >= progress.review_at or not standing.kept.keys() <= self._state.candidates.keys():
+    async def _maintain(self, uid: str, planner: Planner) -> float:
+        """Update or end a reservation. Return its priority if it blocked others and was given up, or else -inf."""
+        standing = self._holds.standing(uid)
+        if standing is None:
+            return -inf  # the owner was placed during a pause
+        progress = self._progress[uid]
+        now = self._clock.monotonic()
+        is_valid = standing.is_soft or (await planner.autoscaled()).isdisjoint(standing.kept)
+        if is_valid and (now >= progress.review_at or not standing.kept.keys() <= self._state.candidates.keys()):
             progress.review_at = now + REVIEW_SECONDS
-            reviewed = await self._review(standing, check)
-            if reviewed is None:
-                self._end(standing, "ended")
-                return False
-            standing = reviewed
-        wait, missing = await self._prospect(standing, progress.plan, check)
-        if self._state.holds.standing(standing.uid) is None:
-            return False  # the owner was placed during a pause
-        if self._time_in_vain(standing, wait, missing) < check.config.give_up_after:
-            self._publish(standing, wait, missing)
-            return False
-        self._given_up_at[standing.uid] = self._reader.clock.wall()
-        self._telemetry.log.warning("a standing reservation made no progress", owner=standing.title)
-        self._end(standing, "given_up")
-        return True
+            is_valid = await self._review(uid, progress, planner)
+        wait, missing = await self._prospect(progress.plan, planner) if is_valid else (inf, inf)
+        standing = self._holds.standing(uid)
+        if standing is None or self._progress.get(uid) is not progress:
+            return -inf
+        if not is_valid:
+            self._end(standing, "ended")
+        elif self._time_in_vain(standing, wait, missing) < self._config.give_up_after:
+            self._publish(standing, (wait, missing))
+        else:
+            self._given_up_at[uid, standing.is_soft] = self._clock.wall()
+            self._end(standing, "given_up")
+            if not standing.is_soft:
+                self._telemetry.log.warning("a standing reservation made no progress", owner=standing.title)
+                return standing.priority
+        return -inf
 
     def _time_in_vain(self, standing: Standing, wait: float, missing: float) -> float:
         """Note a reservation's progress. Return the longest that one of its candidates has been kept without any."""
         progress = self._progress[standing.uid]
-        now = self._reader.clock.monotonic()
+        now = self._clock.monotonic()
         since = progress.counted_until
-        progress.counted_until = now
         progress.promised = min(progress.promised, now + wait)
-        if missing < progress.least_missing or since < progress.promised < inf:
+        has_advanced = missing < progress.least_missing or since < progress.promised < inf
+        progress.least_missing = min(progress.least_missing, missing)
+        if standing.is_soft:
+            # It costs the candidates nothing. Its time counts only so that the next gang gets a turn.
+            progress.counted_until = now if has_advanced else since
+            return now - progress.counted_until
+        progress.counted_until = now
+        if has_advanced:
             self._patience.renew(standing.kept, standing.priority)
             since = now
-        progress.least_missing = min(progress.least_missing, missing)
         return self._patience.spend(standing.kept, standing.priority, since, now)
 
-    async def _review(self, standing: Standing, check: _Check) -> Standing | None:
-        """Return the reservation, moved if another place is better or it is no longer valid; None if it must end."""
-        progress = self._progress[standing.uid]
-        key = self._queue.key(standing.uid)
-        owner = None if key is None else await self._owner(self._in_turn(key), check.pause)
+    async def _review(self, uid: str, progress: _Progress, planner: Planner) -> bool:
+        """Move a reservation if another place is better, or if it is no longer valid. Return False if it must end."""
+        key = self._queue.key(uid)
+        if key is None:
+            return False
+        owner = await self._owners.of_key(self._in_turn(key, is_soft=progress.is_soft), planner.pause)
         if owner is None:
-            return None
-        plan = await self._soonest(owner, check)
-        valid = await self._validated(progress.plan, owner, check)
-        progress.plan = valid or progress.plan
-        if plan is None or not self._is_current(owner, plan):
-            return standing if valid else None
-        new = _standing(owner, plan, standing.created_at)
-        there = await self._prospect(new, plan, check)
-        if valid and not _is_better(there, await self._prospect(standing, valid, check)):
-            return replace(standing, members=new.members, order=new.order)
-        if self._state.holds.standing(standing.uid) is not None:
-            progress.plan = plan
+            return False
+        new = await planner.soonest(owner, await self._closed(owner, planner, is_soft=progress.is_soft))
+        plan = await planner.validated(progress.plan, owner)
+        has_moved = False
+        if (
+            new is not None
+            and (plan is None or await self._is_better(new, plan, planner))
+            and self._is_current(owner, new)
+        ):
+            plan = new
+            has_moved = True
+        gathered = await planner.gathered(owner)
+        old = self._holds.standing(uid)
+        if old is None or self._progress.get(uid) is not progress:
+            return True  # it has ended during a pause
+        if plan is None and not (progress.is_soft and gathered):
+            return False
+        progress.plan = plan or Plan()
+        standing = _standing(owner, progress.plan, gathered, old.created_at, is_soft=progress.is_soft)
+        if has_moved:
             progress.promised = inf
-            progress.counted_until = self._reader.clock.monotonic()
-            self._count("moved")
-            self._publish(new, *there)  # at once, so that the state never differs from the plan
-        return new
+            progress.counted_until = self._clock.monotonic()
+            if not progress.is_soft:
+                self._count("moved")
+        else:
+            standing = replace(standing, expected_start=old.expected_start, window=old.window)
+        self._store(standing)  # at once, so that the state never differs from the plan
+        return True
 
-    async def _create(self, check: _Check, *, above_priority: float) -> None:
-        """Reserve for the first waiting key that could ever fit. At the limit, it must go before another owner."""
-        due = self._reader.clock.wall() - round(check.config.reserve_after * SECOND)
-        taken = list(self._state.holds.standings)
-        last = taken[-1] if len(taken) >= check.config.max_reservations else None
-        turns = (self._in_turn(key) for key in self._waiting_since(due) if key.priority > above_priority)
-        line = sorted(turns, key=lambda key: key.order)
+    # --- new reservations -------------------------------------------------------------------------------------------
+
+    def _line(self) -> list[QueueKey]:
+        """Return the keys that wait for capacity, each once."""
+        # A soft owner waits in one class with equal gangs, and must not hide the next of them.
+        soft = {standing.uid for standing in self._holds.all_standings if standing.is_soft}
+        keys = {key.uid: key for key in self._queue.short_of_capacity(look_behind=soft)}
+        return list(keys.values())
+
+    async def _create(self, keys: Iterable[QueueKey], planner: Planner, *, is_soft: bool = False) -> None:
+        """Reserve for the first keys that could ever fit. A check makes only one reservation that blocks others."""
+        wanting = (self._in_turn(key, is_soft=is_soft) for key in keys if self._may_have(key, is_soft=is_soft))
+        line = sorted(wanting, key=lambda key: key.order)
         # A hopeless key returns only after all others have had their try. Otherwise the first ones would take them all.
         passed_over = HOPELESS_SECONDS + PERIOD_SECONDS * (len(line) // TRIES_A_CHECK)
         for key in line[:TRIES_A_CHECK]:
-            if last is not None and key.order > last.order:
+            if not self._has_room_for(key, is_soft=is_soft):
                 return
-            owner = await self._owner(key, check.pause)
-            since = min(item.arrival for item in owner.members) if owner is not None else due
-            plan = None if owner is None or since > due else await self._soonest(owner, check)
-            if owner is None or plan is None:
-                seconds = (since - due) / SECOND if since > due else passed_over
-                self._hopeless[key.uid] = self._reader.clock.monotonic() + seconds
-                continue
-            standing = _standing(owner, plan, self._reader.clock.wall())
-            wait, missing = await self._prospect(standing, plan, check)
-            if self._is_current(owner, plan):
-                if last is not None:
-                    self._end(last, "displaced")
-                self._begin(standing, plan, wait, missing)
+            owner = await self._owners.of_key(key, planner.pause)
+            too_early = 0.0 if owner is None or is_soft else self._seconds_until_due(owner)
+            if owner is None or not await self._reserve(owner, planner, is_soft=is_soft):
+                self._hopeless[key.uid, is_soft] = self._clock.monotonic() + (too_early or passed_over)
+            elif not is_soft and self._holds.is_owner(owner.members[0].uid):
                 return
 
-    def _in_turn(self, key: QueueKey) -> QueueKey:
+    async def _reserve(self, owner: Owner, planner: Planner, *, is_soft: bool, is_inherited: bool = False) -> bool:
+        """Plan a reservation, and make it if the owner still waits. Return False if the owner cannot have one."""
+        is_entitled = owner.is_gang if is_soft else not self._seconds_until_due(owner)
+        if not is_entitled:
+            return False
+        closed = await self._closed(owner, planner, is_soft=is_soft)
+        plan = await planner.soonest(owner, closed)
+        if plan is not None and is_inherited:
+            # The last leader has drained some candidates. The forecast alone may prefer others with younger items.
+            emptiest = await planner.soonest(owner, closed, by_use=True)
+            if emptiest is not None and await self._is_better(emptiest, plan, planner):
+                plan = emptiest
+        gathered = await planner.gathered(owner) if plan is not None or is_soft else ()
+        if plan is None and not gathered:
+            return False
+        plan = plan or Plan()
+        outlook = await self._prospect(plan, planner)
+        if self._is_current(owner, plan) and self._has_room_for(owner.key, is_soft=is_soft):
+            self._begin(owner, plan, gathered, outlook, is_soft=is_soft)
+        return True
+
+    def _may_have(self, key: QueueKey, *, is_soft: bool) -> bool:
+        """Whether a key lacks this form of reservation, and is worth a try."""
+        own = self._holds.standing(key.uid)
+        if (key.uid, is_soft) in self._hopeless:
+            return False
+        if is_soft:
+            return key.is_group and own is None
+        return key.arrival <= self._due() and (own is None or own.is_soft)
+
+    def _has_room_for(self, key: QueueKey, *, is_soft: bool) -> bool:
+        """Whether a new reservation would be within the limit, once it has displaced those that go after it."""
+        others = (standing for standing in self._holds.all_standings if standing.uid != key.uid)
+        ahead = sum((standing.is_soft, standing.order) < (is_soft, key.order) for standing in others)
+        return ahead < self._config.max_reservations
+
+    def _begin(
+        self, owner: Owner, plan: Plan, gathered: Sequence[Placed], outlook: _Prospect, *, is_soft: bool
+    ) -> None:
+        now = self._clock.monotonic()
+        uid = owner.key.uid
+        wait, missing = outlook
+        self._progress[uid] = _Progress(
+            plan,
+            owner.key.priority,
+            is_soft,
+            review_at=now + REVIEW_SECONDS,
+            counted_until=now,
+            least_missing=missing,
+            promised=now + wait,
+        )
+        self._publish(_standing(owner, plan, gathered, self._clock.wall(), is_soft=is_soft), outlook)
+        hard_first = sorted(self._holds.all_standings, key=lambda standing: standing.is_soft)
+        for displaced in hard_first[self._config.max_reservations :]:
+            self._end(displaced, "displaced")
+        if not is_soft:
+            self._count("created")
+            # The owner must leave its class of equal keys, which may not use the reservation.
+            self._queue.activate(uid, now)
+
+    # --- helpers ----------------------------------------------------------------------------------------------------
+
+    def _due(self) -> int:
+        """Return the latest arrival that has waited for `reserveAfter`, in wall microseconds."""
+        return self._clock.wall() - round(self._config.reserve_after * SECOND)
+
+    def _seconds_until_due(self, owner: Owner) -> float:
+        """A group can be much older than its members, for example if a Job has replaced them."""
+        return max(min(item.arrival for item in owner.members) - self._due(), 0) / SECOND
+
+    def _in_turn(self, key: QueueKey, *, is_soft: bool) -> QueueKey:
         """Return the key as if it had arrived when it was last given up.
 
         Otherwise an old owner that never fits would take every turn on its candidates, and starve those that could.
         """
-        at = self._given_up_at.get(key.uid)
+        at = self._given_up_at.get((key.uid, is_soft))
         return key if at is None else replace(key, arrival=at)
 
-    def _begin(self, standing: Standing, plan: _Plan, wait: float, missing: float) -> None:
-        now = self._reader.clock.monotonic()
-        self._progress[standing.uid] = _Progress(
-            plan, standing.priority, now + REVIEW_SECONDS, counted_until=now, least_missing=missing, promised=now + wait
-        )
-        self._count("created")
-        self._publish(standing, wait, missing)
-        # The owner must leave its class of equal keys, which may not use the reservation.
-        self._queue.activate(standing.uid, now)
+    async def _closed(self, owner: Owner, planner: Planner, *, is_soft: bool) -> frozenset[str]:
+        """Return the UIDs of the candidates that this form of reservation must leave out."""
+        if is_soft:
+            return frozenset()
+        return self._patience.closed(owner.key.priority, self._config.give_up_after) | await planner.autoscaled()
 
-    async def _owner(self, key: QueueKey, pause: Pause) -> _Owner | None:
-        """Return what a key has to place, or None if it cannot be placed for a reason other than the filters."""
-        reader = self._reader
-        subject = self._state.groups.get(key.uid) if key.is_group else self._state.items.get(key.uid)
-        tree: Tree
-        if isinstance(subject, Group):
-            ready = await self._trees.assembled_in_steps(subject, pause)
-            if not isinstance(ready, ReadyTree):
-                return None
-            tree = ready.tree
-        elif subject is not None and reader.ineligibility(subject) is None:
-            tree = Leaf(subject.name, 1, (subject,))
-        else:
-            return None
-        members = [item for leaf in leaves(tree) for item in leaf.pending]
-        if any(self._health.failures(item.uid).is_persistent for item in members):
-            return None
-        for item in {(item.pool, item.requests): item for item in members}.values():
-            await pause()
-            if reader.kind(item).eligibility.blockers(item, self._state.view(item), reader.profile_of(item)):
-                return None
-        owner = _Owner(key, subject, tree, members)
-        return owner if members and self._is_wanted(owner) else None
-
-    def _is_wanted(self, owner: _Owner) -> bool:
-        groups = self._trees.below(owner.subject) if isinstance(owner.subject, Group) else ()
-        return not caller_wait(self._reader, [*groups, *owner.members])
-
-    async def _soonest(self, owner: _Owner, check: _Check) -> _Plan | None:
-        """Return the placement that the forecast allows first, or None if the owner never fits on open candidates."""
-        forecast = check.forecast
-        pause = check.pause
-        await forecast.add({item.pool for item in owner.members}, self._reader.clock.wall(), pause)
-        closed = self._patience.closed(owner.key.priority, check.config.give_up_after) | check.autoscaled
-        blocks = await self._blocks(owner, pause)
-        blockers: Blockers = {}
-        best = await evaluate(await self._context(check, inf, blockers, closed), owner.tree, skip=True)
-        if not best.placed and (blockers := await forecast.blockers(blocks, pause)):
-            best = await evaluate(await self._context(check, inf, blockers, closed), owner.tree, skip=True)
-        if not best.placed:
-            return None
-        times = [-1.0, *forecast.times()]
-        low = 0
-        high = len(times) - 1
-        for _ in range(_BISECTIONS):
-            if low == high:
-                break
-            middle = (low + high) // 2
-            context = await self._context(check, times[middle], blockers, closed)
-            outcome = await evaluate(context, owner.tree, search=False, skip=True)
-            best, low, high = (outcome, low, middle) if outcome.placed else (best, middle + 1, high)
-        placed = [(leaf.region, member) for leaf in placed_leaves(best) for member in leaf.placed]
-        return _Plan(placed, blocks if blockers else None)
-
-    async def _validated(self, plan: _Plan, owner: _Owner, check: _Check) -> _Plan | None:
-        """Return the plan with what it waits for now, or None if it would not pass the filters once that has ended."""
-        specs = {item.uid: item.spec for item in owner.members}
-        if any(member.item.uid not in specs or specs[member.item.uid] != member.item.spec for _, member in plan.placed):
-            return None
-        blocks = await self._blocks(owner, check.pause)
-        try:
-            if await _still_fits(await self._context(check, inf, {}), plan):
-                return _Plan(plan.placed, None)
-            blockers = await check.forecast.blockers(blocks, check.pause)
-            fits = await _still_fits(await self._context(check, inf, blockers), plan)
-        except PluginError:
-            return None
-        return _Plan(plan.placed, blocks) if fits else None
-
-    async def _blocks(self, owner: _Owner, pause: Pause) -> Blocks:
-        examples = []
-        for item, *_ in classify(owner.members, by_labels=False):
-            await pause()
-            examples.append(self._reader.profile_of(item).with_defaults(item, self._state.view(item)))
-        return lambda placed: any(may_block(placed, member) for member in examples)
-
-    def _is_current(self, owner: _Owner, plan: _Plan) -> bool:
+    def _is_current(self, owner: Owner, plan: Plan) -> bool:
         """Whether the members still wait and the candidates still exist, after the pauses of an evaluation."""
-        items = (self._state.items.get(item.uid) for item in owner.members)
-        waits = all(item is not None and not item.assigned and item.uid not in self._state.reserved for item in items)
         has_candidates = all(member.candidate in self._state.candidates for _, member in plan.placed)
-        return waits and has_candidates and self._is_wanted(owner)
+        return has_candidates and self._owners.still_waits(owner)
 
-    async def _context(
-        self, check: _Check, seconds: float, blockers: Blockers, closed: frozenset[str] = frozenset()
-    ) -> PlacementContext:
-        trial = await check.forecast.at(seconds, blockers, check.pause)
-        return _OpenCandidates(self._reader, trial, check.pause, closed)
+    async def _prospect(self, plan: Plan, planner: Planner) -> _Prospect:
+        if not plan.placed:
+            return inf, inf
+        return await prospect(self._state, _kept(plan), self._clock.wall(), plan.blocks, planner.pause)
 
-    async def _prospect(self, standing: Standing, plan: _Plan, check: _Check) -> tuple[float, float]:
-        return await prospect(self._state, standing.kept, self._reader.clock.wall(), plan.blocks, check.pause)
+    async def _is_better(self, new: Plan, old: Plan, planner: Planner) -> bool:
+        """A declared start is given up only for an earlier one. Without one, less capacity in use is better."""
+        new_wait, new_missing = await self._prospect(new, planner)
+        old_wait, old_missing = await self._prospect(old, planner)
+        return new_wait < old_wait if old_wait < inf else new_missing < old_missing
 
-    def _publish(self, standing: Standing, wait: float, missing: float) -> None:
-        """Store a reservation with the expected start that follows from its `prospect`."""
-        now = self._reader.clock.monotonic()
-        wall = self._reader.clock.wall()
-        start, window = (None, 0.0) if wait == inf else (wall + round(wait * SECOND), max(wait - PERIOD_SECONDS, 0.0))
-        standing = replace(standing, expected_start=start, window=window)
-        if standing != self._state.holds.standing(standing.uid):
-            self._state.put_related(standing.related)
+    def _publish(self, standing: Standing, outlook: _Prospect) -> None:
+        """Store a reservation with its expected start."""
+        wait, missing = outlook
+        if wait == inf:
+            self._store(replace(standing, expected_start=None, window=0.0))
+        else:
+            start = self._clock.wall() + round(wait * SECOND)
+            self._store(replace(standing, expected_start=start, window=max(wait - PERIOD_SECONDS, 0.0)))
         if not missing and self._queue.is_backing_off(standing.uid):
-            self._queue.activate(standing.uid, now, reset=True)
+            self._queue.activate(standing.uid, self._clock.monotonic(), reset=True)
+
+    def _store(self, standing: Standing) -> None:
+        if standing != self._holds.standing(standing.uid):
+            self._state.put_related(standing.related)
 
     def _end(self, standing: Standing, outcome: str) -> None:
         self._state.remove_related(standing.related.key)
         self._progress.pop(standing.uid, None)
-        self._count(outcome)
+        if not standing.is_soft:
+            self._count(outcome)
 
     def _count(self, outcome: str) -> None:
+        """Count a change of a reservation that blocks others."""
         self._telemetry.metrics.standing_changes[outcome].inc()
         if outcome != "created":
             self._hopeless.clear()  # they may fit on the capacity that this reservation leaves
 
 
-async def _still_fits(context: PlacementContext, plan: _Plan) -> bool:
-    """Whether the members, placed in order, pass the filters where they are to go. Raises PluginError."""
-    for region, member in plan.placed:
-        await context.pause()
-        if not place_again(context, region, member, any_claims=True):
-            return False
-    return True
-
-
-def _is_better(new: tuple[float, float], old: tuple[float, float]) -> bool:
-    """Compare two results of `prospect`. A declared start is given up only for an earlier one."""
-    return new[0] < old[0] if old[0] < inf else new[1] < old[1]
-
-
-def _standing(owner: _Owner, plan: _Plan, created_at: int) -> Standing:
+def _kept(plan: Plan) -> dict[str, Requests]:
     sums: dict[str, Counter[str]] = {}
     for _, placed in plan.placed:
         sums.setdefault(placed.candidate, Counter()).update(dict(placed.item.requests))
-    kept = {uid: tuple(sorted(amounts.items())) for uid, amounts in sums.items()}
-    key = owner.key
-    subject = owner.subject
-    pools = sorted({item.pool for item in owner.members})
-    members = frozenset(item.uid for item in owner.members)
+    return {uid: tuple(sorted(amounts.items())) for uid, amounts in sums.items()}
+
+
+def _pairs(members: Iterable[Placed]) -> tuple[tuple[str, str], ...]:
+    return tuple((member.item.uid, member.candidate) for member in members)
+
+
+def _standing(owner: Owner, plan: Plan, gathered: Sequence[Placed], created_at: int, *, is_soft: bool) -> Standing:
     return Standing(
-        key.uid,
-        subject.kind,
-        subject.namespace,
-        subject.name,
-        key.priority,
-        key.order,
-        tuple(pools),
-        members,
-        kept,
-        created_at,
-        assignments=tuple((placed.item.uid, placed.candidate) for _, placed in plan.placed),
+        uid=owner.key.uid,
+        kind=owner.subject.kind,
+        namespace=owner.subject.namespace,
+        name=owner.subject.name,
+        priority=owner.key.priority,
+        order=owner.key.order,
+        pools=tuple(sorted({item.pool for item in owner.members})),
+        members=frozenset(item.uid for item in owner.members),
+        kept=_kept(plan),
+        created_at=created_at,
+        assignments=_pairs(member for _, member in plan.placed),
+        is_soft=is_soft,
+        gathered=_pairs(gathered),
     )

@@ -197,6 +197,8 @@ def _add_scored(add: Callable[..., pb.ScoredCandidate], rows: Iterable[results.S
         into = add(total=row.total)
         put_candidate(into.candidate, row.candidate)
         add_scores(into.scores.add, row.scores)
+        if row.steered:
+            into.steered = row.steered
         if row.rejection is not None:
             put_rejection(into.rejection, row.rejection)
 

@@ -9,6 +9,7 @@ import numpy as np
 
 from berth_server.api.simulation import StepResult
 from berth_server.framework.choice import chosen
+from berth_server.framework.steering import ranking
 from berth_server.groups.model.outcome import Placed
 from berth_server.inspection.simulate.forecast.survey import Survey
 from berth_server.kinds.pod.controllers.chance import Chance
@@ -49,7 +50,7 @@ class RehearsedScheduler:
             return next(map(int, rows), -1)
         if len(rows) > _LEAST_SCORED and not self._is_ours(evaluation.item):
             rows = np.sort(np.roll(rows, self._chance.one_of(range(len(rows))))[:_LEAST_SCORED])
-        totals = evaluation.cycle.score(rows).total
+        totals = ranking(evaluation.cycle, rows).merit()
         return chosen(evaluation.cycle, self._chance.one_of(rows[totals == totals.max()].tolist()))
 
     def preempts(self, item: Item) -> bool:

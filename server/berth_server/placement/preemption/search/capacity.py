@@ -9,6 +9,8 @@ from typing import NamedTuple
 
 import numpy as np
 
+from berth_server.framework.profile import Profile
+from berth_server.framework.standing import unkept
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.bounds import least_costs
 from berth_server.placement.preemption.search.index import Floats, Occupants
@@ -43,11 +45,12 @@ class Prospects(NamedTuple):
 class FreeCapacity:
     """The free capacity of each row as the search evicts units and places members."""
 
-    def __init__(self, view: View, occupants: Occupants, resources: Sequence[str]) -> None:
+    def __init__(self, profile: Profile, view: View, occupants: Occupants, resources: Sequence[str]) -> None:
         self.columns = view.columns
         self._occupants = occupants
         self._resources = resources
-        self.free: Floats = view.free()[[view.columns.resources[resource] for resource in resources]].astype(np.float64)
+        indexes = [view.columns.resources[resource] for resource in resources]
+        self.free: Floats = unkept(profile, view)[indexes].astype(np.float64)
         self._reach = self._largest = self.free
         self._amounts: dict[int, list[float]] = {}
         self._freed: dict[Unit, dict[int, list[float]]] = {}

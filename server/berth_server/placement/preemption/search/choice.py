@@ -33,6 +33,7 @@ async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: 
     if not members or is_unresolvable(tree):
         return None
     trial = context.trial
+    generation = units.state.generation
     try:
         indexes = await _indexes(context, units, members)
         if not any(len(index.columns) for index in indexes):
@@ -44,7 +45,13 @@ async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: 
                 trial.remove(item.uid)
         scenario = Scenario(context, units)
         best = await _Chooser(scenario, tree, members, indexes, alone=alone).best()
-        return None if best is None else await _confirmed(scenario, best, leaving)
+        if best is None:
+            return None
+        if await scenario.holds(best.victims, best.placed):
+            return await _confirmed(scenario, best, leaving)
+        if units.state.generation == generation:
+            return None  # the filters know an obstacle that the search does not, so a retry would fail in the same way
+        raise ClusterChangedError
     except LayoutChangedError:
         raise ClusterChangedError from None
 
@@ -147,12 +154,10 @@ def _leaving(units: Units, indexes: Iterable[Occupants]) -> list[Item]:
 
 
 async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]) -> Preemption:
-    """Check a solution against the current state, drop what it does not need, and find the items to wait for."""
+    """Drop the victims that a valid solution does not need, and find the items to wait for."""
     units = scenario.units
     placed = best.placed
     trial = scenario.context.trial
-    if not await scenario.holds(best.victims, placed):
-        raise ClusterChangedError
     victims = await scenario.spare(units.reprieve_order(best.victims), placed, simple=False)
 
     async def can_stay(some: Sequence[str], _: object) -> bool:

@@ -71,7 +71,8 @@ class Problem:
         self.members = [step for step in steps if isinstance(step, MemberStep)]
         self.simple = all(shape.simple for shape in shapes.values())
         resources = resources_of(scenario.context, [member.item for member in self.members], view)
-        self.capacity = FreeCapacity(view, occupants, resources)
+        profile = scenario.context.profile_of(self.members[0].item)
+        self.capacity = FreeCapacity(profile, view, occupants, resources)
         self.levels = [
             NO_PRIORITY,
             *sorted(priority for priority in occupants.priorities if priority < scenario.units.priority),

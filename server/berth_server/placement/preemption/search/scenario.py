@@ -13,6 +13,7 @@ import numpy as np
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import assemble, prepare_some
 from berth_server.framework.recheck import CandidateGone, Rejected, refilter
+from berth_server.framework.standing import unkept
 from berth_server.groups.algorithm.context import CHUNK, PlacementContext
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
@@ -208,8 +209,10 @@ class _Slack:
 
     def __init__(self, scenario: Scenario, placed: Sequence[Placed]) -> None:
         self._left: dict[str, dict[str, int]] = {}
-        views = {member.item.pool: member.item for member in placed}
-        free = {pool: (view := scenario.context.trial.view(item), view.free()) for pool, item in views.items()}
+        free = {}
+        for pool, item in {member.item.pool: member.item for member in placed}.items():
+            view = scenario.context.trial.view(item)
+            free[pool] = view, unkept(scenario.context.profile_of(item), view)
         for member in placed:
             (view, amounts) = free[member.item.pool]
             left = self._left.setdefault(member.candidate, {})

@@ -42,7 +42,7 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
         every.update(units.on(candidate))
     marks = await _marks(scenario, every)
     await scenario.show(every)
-    outcome = await evaluate(context, tree, search=False, skip=True)
+    outcome = await evaluate(context, tree, search=False, skip=True, steer=False)
     if not outcome.fits:
         return None
     placed = await _ranked(scenario, outcome, marks) or outcome.placed

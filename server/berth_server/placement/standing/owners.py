@@ -1,0 +1,76 @@
+"""Finds out what a key of the queue has to place, and whether it may own a standing reservation."""
+
+from berth_server.groups.algorithm.context import Pause
+from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
+from berth_server.placement.binding.health import BindHealth
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.left_to_callers import caller_wait
+from berth_server.placement.groups.trees import Trees
+from berth_server.queue.key import QueueKey
+
+
+class Owner(Frozen):
+    """A waiting item or tree of groups. A lone item is a tree with one member."""
+
+    key: QueueKey
+    subject: Item | Group
+    tree: Tree
+    members: list[Item]
+
+    @property
+    def is_gang(self) -> bool:
+        """Whether several members must start together, so that it can have a part of its capacity and still wait."""
+        return _needs_several(self.tree)
+
+
+class Owners:
+    """Reads owners from the current state."""
+
+    def __init__(self, reader: Reader, health: BindHealth) -> None:
+        self._reader = reader
+        self._state = reader.state
+        self._health = health
+        self._trees = Trees(reader)
+
+    async def of_key(self, key: QueueKey, pause: Pause) -> Owner | None:
+        """Return what a key has to place, or None if it cannot be placed for a reason other than the filters."""
+        subject = self._state.groups.get(key.uid) if key.is_group else self._state.items.get(key.uid)
+        if isinstance(subject, Group):
+            ready = await self._trees.assembled_in_steps(subject, pause)
+            return await self.of_tree(key, subject, ready.tree, pause) if isinstance(ready, ReadyTree) else None
+        if subject is None or self._reader.ineligibility(subject) is not None:
+            return None
+        return await self.of_tree(key, subject, Leaf(subject.name, 1, (subject,)), pause)
+
+    async def of_tree(self, key: QueueKey, subject: Item | Group, tree: Tree, pause: Pause) -> Owner | None:
+        """Like `of_key`, for a tree that is already assembled."""
+        reader = self._reader
+        members = [item for leaf in leaves(tree) for item in leaf.pending]
+        if any(self._health.failures(item.uid).is_persistent for item in members):
+            return None
+        for item in {(item.pool, item.requests): item for item in members}.values():
+            await pause()
+            if reader.kind(item).eligibility.blockers(item, self._state.view(item), reader.profile_of(item)):
+                return None
+        owner = Owner(key, subject, tree, members)
+        return owner if members and self._is_wanted(owner) else None
+
+    def still_waits(self, owner: Owner) -> bool:
+        """Whether no member has been placed or deleted during the pauses of an evaluation."""
+        state = self._state
+        items = (state.items.get(item.uid) for item in owner.members)
+        all_wait = all(item is not None and not item.assigned and item.uid not in state.reserved for item in items)
+        return all_wait and self._is_wanted(owner)
+
+    def _is_wanted(self, owner: Owner) -> bool:
+        """Whether the driver would place it. An owner that is left to a caller counts only while the caller waits."""
+        groups = self._trees.below(owner.subject) if isinstance(owner.subject, Group) else ()
+        return not caller_wait(self._reader, [*groups, *owner.members])
+
+
+def _needs_several(tree: Tree) -> bool:
+    return tree.minimum > 1 or (isinstance(tree, Composite) and any(map(_needs_several, tree.children)))

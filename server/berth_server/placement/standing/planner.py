@@ -1,0 +1,197 @@
+"""Chooses the candidates of a standing reservation. It reads the state, and changes nothing."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from math import inf
+from typing import Final
+
+import numpy as np
+from typing_extensions import override
+
+from berth_server.framework.contracts import PluginError
+from berth_server.groups.algorithm.bounds import classify
+from berth_server.groups.algorithm.context import Pause, PlacementContext
+from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.algorithm.recheck import place_again, placed_leaves
+from berth_server.groups.model.outcome import Placed, Region
+from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
+from berth_server.kinds.pod.model.neighbours import is_autoscaled, is_of_karpenter, runs_autoscaler
+from berth_server.kinds.pod.preemption import may_block
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.item import Item, Requests
+from berth_server.objects.steps import ShortSteps
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.standing.forecast import Blockers, Blocks, Forecast
+from berth_server.placement.standing.owners import Owner
+from berth_server.state.trial import Trial
+from berth_server.state.view import Rows, View
+
+_BISECTIONS: Final = 10
+
+
+class Plan(Frozen):
+    """Where an owner is to go, once running items have ended."""
+
+    placed: Sequence[tuple[Region, Placed]] = ()
+    """Empty for a gang that would not fit even on empty candidates."""
+    blocks: Blocks | None = None
+    """Set if the owner waits for more than capacity: whether a placed item may be in its way."""
+
+
+class _OpenCandidates(PlacementContext):
+    """Places nothing on the candidates whose UIDs are in `closed`."""
+
+    def __init__(self, reader: Reader, trial: Trial, pause: Pause, closed: frozenset[str] = frozenset()) -> None:
+        super().__init__(reader.state, reader.engines_of(""), reader.kinds, trial, pause)
+        self._closed = closed
+
+    @override
+    def rows(self, view: View, region: Region) -> Rows:
+        rows = super().rows(view, region)
+        if region or not self._closed:
+            return rows  # the rows of a region are chosen among those of the whole pool
+        row_of = view.columns.row_of_uid
+        return np.delete(rows, [row_of[uid] for uid in self._closed if uid in row_of])
+
+
+class Planner:
+    """Plans for one round of the keeper. Reading all running items is costly, so the owners share the results.
+
+    They also share one `pause`, because many short evaluations with a pause each would never yield.
+    """
+
+    def __init__(self, reader: Reader, pause: Pause) -> None:
+        self.pause = pause
+        self._reader = reader
+        self._state = reader.state
+        self._forecast = Forecast(reader.state)
+        self._autoscaled: frozenset[str] | None = None
+
+    def forget(self) -> None:
+        """Drop the forecast, after it has raised OutdatedError."""
+        self._forecast = Forecast(self._state)
+
+    async def autoscaled(self) -> frozenset[str]:
+        """Return the UIDs of the Nodes on which nobody may be blocked: their autoscaler would see them as free."""
+        if self._autoscaled is None:
+            items = list(self._state.items.values())
+            is_running = bool(await ShortSteps(self._reader.clock).filtered(items, runs_autoscaler))
+            nodes = self._state.candidates.values()
+            has_autoscaler = is_running or any(map(is_of_karpenter, nodes))
+            self._autoscaled = frozenset(
+                node.uid for node in nodes if is_autoscaled(node, has_autoscaler=has_autoscaler)
+            )
+        return self._autoscaled
+
+    async def soonest(self, owner: Owner, closed: frozenset[str], *, by_use: bool = False) -> Plan | None:
+        """Return the placement that the forecast allows first, or None if the owner never fits outside `closed`.
+
+        With `by_use`, return the one for which the least capacity has to be freed. Raises OutdatedError.
+        """
+        await self._forecast.add({item.pool for item in owner.members}, self._reader.clock.wall(), self.pause)
+        forecast = self._forecast.by_use() if by_use else self._forecast
+
+        async def placed_after(seconds: float, blockers: Blockers) -> list[tuple[Region, Placed]]:
+            trial = await forecast.at(seconds, blockers, self.pause)
+            context = _OpenCandidates(self._reader, trial, self.pause, closed)
+            outcome = await evaluate(context, owner.tree, search=seconds == inf, skip=True, steer=False)
+            fitting = placed_leaves(outcome) if outcome.placed else ()
+            return [(leaf.region, member) for leaf in fitting for member in leaf.placed]
+
+        # 1. Does it fit once all capacity is free? If not, is it enough that the items in its way are gone, too?
+        blocks = await self._blocks(owner)
+        blockers: Blockers = {}
+        best = await placed_after(inf, blockers)
+        if not best and (blockers := await forecast.blockers(blocks, self.pause)):
+            best = await placed_after(inf, blockers)
+        if not best:
+            return None
+
+        # 2. Bisect for the first time at which it fits. At -1, nothing has ended yet.
+        times = [-1.0, *forecast.times()]
+        low = 0
+        high = len(times) - 1
+        for _ in range(_BISECTIONS):
+            if low == high:
+                break
+            middle = (low + high) // 2
+            if placed := await placed_after(times[middle], blockers):
+                best = placed
+                high = middle
+            else:
+                low = middle + 1
+        return Plan(best, blocks if blockers else None)
+
+    async def validated(self, plan: Plan, owner: Owner) -> Plan | None:
+        """Return the plan with what it waits for now, or None if it would not pass the filters once that has ended.
+
+        Call `soonest` for the owner first. Raises OutdatedError.
+        """
+        specs = {item.uid: item.spec for item in owner.members}
+        planned = [member.item for _, member in plan.placed]
+        if not planned or any(item.uid not in specs or specs[item.uid] != item.spec for item in planned):
+            return None
+        blocks = await self._blocks(owner)
+        try:
+            if await self._fits_in_the_end(plan, {}):
+                return Plan(plan.placed)
+            fits = await self._fits_in_the_end(plan, await self._forecast.blockers(blocks, self.pause))
+        except PluginError:
+            return None
+        return Plan(plan.placed, blocks) if fits else None
+
+    async def gathered(self, owner: Owner) -> Sequence[Placed]:
+        """Return a placement of as many members of a gang as fit right now. This needs no forecast."""
+        if not owner.is_gang:
+            return ()
+        context = _OpenCandidates(self._reader, Trial(self._state), self.pause)
+        tree = _any_part(owner.tree, _sizes(owner.members))
+        outcome = await evaluate(context, tree, search=False, skip=True, steer=False)
+        # The scores prefer a full domain, but the gang is closest to its start in the domain with most members.
+        most = max((tried.placed for tried in outcome.tried), default=0)
+        if isinstance(tree, Leaf) and most > outcome.found:
+            tree = replace(tree, minimum=tree.minimum - 1 + most)
+            outcome = await evaluate(context, tree, search=False, skip=True, steer=False)
+        return outcome.placed
+
+    async def _fits_in_the_end(self, plan: Plan, blockers: Blockers) -> bool:
+        """Whether the members, placed in order, pass the filters where they are to go. Raises PluginError."""
+        context = _OpenCandidates(self._reader, await self._forecast.at(inf, blockers, self.pause), self.pause)
+        for region, member in plan.placed:
+            await context.pause()
+            if not place_again(context, region, member, any_claims=True):
+                return False
+        return True
+
+    async def _blocks(self, owner: Owner) -> Blocks:
+        examples = []
+        for item, *_ in classify(owner.members, by_labels=False):
+            await self.pause()
+            examples.append(self._reader.profile_of(item).with_defaults(item, self._state.view(item)))
+        return lambda placed: any(may_block(placed, member) for member in examples)
+
+
+def _sizes(members: Sequence[Item]) -> dict[Requests, float]:
+    """Give each distinct request a size: the sum of its amounts, each relative to the largest among the members."""
+    distinct = {item.requests for item in members}
+    largest: dict[str, int] = {}
+    for name, amount in (pair for requests in distinct for pair in requests):
+        largest[name] = max(amount, largest.get(name, 1))
+    return {requests: sum(amount / largest[name] for name, amount in requests) for requests in distinct}
+
+
+def _any_part(tree: Tree, sizes: dict[Requests, float]) -> Tree:
+    """Return the tree with minimums that one more member meets.
+
+    Large members go first. Otherwise a small launcher would take the one new Node, and a worker would not fit there.
+    """
+
+    def size_of(part: Tree) -> float:
+        return max((sizes[item.requests] for leaf in leaves(part) for item in leaf.pending), default=0.0)
+
+    if isinstance(tree, Composite):
+        children = sorted(tree.children, key=size_of, reverse=True)
+        return replace(tree, minimum=1, children=tuple(_any_part(child, sizes) for child in children))
+    pending = sorted(tree.pending, key=lambda item: sizes[item.requests], reverse=True)
+    minimum = len(tree.seats) + tree.succeeded + 1
+    return replace(tree, minimum=minimum, pending=tuple(pending), required=frozenset())

@@ -1,0 +1,288 @@
+"""Steering: what a waiting gang has gathered is used last, and blocks nobody."""
+
+import random
+
+import pytest
+
+from berth_server.api.explanation import ExplainRequest
+from berth_server.api.requests import ExistingItem, ScoreRequest
+from berth_server.app.dump_records import RECORDS
+from berth_server.config.file import Config
+from berth_server.config.queue import QueueConfig
+from berth_server.inspection.replay import dump
+from berth_server.inspection.replay.restore import Restored
+from berth_server.placement.cycle.evaluation import Evaluation
+from berth_server.placement.standing.keeper import PERIOD_SECONDS
+from testkit.builders import run, runtime_pod
+from testkit.devices import device_claim, device_class, device_slice, uses
+from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
+from testkit.members import KINDS
+from testkit.pods import node_json, pod_json
+
+DEFAULTS, SOON = QueueConfig(), QueueConfig(reserve_after=1.0)
+RUNS, PODS = KINDS
+AUTOSCALED = {"berth.dev/autoscaled": "true"}
+HOST = "kubernetes.io/hostname"
+
+
+def gang(name="g", size=3, cpu="3700m", key="", parent="", priority=0, **more):
+    members = (member_pod(f"{name}{number}", name, cpu=cpu, priority=priority, **more) for number in range(size))
+    return [pod_group(name, size, key=key, parent=parent, priority=priority), *members]
+
+
+def busy(name, cpu=3, used=1, **labels):
+    return [node_json(name, cpu=str(cpu), labels=labels), pod_json(f"on-{name}", on=name, cpu=str(used))]
+
+
+def empty(name, **labels):
+    return node_json(name, cpu="4", labels=labels)
+
+
+async def arrive(harness, *things):
+    """Nothing but the driver runs, and no time passes."""
+    for thing in things:
+        harness.put(thing)
+    harness.pump()
+    await harness.drive()
+    return PODS.placed(harness)
+
+
+async def checked(harness, config=DEFAULTS, seconds=PERIOD_SECONDS):
+    await harness.advance(seconds)
+    await harness.drive()
+    await harness.service.standing.check(config)
+    await harness.drive()
+    return harness
+
+
+async def waiting(*things, config=DEFAULTS):
+    return await checked(await stage(*things), config)
+
+
+def owners(harness):
+    return {each.name: "soft" if each.is_soft else "hard" for each in harness.service.state.holds.all_standings}
+
+
+TOGETHER = {
+    "podAffinity": {
+        "requiredDuringSchedulingIgnoredDuringExecution": [
+            {"labelSelector": {"matchLabels": {"job": "g"}}, "topologyKey": RACK}
+        ]
+    }
+}
+SAME_SIZE = [thing for name in "abc" for thing in busy(f"a-{name}", cpu=4, **{RACK: "old"})]
+GROWING = {
+    "the cluster is too small": (busy("old"), gang(), DEFAULTS),
+    "old Nodes could drain": (SAME_SIZE, gang(), DEFAULTS),
+    "after reserveAfter": (busy("old", **AUTOSCALED), gang(), SOON),
+    "a hard reservation on fixed Nodes": ([*SAME_SIZE, *busy("old")], gang(), SOON),
+    "a topology key": (SAME_SIZE, gang(key=RACK), DEFAULTS),
+    "affinity between the members": (busy("old"), gang(labels={"job": "g"}, affinity=TOGETHER), DEFAULTS),
+    "a small launcher": (busy("old"), [pod_group("g", 4), member_pod("a", cpu="400m"), *gang()[1:]], DEFAULTS),
+    "a composite": (busy("old"), [composite(), *gang("g", 1, parent="c"), *gang("h", 2, parent="c")], DEFAULTS),
+}
+
+
+@pytest.mark.parametrize(("old", "members", "config"), GROWING.values(), ids=GROWING)
+async def test_a_gang_starts_on_the_nodes_that_are_added_one_by_one(old, members, config):
+    harness = await waiting(*old, *members, config=config)
+    for number in range(3):
+        placed = await arrive(
+            harness, empty(f"new{number}", **AUTOSCALED, **{RACK: "new"}), pod_json(f"s{number}", cpu="500m")
+        )
+        assert not placed[f"s{number}"].startswith("new")
+    assert "g0" in PODS.placed(await checked(harness, config))
+    assert owners(harness) == {}
+
+
+async def test_a_new_node_that_starts_with_a_taint_is_kept_once_it_is_ready():
+    booting = node_json("new", cpu="4", taints=[{"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}])
+    harness = await waiting(*busy("old"), booting, *gang())
+    await harness.change("Node", "new", {"spec": {"taints": None}}, "")
+    assert (await arrive(harness, pod_json("small")))["small"] == "old"
+
+
+async def test_a_node_that_becomes_free_outside_the_plan_is_kept():
+    harness = await waiting(*busy("old"), *SAME_SIZE, *busy("z", cpu=4, used=4), *gang())
+    await harness.delete("Pod", "on-z")
+    assert (await arrive(harness, pod_json("small")))["small"] == "old"
+
+
+async def test_runs_are_steered_too():
+    running = [run(f"r{number}", on=runtime_pod("old")) for number in range(2)]
+    members = [RUNS.member(f"g{number}") for number in range(4)]
+    places = [*RUNS.place("old", 4), *RUNS.place("new", 2, rack="a")]
+    harness = await waiting(*places, *running, pod_group("g", 4, key=RACK), *members)
+    await arrive(harness, run("small"))
+    assert RUNS.placed(harness)["small"] == "old"
+
+
+KUEUE = {"kueue.x-k8s.io/podset": "main"}
+
+
+@pytest.mark.parametrize(
+    ("config", "waiters", "small", "want"),
+    [
+        pytest.param(DEFAULTS, gang(), {}, "old", id="equal priority"),
+        pytest.param(DEFAULTS, gang(), {"priority": -1}, "old", id="lower priority"),
+        pytest.param(DEFAULTS, gang(), {"priority": 1}, "new", id="higher priority"),
+        pytest.param(DEFAULTS, gang(), {"cpu": "300m"}, "new", id="fits beside the member"),
+        pytest.param(DEFAULTS, gang(), {"cpu": "2500m"}, "new", id="fits nowhere else"),
+        pytest.param(DEFAULTS, gang(), {"nodeSelector": {HOST: "new"}}, "new", id="tied to the Node"),
+        pytest.param(DEFAULTS, gang(), {"labels": KUEUE}, "old", id="admitted by Kueue"),
+        pytest.param(QueueConfig(reserve_after=0), gang(), {}, "new", id="turned off"),
+        pytest.param(DEFAULTS, [], {}, "new", id="nothing waits"),
+        pytest.param(DEFAULTS, [pod_json("large", cpu="5")], {}, "new", id="a lone Pod waits"),
+    ],
+)
+async def test_who_is_steered(config, waiters, small, want):
+    harness = await waiting(*busy("old"), empty("new"), *waiters, config=config)
+    assert (await arrive(harness, pod_json("small", **small)))["small"] == want
+
+
+@pytest.mark.parametrize(
+    ("owner", "want"),
+    [
+        pytest.param(gang(size=2, cpu="4"), "old", id="a gang"),
+        pytest.param([pod_json("g", cpu="8")], "kept", id="a Pod"),
+    ],
+)
+async def test_a_pod_that_a_hard_reservation_cannot_block_is_steered_for_a_gang(owner, want):
+    harness = await waiting(*busy("old", used=2), *busy("kept", cpu=8), *owner, config=SOON)
+    assert owners(harness) == {"g": "hard"}
+    assert (await arrive(harness, pod_json("small", labels=KUEUE)))["small"] == want
+
+
+async def test_pods_that_fit_nowhere_else_spoil_only_one_node():
+    harness = await waiting(empty("new0"), empty("new1"), *gang())
+    placed = await arrive(harness, *(pod_json(f"s{number}") for number in range(3)))
+    assert len({placed[f"s{number}"] for number in range(3)}) == 1
+
+
+def with_port(pod):
+    if pod["kind"] == "Pod":
+        pod["spec"]["containers"][0]["ports"] = [{"containerPort": 80, "hostPort": 80}]
+    return pod
+
+
+AVOIDS_WEB = {
+    "podAntiAffinity": {
+        "requiredDuringSchedulingIgnoredDuringExecution": [
+            {"labelSelector": {"matchLabels": {"app": "web"}}, "topologyKey": HOST}
+        ]
+    }
+}
+WEB = {"app": "web"}
+CARDS = [device_class(), device_slice("old"), device_slice("new"), *map(device_claim, ("g0", "g1", "small"))]
+
+
+@pytest.mark.parametrize(
+    ("members", "small"),
+    [
+        pytest.param(list(map(with_port, gang())), with_port(pod_json("small", cpu="100m")), id="a host port"),
+        pytest.param(gang(affinity=AVOIDS_WEB), pod_json("small", cpu="100m", labels=WEB), id="its anti-affinity"),
+        pytest.param(
+            gang(labels=WEB), pod_json("small", cpu="100m", affinity=AVOIDS_WEB), id="the Pod's anti-affinity"
+        ),
+        pytest.param(
+            [*CARDS, pod_group(), *(member_pod(name, cpu="3", resourceClaims=uses(name)) for name in ("g0", "g1"))],
+            pod_json("small", cpu="100m", resourceClaims=uses("small")),
+            id="a device",
+        ),
+    ],
+)
+async def test_steering_covers_more_than_requests(members, small):
+    harness = await waiting(*busy("old"), empty("new"), *members)
+    await arrive(harness, small)
+    assert PODS.placed(await checked(harness))["small"] == "old"
+
+
+@pytest.mark.parametrize(
+    ("size", "key", "want"),
+    [
+        pytest.param(2, "", ["old", "old"], id="room elsewhere"),
+        pytest.param(4, "", ["new0", "new0", "old", "old"], id="room for a part"),
+        pytest.param(2, RACK, ["old", "old"], id="another domain"),
+        pytest.param(3, RACK, ["new0", "new0", "new0"], id="no other domain"),
+    ],
+)
+async def test_the_members_of_a_later_gang_are_steered(size, key, want):
+    new = [empty(f"new{number}", **{RACK: "a"}) for number in range(2)]
+    harness = await waiting(*busy("old", **{RACK: "b"}), *new, *gang())
+    placed = await arrive(harness, *gang("h", size, cpu="1", key=key))
+    assert sorted(placed[f"h{number}"] for number in range(size)) == want
+
+
+async def test_steering_does_not_spoil_the_only_placement_of_a_later_gang():
+    """If the first member avoided the new Node, it would take the place of the second."""
+    harness = await waiting(*busy("old"), empty("new"), *gang())
+    later = [pod_group("h"), member_pod("h0", "h", cpu="2"), member_pod("h1", "h", cpu="2", nodeSelector={HOST: "old"})]
+    assert (await arrive(harness, *later)).keys() >= {"h0", "h1"}
+
+
+async def test_score_and_explain_say_when_steering_has_decided():
+    harness = await waiting(*busy("old"), empty("new"), *gang())
+    for namespace, owner in (("ns", "PodGroup ns/g"), ("other", "a PodGroup of another namespace")):
+        harness.put(pod_json("small", namespace=namespace))
+        harness.pump()
+        small = ExistingItem("Pod", namespace, "small", "")
+        scored = await harness.service.score(ScoreRequest(small))
+        old, new = scored.rows
+        assert (scored.chosen.name, old.candidate.name, old.steered) == ("old", "old", "")
+        assert (new.total > old.total, new.steered) == (True, f"{owner} waits for this capacity")
+        explained = await harness.inspector.explain(ExplainRequest(small))
+        assert explained.notes == [f"new has the highest score, but is used last: {new.steered}."]
+    member = await harness.inspector.explain(ExplainRequest(ExistingItem("Pod", "ns", "g0", "")))
+    assert "PodGroup ns/g gathers capacity on new" in member.notes[0]
+
+
+async def test_soft_reservations_share_the_limit_and_make_room_for_a_hard_one():
+    config = QueueConfig(reserve_after=1.0, max_reservations=2)
+    harness = await waiting(empty("new"), *busy("old"), *gang("g"), *gang("h"), *gang("i"), config=config)
+    assert owners(await checked(harness, config)) == {"g": "soft", "h": "soft"}
+    await arrive(harness, pod_json("large", cpu="3", priority=-1, nodeSelector={HOST: "old"}))
+    assert owners(await checked(harness, config)) == {"g": "soft", "large": "hard"}
+    assert harness.metric("berth_standing_reservation_changes_total", change="created") == 1
+
+
+async def test_a_gang_that_never_fits_leaves_its_turn_to_the_next():
+    config = QueueConfig(max_reservations=1, give_up_after=20.0)
+    harness = await waiting(empty("new"), *gang("g"), *gang("h", 2), config=config)
+    assert owners(harness) == {"g": "soft"}
+    for _ in range(5):
+        await checked(harness, config)
+    assert owners(harness) == {"h": "soft"}
+
+
+async def test_the_soft_form_becomes_hard_after_reserve_after():
+    config = QueueConfig(reserve_after=100.0)
+    harness = await waiting(*SAME_SIZE, *gang(), config=config)
+    assert owners(harness) == {"g": "soft"}
+    assert owners(await checked(harness, config, seconds=40)) == {"g": "hard"}
+
+
+async def test_a_dump_has_the_soft_form():
+    harness = await waiting(*SAME_SIZE, empty("new"), *gang())
+    taken = await dump.take(harness.service, Config(), None, redact=False)
+    text = "".join([chunk async for chunk in dump.write(taken, RECORDS)])
+    other = await stage()
+    Restored(other.service, dump.read(text.encode(), RECORDS))
+    assert other.service.state.holds.all_standings == harness.service.state.holds.all_standings != ()
+
+
+@pytest.mark.parametrize("seed", range(6))
+async def test_the_cached_choice_is_that_of_the_full_ranking(seed):
+    draw = random.Random(seed)
+    nodes = [thing for number in range(6) for thing in busy(f"n{number}", draw.choice((3, 4)), draw.randint(0, 2))]
+    harness = await waiting(*nodes, *gang("g", 6), *gang("h", 6, cpu="2500m"))
+    reader, steered = harness.service.reader, 0
+    for number in range(12):
+        fields = draw.choice(({}, {"labels": WEB}, {"affinity": AVOIDS_WEB}))
+        harness.put(pod_json(f"s{number}", cpu=draw.choice(("200m", "600m")), **fields))
+        harness.pump()
+        cycle = reader.new_cycle(reader.state.items[f"ns/s{number}"])
+        full = Evaluation(reader, cycle)
+        want = cycle.view.columns.names[full.ranked.best()]
+        steered += bool(full.ranked.costs.any())
+        assert (await arrive(harness))[f"s{number}"] == want
+    assert steered

@@ -1,0 +1,256 @@
+"""Waiting work keeps its turn: through a restart, within one second, and without harm to what it need not block."""
+
+import asyncio
+
+import pytest
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import ExistingItem, PlanRequest
+from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.queue import QueueConfig
+from berth_server.framework.kinds import Kinds
+from berth_server.kinds.pod.kind import pod_kind
+from berth_server.kinds.run.kind import run_kind
+from berth_server.objects.steps import ShortSteps
+from berth_server.queue.wait import WaitReason
+from testkit.builders import ago
+from testkit.devices import device_claim, uses
+from testkit.group_objects import FOLLOWED, composite, member_pod, pod_group
+from testkit.harness import Harness, new_metrics
+from testkit.members import Pods
+from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, claim_json, node_json, pod_json
+from testkit.volumes import free_volume, mounts
+
+ON = QueueConfig(reserve_after=30.0)
+KINDS = Kinds([run_kind(), pod_kind(SCHEDULING)], FOLLOWED)
+placed = Pods().placed
+
+
+async def leader(*things, queue=ON, **more):
+    metrics = new_metrics(KINDS, POD_PROFILE)
+    return await Harness(*things, kinds=KINDS, engines=ENGINES, metrics=metrics, queue=queue, **more).start()
+
+
+async def settled(harness, *things, config=ON):
+    for thing in things:
+        harness.put(thing)
+    harness.pump()
+    await harness.drive()
+    await harness.advance(5)
+    await harness.drive()
+    await harness.service.standing.check(config)
+    await harness.drive()
+    return harness
+
+
+async def successor(old, config=ON):
+    old.kill()
+    return await leader(clock=old.clock, store=old.store, queue=config)
+
+
+def kept(harness):
+    nodes, standings = harness.service.state.candidates, harness.service.state.holds.all_standings
+    return {each.name: (each.is_soft, sorted(nodes[uid].name for uid in each.kept)) for each in standings}
+
+
+def aged(pod, seconds):
+    pod["metadata"]["creationTimestamp"] = ago(seconds)
+    return pod
+
+
+def half_used(*names, **more):
+    return [thing for name in names for thing in (node_json(name, cpu="4"), pod_json(f"on-{name}", on=name, **more))]
+
+
+def gang(name, size, **more):
+    return [pod_group(name, size), *(member_pod(f"{name}{number}", name, **more) for number in range(size))]
+
+
+# --- a new leader -----------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("things", "config", "want_owners"),
+    [
+        pytest.param([*half_used("a"), pod_json("large", cpu="4")], ON, 1, id="a Pod"),
+        pytest.param([*half_used("a", "b"), *gang("g", 2, cpu="4")], ON, 1, id="a gang"),
+        pytest.param([*half_used(*"abcde"), *(pod_json(name, cpu="4") for name in "uvwxyz")], ON, 4, id="the limit"),
+        pytest.param(
+            [*half_used("a"), *(pod_json(f"huge{n}", cpu=str(9 + n)) for n in range(10)), pod_json("large", cpu="4")],
+            ON,
+            1,
+            id="behind Pods that never fit",
+        ),
+        pytest.param([*half_used("a", "b"), *gang("g", 2, cpu="4")], QueueConfig(), 1, id="the soft form"),
+        pytest.param([*half_used("a"), pod_json("large", cpu="4")], QueueConfig(), 0, id="not due"),
+        pytest.param([*half_used("a"), pod_json("large", cpu="4")], QueueConfig(0.0), 0, id="turned off"),
+    ],
+)
+async def test_a_new_leader_keeps_what_the_old_one_kept(things, config, want_owners):
+    old = await leader(*things, queue=config)
+    for _ in range(4):
+        await settled(old, config=config)
+    new = await successor(old, config)
+    await new.service.derive_standing_reservations()
+    assert kept(new) == kept(old)
+    assert len(kept(new)) == want_owners
+
+
+async def test_a_new_leader_keeps_the_node_that_has_been_drained():
+    """By the forecast alone, the young Pods on the full Node end before the old one on the kept Node."""
+    old = await leader(node_json("kept", cpu="4"), aged(pod_json("old", on="kept"), 9000), pod_json("large", cpu="4"))
+    await settled(old)
+    await settled(old, node_json("full", cpu="4"), *(pod_json(name, on="full", cpu="2") for name in "ab"))
+    await settled(old, pod_json("small"))
+    new = await successor(old)
+    await new.service.derive_standing_reservations()
+    await new.drive()
+    assert (kept(new)["large"], "small" in placed(new)) == ((False, ["kept"]), False)
+
+
+async def test_nothing_is_kept_for_a_pod_that_no_leader_has_tried():
+    harness = await leader(*half_used("a"), pod_json("large", cpu="4"))
+    await harness.service.derive_standing_reservations()
+    assert kept(harness) == {}
+
+
+async def test_callers_are_asked_to_come_back_while_the_reservations_are_derived(monkeypatch):
+    old = await settled(await leader(*half_used("a"), pod_json("large", cpu="4")))
+    old.put(pod_json("small"))
+    new = await successor(old)
+    monkeypatch.setattr(ShortSteps, "__call__", lambda _: asyncio.sleep(0, True))
+    deriving = asyncio.create_task(new.service.derive_standing_reservations())
+    await asyncio.sleep(0)
+    with pytest.raises(PlacementError) as refused:
+        await new.service.plan(PlanRequest(ExistingItem("Pod", "ns", "small", ""), "caller"))
+    await deriving
+    assert refused.value.reason is Reason.NO_LEADER
+
+
+# --- what kept capacity blocks ----------------------------------------------------------------------------------------
+
+
+async def test_kept_capacity_does_not_block_the_pod_of_a_daemon_set():
+    """An equal Pod that is blocked goes first, and must not speak for it."""
+    harness = await settled(await leader(*half_used("a", cpu="2"), pod_json("large", cpu="3")))
+    agent = pod_json("agent", cpu="100m")
+    agent["metadata"]["ownerReferences"] = [{"kind": "DaemonSet", "name": "agent", "controller": True}]
+    await settled(harness, pod_json("equal", cpu="100m"))
+    await settled(harness, agent)
+    await harness.delete("Pod", "on-a")
+    assert {"agent", "large"} <= placed(await settled(harness)).keys()
+
+
+@pytest.mark.parametrize(
+    "blocked",
+    [
+        pytest.param([pod_json("small", priority=10)], id="a Pod"),
+        pytest.param(
+            [pod_group("small", 2, priority=10), *(member_pod(name, "small", priority=10) for name in "xy")],
+            id="a gang",
+        ),
+    ],
+)
+@pytest.mark.parametrize("filler_on", ["tiny", "a"])
+async def test_a_pod_that_kept_capacity_blocks_waits_as_unschedulable(blocked, filler_on):
+    filler = pod_json("filler", cpu="100m", on=filler_on)
+    things = [
+        *half_used("a", priority=10),
+        node_json("tiny", cpu="100m"),
+        filler,
+        pod_json("big", cpu="4", priority=10),
+    ]
+    harness = await settled(await leader(*things, preemption=PreemptionConfig(enabled=True)))
+    await settled(harness, *blocked)
+    (wait,) = [harness.service.queue.wait_of(key.uid) for key in harness.service.queue.all_keys() if "small" in key.uid]
+    assert wait.reason is WaitReason.UNSCHEDULABLE
+    assert "were reserved for pods that have waited longer" in wait.message
+    assert "changed" not in wait.message
+
+
+async def test_a_preemptor_evicts_enough_to_fit_beside_kept_capacity():
+    """The owner's memory is in use, and the cpu that it needs is not free for others."""
+    owner = pod_json("owner", cpu="2", priority=10, preemptionPolicy="Never")
+    tenant = pod_json("tenant", cpu="0", priority=10, on="a")
+    for pod in (owner, tenant):
+        pod["spec"]["containers"][0]["resources"]["requests"]["memory"] = "6Gi"
+    things = [node_json("a", cpu="4"), tenant, owner, pod_json("filler", cpu="2", on="a")]
+    harness = await settled(await leader(*things, preemption=PreemptionConfig(enabled=True)))
+    await settled(harness, pod_json("small", cpu="2", priority=5))
+    assert placed(await settled(harness)) == {"tenant": "a", "small": "a"}
+
+
+# --- a gang that no Node could start ----------------------------------------------------------------------------------
+
+WORKERS = [member_pod(f"worker{number}", cpu="3") for number in range(2)]
+ONCE = claim_json("c", "v") | {"spec": {"volumeName": "v", "accessModes": ["ReadWriteOncePod"]}}
+
+
+def launcher(name="launcher", group="g", **spec):
+    return member_pod(name, group, **spec or {"volumes": mounts("c")})
+
+
+def reason_of(harness, name):
+    conditions = harness.api.get(harness.ref("Pod", name))["status"]["conditions"]
+    return next(condition["reason"] for condition in conditions if condition["type"] == "PodScheduled")
+
+
+@pytest.mark.parametrize(
+    ("things", "want"),
+    [
+        pytest.param([pod_group("g", 3), launcher()], "MemberBlocked", id="a missing claim"),
+        pytest.param([pod_group("g", 3), launcher("z")], "MemberBlocked", id="the launcher is tried last"),
+        pytest.param([pod_group("g", 3), launcher(resourceClaims=uses("c"))], "MemberBlocked", id="no ResourceClaim"),
+        pytest.param(
+            [pod_group("g", 3), launcher(resourceClaims=uses("c")), device_claim("c")],
+            "MemberBlocked",
+            id="no DeviceClass",
+        ),
+        pytest.param(
+            [pod_group("g", 3), launcher(), ONCE, free_volume("v"), pod_json("user", on="n", volumes=mounts("c"))],
+            "MemberBlocked",
+            id="a claim for one Pod is in use",
+        ),
+        pytest.param(
+            [composite(), pod_group(parent="c"), pod_group("h", 1, parent="c"), launcher(group="h")],
+            "MemberBlocked",
+            id="in another group of the tree",
+        ),
+        pytest.param([pod_group("g", 2), launcher()], "Unschedulable", id="the gang can start without it"),
+        pytest.param(
+            [pod_group("g", 3), launcher(nodeSelector={"pool": "new"})], "Unschedulable", id="a new Node may match"
+        ),
+    ],
+)
+async def test_a_gang_that_no_node_could_start_asks_for_none(things, want):
+    harness = await settled(await leader(node_json("n"), *WORKERS, *things))
+    assert [reason_of(harness, f"worker{number}") for number in range(2)] == [want] * 2
+
+
+@pytest.mark.parametrize("nodes", [[], [node_json("n")]], ids=["from zero", "a small Node"])
+async def test_the_gang_asks_for_nodes_once_the_claim_exists(nodes):
+    harness = await settled(await leader(*nodes, pod_group("g", 3), *WORKERS, launcher("z")))
+    assert 'persistentvolumeclaim "c" not found' in harness.service.state.items["ns/worker0"].message
+    await settled(harness, claim_json("c", "v"), free_volume("v"))
+    assert reason_of(await settled(harness), "worker0") == "Unschedulable"
+
+
+# --- the order within one second --------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("change", ["nothing", "a label", "a gate"])
+async def test_pods_and_gangs_of_one_second_are_served_in_the_order_of_their_arrival(change):
+    """Their names and UIDs have the opposite order."""
+    harness = await leader()
+    first = pod_json("z", gates=["wait"] * (change == "a gate"))
+    for thing in (first, *gang("y", 2), pod_json("x"), *gang("b", 2), pod_json("a")):
+        harness.put(thing)
+        harness.pump()
+        await harness.drive()
+    if change == "a label":
+        await harness.label("Pod", "z", late="yes")
+    elif change == "a gate":
+        await harness.change("Pod", "z", {"spec": {"schedulingGates": None}})
+    await settled(harness, config=QueueConfig(0.0))
+    assert sorted(placed(await settled(harness, node_json("n", cpu="4")))) == ["x", "y0", "y1", "z"]
+    assert len(harness.service.reader.arrivals._arrival_of) == 5, "three Pods still wait, and two groups exist"
