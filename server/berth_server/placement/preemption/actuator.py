@@ -98,7 +98,7 @@ class Ongoing(Mutable, eq=False):
     is_writing: bool = False
     """Whether the writes are under way, or will be retried."""
     has_tried: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
-    """Set when the first try of its writes has ended."""
+    """Set while no try of its writes is under way, from the end of the first on."""
     failures: int = 0
     has_victims: bool = False
     """Whether its plan has victims, or continues a plan that had some. The metric counts only those."""
@@ -268,6 +268,7 @@ class Actuator:
             # If this plan displaces one of them, that spares victims on which this plan counts.
             for other in lower:
                 await other.has_tried.wait()
+                await self._call_off_if_displaced(other)
             why = await self._objection(ongoing)
         if not self._is_current(ongoing):
             return None
@@ -276,6 +277,19 @@ class Actuator:
             of_drivers = [held for held in self._validator.yielding(ongoing.plan) if not held.is_callers]
             self._reservations.drop_all(of_drivers, End.YIELDED)
         return why
+
+    async def _call_off_if_displaced(self, ongoing: Ongoing) -> None:
+        """Check a preemption that waits to retry a failed write, as that retry would.
+
+        Otherwise a higher priority would evict its own victims now, learn later that these stay, and evict again.
+        """
+
+        def waits_to_retry() -> bool:
+            return self._is_current(ongoing) and ongoing.is_writing and ongoing.uid in self._timers
+
+        if waits_to_retry() and (why := await self._objection(ongoing)) and waits_to_retry():
+            self._timers.cancel(ongoing.uid)
+            self._written(ongoing, why)
 
     def _displaceable(self, ongoing: Ongoing) -> set[Ongoing]:
         """Return the preemptions of lower priority that have yet to remove an item that this one awaits."""
@@ -515,6 +529,7 @@ class Actuator:
     def _retry_or_end(self, uid: str) -> None:
         ongoing = self.ongoing[uid]
         if ongoing.is_writing:
+            ongoing.has_tried.clear()
             self._tasks.start(self._write(ongoing), f"preempt for {uid}")
         else:
             self._limits.waited_in_vain.add(uid)
