@@ -119,6 +119,12 @@ proto-check: .venv-proto/.installed .venv-proto/.go-plugins ## Fail when the gen
 	  || { echo "the stubs are out of date: run make proto and commit them" >&2; exit 1; }
 	@$(BIN)/buf lint
 
+# It follows proto-check, which compiles the same packages.
+.PHONY: go-check
+go-check: proto-check ## Fail when gofmt or go vet has a finding in go/
+	@found=$$(gofmt -l go); test -z "$$found" || { echo "run gofmt -w on $$found" >&2; exit 1; }
+	@GOTOOLCHAIN=auto go -C go vet -trimpath ./...
+
 # --- image -------------------------------------------------------------------------------------------------------
 
 BASE ?= docker.io/library/python:3.13-slim-bookworm
@@ -191,7 +197,7 @@ lint: venv ## Format, lint, types, layers, spelling, generated code, lock, compa
 	@$(BIN)/python -m tools.density
 	@said=$$($(BIN)/lint-imports --no-logo 2>&1) || { echo "$$said"; exit 1; }
 	@$(BIN)/codespell
-	@$(MAKE) --no-print-directory --jobs=2 types proto-check lock-check compat docs
+	@$(MAKE) --no-print-directory --jobs=2 types go-check lock-check compat docs
 	@echo "lint: ok"
 
 .PHONY: types

@@ -1,4 +1,4 @@
-// Command example places the pending Runs and Pods that it is given through Berth: it asks, reserves, renews and binds.
+// Command example places the pending Runs and Pods that it is given: it holds a place for each, prepares it, and binds.
 //
 // Against a local server:
 //
@@ -6,21 +6,23 @@
 //
 // In a cluster, with the CA of the chart's certificate and a token for the audience "berth":
 //
-//	example -server berth.berth.svc:50051 -ca ca.crt -token-file token -namespace team-a -prepare 1m pod/model
+//	example -server berth.berth.svc:50051 -ca ca.crt -token-file token -namespace team-a -wait 10m pod/model
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"log"
+	"os"
+	"os/signal"
 	"strings"
+	"syscall"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/connectivity"
-
+	"berth.dev/go/berth"
 	"berth.dev/go/berthv1"
 )
 
@@ -29,108 +31,83 @@ var (
 	caFile    = flag.String("ca", "", "the CA of Berth's certificate; without it, TLS is off")
 	tokenFile = flag.String("token-file", "", "a file with a bearer token; needs -ca")
 	namespace = flag.String("namespace", "default", "the namespace of the Runs and Pods")
-	prepare   = flag.Duration("prepare", 0, "how long to hold each reservation before its bind")
-	idle      = flag.Duration("idle", 0, "how long to keep the idle connection open afterwards")
+	wait      = flag.Duration("wait", 0, "how long to wait in line for each place")
+	prepare   = flag.Duration("prepare", 0, "how long to hold each place before its bind")
 )
 
 func main() {
 	flag.Parse()
 	log.SetFlags(0)
-	if err := run(context.Background(), flag.Args()); err != nil {
+	if err := run(flag.Args()); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, names []string) error {
-	conn, err := connect(*server, *caFile, *tokenFile)
+func run(names []string) error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	client, err := berth.NewClient(berth.Config{Target: *server, CAFile: *caFile, TokenFile: *tokenFile})
 	if err != nil {
 		return err
 	}
-	defer conn.Close()
+	defer client.Close()
 
 	for _, name := range names {
-		result, err := place(ctx, conn, name)
-		if cause := infoOf(err).GetMetadata()["cause"]; cause != "" {
-			result = "lost: " + cause
-		} else if reason := infoOf(err).GetReason(); reason != "" {
-			result = "refused: " + reason
-		} else if err != nil {
+		result, err := place(ctx, client, name)
+		switch failure, _ := errors.AsType[*berth.Error](err); {
+		case err == nil:
+		case failure == nil || failure.Passing || failure.Reason == "":
 			return err
+		case failure.Cause != "":
+			result = "lost: " + failure.Cause
+		case failure.Reason == berth.ReasonNotPlaced:
+			result = "waits: " + failure.Message
+		default:
+			result = "refused: " + failure.Reason
 		}
 		fmt.Printf("%s: %s\n", name, result)
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, *idle)
-	defer cancel()
-	if *idle > 0 && conn.WaitForStateChange(ctx, connectivity.Ready) {
-		return errors.New("the idle connection was closed")
 	}
 	return nil
 }
 
-// place binds one item to its best candidate and describes the outcome. "Nothing fits" is not an error.
-func place(ctx context.Context, conn *grpc.ClientConn, name string) (string, error) {
-	placement := berthv1.NewPlacementServiceClient(conn)
-	item, err := find(ctx, berthv1.NewInspectionServiceClient(conn), name)
+// place binds one item to the candidate that Berth chooses.
+func place(ctx context.Context, client *berth.Client, name string) (string, error) {
+	item, err := find(ctx, berthv1.NewInspectionServiceClient(client), name)
 	if err != nil {
 		return "", err
 	}
-	scores, err := placement.Score(ctx, &berthv1.ScoreRequest{Item: item})
+	hold, err := client.Hold(ctx, item, berth.HoldOptions{Wait: *wait})
 	if err != nil {
 		return "", err
 	}
-	if scores.GetChosen() == nil {
-		return "waits: " + scores.GetDiagnosis().GetMessage(), nil
-	}
+	defer hold.Release()
 
-	held, err := placement.Reserve(ctx, &berthv1.ReserveRequest{Item: item, Candidate: scores.GetChosen()})
-	if err != nil {
-		return "", err
+	// A real controller loads its model here. The context ends if the place is lost.
+	select {
+	case <-time.After(*prepare):
+	case <-hold.Context().Done():
+		return "", context.Cause(hold.Context())
 	}
-	id := held.GetReservation().GetId()
-	// After a bind this changes nothing. If it fails, the reservation expires.
-	defer placement.Release(ctx, &berthv1.ReleaseRequest{ReservationId: id})
-
-	// A real controller loads its model here, and closes a channel when it is done.
-	if err := renewUntil(ctx, placement, id, time.After(*prepare)); err != nil {
-		return "", err
-	}
-	_, err = placement.Bind(ctx, &berthv1.BindRequest{What: &berthv1.BindRequest_ReservationId{ReservationId: id}})
-	// The cause "Bound" means that an earlier try has succeeded, and only its answer was lost.
-	if err != nil && infoOf(err).GetMetadata()["cause"] != "Bound" {
-		return "", err
-	}
-	return "bound to " + scores.GetChosen().GetName(), nil
+	return "bound to " + hold.Candidate().GetName(), hold.Bind(ctx)
 }
 
-// renewUntil renews a reservation every second, which also reports its loss. RenewReservations renews many at once.
-func renewUntil(ctx context.Context, placement berthv1.PlacementServiceClient, id string, done <-chan time.Time) error {
-	for {
-		select {
-		case <-done:
-			return nil
-		case <-time.After(time.Second):
-			if _, err := placement.RenewReservation(ctx, &berthv1.RenewReservationRequest{ReservationId: id}); err != nil {
-				return err
-			}
-		}
-	}
-}
-
-// find returns the item for NAME or pod/NAME. Writes need its UID, which a controller has from its own informer.
+// find returns the item for NAME or pod/NAME. A hold needs its UID, which a controller has from its own informer.
 func find(ctx context.Context, inspection berthv1.InspectionServiceClient, name string) (*berthv1.Item, error) {
-	name, isPod := strings.CutPrefix(name, "pod/")
-	key := &berthv1.ObjectKey{Namespace: *namespace, Name: name}
-	if isPod {
+	if name, isPod := strings.CutPrefix(name, "pod/"); isPod {
 		listed, err := inspection.ListPods(ctx, &berthv1.ListPodsRequest{Namespace: *namespace, Names: []string{name}})
-		for _, pod := range listed.GetPods() {
-			key.Uid = pod.GetKey().GetUid()
+		if len(listed.GetPods()) == 0 {
+			return nil, notFound(err)
 		}
-		return &berthv1.Item{Item: &berthv1.Item_Pod{Pod: key}}, err
+		return berth.Pod(*namespace, name, listed.GetPods()[0].GetKey().GetUid()), nil
 	}
 	listed, err := inspection.ListRuns(ctx, &berthv1.ListRunsRequest{Namespace: *namespace, Names: []string{name}})
-	for _, run := range listed.GetRuns() {
-		key.Uid = run.GetKey().GetUid()
+	if len(listed.GetRuns()) == 0 {
+		return nil, notFound(err)
 	}
-	return &berthv1.Item{Item: &berthv1.Item_Run{Run: key}}, err
+	return berth.Run(*namespace, name, listed.GetRuns()[0].GetKey().GetUid()), nil
+}
+
+// notFound returns the error of an empty list.
+func notFound(err error) error {
+	return cmp.Or[error](err, &berth.Error{Reason: "UNKNOWN_ITEM"})
 }

@@ -1,7 +1,6 @@
-"""The Go stubs, through the example program in go/example."""
+"""The example in go/example, and the connection of the Go package."""
 
 import asyncio
-import os
 import subprocess
 from pathlib import Path
 from unittest.mock import AsyncMock
@@ -13,8 +12,8 @@ from berth_server.auth import rights
 from berth_server.objects.access import User
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import build_server
-from testkit import needs
-from testkit.e2e.process import ROOT, serving
+from testkit.e2e import go
+from testkit.e2e.process import serving
 from testkit.fakes.reviewer import FakeReviewer, access_control
 from testkit.pods import node_json, node_of, pod_json
 from testkit.preempting import Preempting
@@ -26,17 +25,20 @@ pytestmark = [pytest.mark.programs, pytest.mark.timeout(900)]
 
 @pytest.fixture(scope="module")
 def program(tmp_path_factory) -> Path:
-    program = tmp_path_factory.mktemp("go") / "example"
-    # Use the same flags as `make proto`, to reuse the packages that it compiled.
-    build = [needs.tool("go", "see https://go.dev/dl"), "build", "-trimpath", "-o", str(program), "./example"]
-    subprocess.run(build, cwd=ROOT / "go", env={**os.environ, "GOTOOLCHAIN": "auto"}, check=True)  # noqa: S603 - ours
-    return program
+    return go.build("./example", tmp_path_factory.mktemp("go"))
 
 
-def test_a_go_client_places_runs_and_keeps_its_connection(program: Path) -> None:
+def test_an_idle_client_keeps_its_connection(tmp_path: Path) -> None:
     """It pings every 10 s. A server with gRPC's default policy closes the connection at the fourth ping."""
+    holder = go.build("./internal/holder", tmp_path)
     with serving("--driver", "off") as (_, address):
-        flags = ["-server", address, "-namespace", "web", "-idle", "45s"]
+        output = subprocess.check_output([holder, "-server", address, "-idle", "45s"], text=True)  # noqa: S603 - ours
+    assert output == "connections: 1\n"
+
+
+def test_the_example_places_runs(program: Path) -> None:
+    with serving("--driver", "off") as (_, address):
+        flags = ["-server", address, "-namespace", "web"]
         command = [str(program), *flags, "render-news", "resize-images", "no-such-run"]
         done = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 - ours
     assert (done.returncode, done.stderr) == (0, "")
@@ -57,7 +59,7 @@ async def test_it_holds_a_pod_with_tls_and_a_token_through_faults(program: Path,
     reviewer = FakeReviewer({"secret": User("me")}, {("me", right) for right in (*granted, rights.CANDIDATES)})
     h = await Preempting(node_json(), pod_json("model")).start()
     h.store.failures = [ThrottledError("busy", retry_after=1), FencedError("the Lease is late")]
-    h.service.renew = AsyncMock(wraps=h.service.renew)
+    h.service.renew_batch = AsyncMock(wraps=h.service.renew_batch)
     secured = {"certificates": files.certificates(mutual=False), "access": access_control(reviewer, h.clock, h.log)}
     server = build_server(
         [ANY_PORT], h.service, h.inspector, h.metrics, deadlines=CallDeadlines(clock=h.clock), **secured
@@ -79,4 +81,4 @@ async def test_it_holds_a_pod_with_tls_and_a_token_through_faults(program: Path,
     finally:
         await server.stop(0)
     assert (done.stdout, done.stderr, node_of(h, "model")) == ("pod/model: bound to n1\n", "", "n1")
-    h.service.renew.assert_awaited()
+    h.service.renew_batch.assert_awaited()

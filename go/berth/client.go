@@ -1,0 +1,202 @@
+// Package berth connects a controller to Berth, and holds a place for a Pod, a Run or a gang while the controller
+// prepares it.
+//
+//	hold, err := client.Hold(ctx, berth.Pod("ml", "model", uid), berth.HoldOptions{Wait: 10 * time.Minute})
+//	if err != nil {
+//		return err
+//	}
+//	defer hold.Release()
+//	if err := loadWeights(hold.Context(), hold.Candidate().GetName()); err != nil {
+//		return err
+//	}
+//	return hold.Bind(ctx)
+//
+// Every error of a call is either passing or final; see [Error]. The client repeats a call after a passing error, so a
+// controller needs no retries of its own for a failover or an outage of the API server.
+package berth
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
+
+	"berth.dev/go/berthv1"
+)
+
+const (
+	defaultTimeout    = time.Minute
+	defaultTryTimeout = 10 * time.Second
+	maxResponseBytes  = 16 << 20
+)
+
+// Config says how to reach Berth. Only Target is required.
+type Config struct {
+	// Target is the address of any replica or of their Service, as "host:port" or "unix:///path".
+	Target string
+	// CAFile has the CA of Berth's certificate. Without it, TLS is off. A Unix socket never uses TLS.
+	CAFile string
+	// TokenFile has a bearer token for the audience "berth". It needs TLS.
+	TokenFile string
+	// Timeout limits a call with all its tries, unless its context has a deadline. The default is one minute.
+	Timeout time.Duration
+	// TryTimeout is how long a hold waits for an answer before it sends the request again. The default is 10 s.
+	TryTimeout time.Duration
+	// DialOptions override those of this package, for example to present a client certificate.
+	DialOptions []grpc.DialOption
+}
+
+// Client is a connection to Berth. It is safe for concurrent use.
+//
+// It implements [grpc.ClientConnInterface], so the stubs of [berthv1] can use it for every other call:
+//
+//	scores, err := berthv1.NewPlacementServiceClient(client).Score(ctx, request)
+type Client struct {
+	config    Config
+	target    *grpc.ClientConn
+	placement berthv1.PlacementServiceClient
+	groups    berthv1.GroupServiceClient
+
+	// open is cancelled with ErrClosed as soon as Close begins.
+	open       context.Context
+	beginClose context.CancelCauseFunc
+
+	mu       sync.Mutex
+	holds    map[*Hold]struct{}
+	leader   *grpc.ClientConn // the leader that a standby has named last, if any
+	isClosed bool             // whether the connections are closed
+}
+
+// NewClient returns a client, which connects at its first call. Close it when you are done.
+func NewClient(config Config) (*Client, error) {
+	config.Timeout = cmp.Or(config.Timeout, defaultTimeout)
+	config.TryTimeout = cmp.Or(config.TryTimeout, defaultTryTimeout)
+	target, err := config.dial(config.Target)
+	if err != nil {
+		return nil, err
+	}
+	c := &Client{config: config, target: target, holds: map[*Hold]struct{}{}}
+	c.placement = berthv1.NewPlacementServiceClient(c)
+	c.groups = berthv1.NewGroupServiceClient(c)
+	c.open, c.beginClose = context.WithCancelCause(context.Background())
+	go c.keepRenewing()
+	return c, nil
+}
+
+// Close ends all holds with [ErrClosed], releases their reservations, and closes the connection.
+// If the server does not answer, Close returns after 5 s, and the reservations expire.
+func (c *Client) Close() error {
+	c.beginClose(ErrClosed)
+	var errs []error
+	for _, hold := range c.currentHolds() {
+		<-hold.done
+		errs = append(errs, hold.releaseErr)
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.isClosed {
+		return nil
+	}
+	c.isClosed = true
+	if c.leader != nil {
+		errs = append(errs, c.leader.Close())
+	}
+	return errors.Join(append(errs, c.target.Close())...)
+}
+
+// NewStream opens a stream to the target. Unlike a unary call, a stream is not repeated.
+func (c *Client) NewStream(
+	ctx context.Context, desc *grpc.StreamDesc, method string, options ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	return c.target.NewStream(ctx, desc, method, options...)
+}
+
+// toLeader returns a connection to the leader that a NOT_LEADER error names. A standby answers so if it cannot forward
+// a call, as for a caller with a client certificate.
+func (c *Client) toLeader(redirect *Error) (*grpc.ClientConn, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	address := redirect.Metadata["leader_address"]
+	if c.isClosed {
+		return nil, ErrClosed
+	}
+	if c.leader != nil && c.leader.Target() == address {
+		return c.leader, nil
+	}
+
+	// All replicas share one certificate, which names their Service and not the leader's own address.
+	name := redirect.Metadata["leader_tls_name"]
+	if !isSocket(c.config.Target) {
+		name = hostOf(c.config.Target)
+	}
+	leader, err := c.config.dial(address, grpc.WithAuthority(cmp.Or(name, hostOf(address))))
+	if err != nil {
+		return nil, err
+	}
+	if c.leader != nil {
+		c.leader.Close() // its calls fail with a passing error, and are repeated
+	}
+	c.leader = leader
+	return leader, nil
+}
+
+func (config Config) dial(target string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
+	transport := insecure.NewCredentials()
+	if config.CAFile != "" && !isSocket(target) {
+		var err error
+		if transport, err = credentials.NewClientTLSFromFile(config.CAFile, ""); err != nil {
+			return nil, fmt.Errorf("cannot read the CA file %s: %w", config.CAFile, err)
+		}
+	}
+	if config.TokenFile != "" && !isSocket(target) {
+		options = append(options, grpc.WithPerRPCCredentials(tokenFile(config.TokenFile)))
+	}
+
+	// By default the pause between two connections grows to two minutes, and a call would miss a server that is back.
+	reconnect := backoff.DefaultConfig
+	reconnect.MaxDelay = longestPause
+	// Pings detect a frozen replica. Ten seconds is the shortest interval that Berth accepts.
+	pings := keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second, PermitWithoutStream: true}
+	options = append(options,
+		grpc.WithTransportCredentials(transport),
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnect, MinConnectTimeout: 5 * time.Second}),
+		grpc.WithKeepaliveParams(pings),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
+	)
+	return grpc.NewClient(target, append(options, config.DialOptions...)...)
+}
+
+func isSocket(target string) bool {
+	return strings.HasPrefix(target, "unix:")
+}
+
+// hostOf returns the host in "host:port" or "dns:///host:port".
+func hostOf(target string) string {
+	address := target[strings.LastIndex(target, "/")+1:]
+	if host, _, err := net.SplitHostPort(address); err == nil {
+		return host
+	}
+	return address
+}
+
+// tokenFile is read for each call, because the kubelet replaces a projected token before it expires.
+type tokenFile string
+
+func (path tokenFile) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	token, err := os.ReadFile(string(path))
+	return map[string]string{"authorization": "Bearer " + strings.TrimSpace(string(token))}, err
+}
+
+func (tokenFile) RequireTransportSecurity() bool { return true }

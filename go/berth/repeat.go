@@ -1,0 +1,112 @@
+package berth
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+)
+
+const (
+	firstPause   = 100 * time.Millisecond
+	longestPause = 2 * time.Second
+)
+
+// eachTry is the call option that limits one try. Without it, a lost request would use up the whole deadline.
+type eachTry struct {
+	grpc.EmptyCallOption
+	timeout time.Duration
+}
+
+// Invoke makes a unary call, and repeats it after each passing error. Every call of Berth can safely be repeated.
+func (c *Client) Invoke(ctx context.Context, method string, request, reply any, options ...grpc.CallOption) error {
+	ctx, cancel := c.withDeadline(ctx)
+	defer cancel()
+	return repeat(ctx, func() error {
+		return c.invokeOnce(ctx, method, request, reply, options...)
+	})
+}
+
+// invokeOnce sends a request to the target, and then to the leader if the target names it.
+func (c *Client) invokeOnce(ctx context.Context, method string, request, reply any, options ...grpc.CallOption) error {
+	for _, option := range options {
+		if try, ok := option.(eachTry); ok {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, try.timeout)
+			defer cancel()
+		}
+	}
+	err := c.target.Invoke(ctx, method, request, reply, options...)
+	if err == nil {
+		return nil
+	}
+	failure := asError(err)
+	if failure.Code == codes.Canceled && c.open.Err() != nil {
+		return ErrClosed
+	}
+	if failure.Reason != "NOT_LEADER" || failure.Metadata["leader_address"] == "" {
+		return failure
+	}
+	leader, err := c.toLeader(failure)
+	if err != nil {
+		return err
+	}
+	if err := leader.Invoke(ctx, method, request, reply, options...); err != nil {
+		return asError(err)
+	}
+	return nil
+}
+
+// withDeadline applies Config.Timeout to a context that has no deadline.
+func (c *Client) withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, hasDeadline := ctx.Deadline(); hasDeadline {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(ctx, c.config.Timeout)
+}
+
+// repeat calls try until it succeeds, its error is final, or ctx ends.
+func repeat(ctx context.Context, try func() error) error {
+	var last *Error
+	for pause := firstPause; ; pause = min(2*pause, longestPause) {
+		err := try()
+		if err == nil {
+			return nil
+		}
+		failure := asError(err)
+		if !failure.Passing {
+			return err
+		}
+		// A try that the deadline has cut short says less than the one before it, such as "no leader is known".
+		if last == nil || failure.Code != codes.DeadlineExceeded {
+			last = failure
+		}
+		// The random share keeps the calls of a burst from returning all at once.
+		if !sleep(ctx, max(pause, failure.retryAfter)+rand.N(pause/2)) {
+			return gaveUp(ctx, last)
+		}
+	}
+}
+
+// gaveUp returns the error of a call whose context has ended. After a deadline, it also wraps the last passing error.
+func gaveUp(ctx context.Context, last *Error) error {
+	cause := context.Cause(ctx)
+	if errors.Is(cause, context.DeadlineExceeded) {
+		return fmt.Errorf("%w: %w", cause, last)
+	}
+	return cause
+}
+
+// sleep reports whether the time has passed before ctx ended.
+func sleep(ctx context.Context, duration time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(duration):
+		return ctx.Err() == nil
+	}
+}
