@@ -133,6 +133,8 @@ class PlanGroupResult(Frozen):
     verdict: Verdict = FITS
     left_out: Verdict | None = None
     """The verdict on the member that the request names, if the tree fits without it."""
+    blocked_message: str = ""
+    """Set by ReserveGroup if the tree needs a member that no candidate could take: what its members' status says."""
 
 
 class ReserveGroupResult(Frozen):

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.api.requests import ExistingItem, PlanRequest
+from berth_server.api.requests import ExistingItem, GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.queue import QueueConfig
 from berth_server.framework.kinds import Kinds
@@ -225,6 +225,13 @@ def reason_of(harness, name):
 async def test_a_gang_that_no_node_could_start_asks_for_none(things, want):
     harness = await settled(await leader(node_json("n"), *WORKERS, *things))
     assert [reason_of(harness, f"worker{number}") for number in range(2)] == [want] * 2
+
+
+async def test_a_callers_own_attempt_asks_for_no_node_either():
+    harness = await leader(node_json("n"), pod_group("g", 3), *WORKERS, launcher())
+    await harness.service.reserve_group(ReserveGroupRequest(GroupRef("PodGroup", "ns", "g", ""), "caller"))
+    await harness.advance(1)
+    assert reason_of(harness, "worker0") == "MemberBlocked"
 
 
 @pytest.mark.parametrize("nodes", [[], [node_json("n")]], ids=["from zero", "a small Node"])

@@ -17,6 +17,7 @@ from berth_server.placement.callers.losses import Losses
 from berth_server.placement.callers.turns import Turns
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.groups.holds import GroupHolds
+from berth_server.placement.groups.rejections import MEMBER_BLOCKED
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.status.reporter import Reporter
 
@@ -76,7 +77,9 @@ class CallerAnswers:
         if request.attempt_id:
             return
         root = self._root_of(request.what)
-        if plan.outcome is GroupOutcome.UNSCHEDULABLE:
+        if plan.blocked_message:
+            self._reporter.group_waits(root, plan.blocked_message, reason=MEMBER_BLOCKED)
+        elif plan.outcome is GroupOutcome.UNSCHEDULABLE:
             self._reporter.group_waits(root, plan.message)
         else:
             self._turns.named(root, self._trees.member(request.what))

@@ -48,7 +48,7 @@ from berth_server.placement.groups.blocked_member import with_blocked_member
 from berth_server.placement.groups.commit import GroupCommitter, GroupDecision
 from berth_server.placement.groups.holds import GroupHolds, foreign_member
 from berth_server.placement.groups.planner import GroupPlanner
-from berth_server.placement.groups.rejections import Rejections
+from berth_server.placement.groups.rejections import MEMBER_BLOCKED, Rejections
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.groups.turns import try_each_run
 from berth_server.placement.groups.verdict import if_any_unjudged, if_unjudged
@@ -335,15 +335,17 @@ class GroupPlacer:
             decision_id = self._committer.record(decision)
         wait = _wait_after(ready, outcome, rejections)
         post_filter = PostFilterResult()
+        request = decision.request
+        pause = self._attempts.steps(request.attempt_id)
         if wait.reason is WaitReason.UNSCHEDULABLE and attempt is not None:
-            request = decision.request
-            pause = self._attempts.steps(attempt.id)
             post_filter = await self._post_filter.run(
                 PostFilterRequest(ready, wait.message, request.owner, request.read.profile, pause)
             )
             wait = post_filter.applied_to(wait)
-            if wait.reason is WaitReason.UNSCHEDULABLE:
-                wait = await with_blocked_member(self._reader, ready.tree, request.read.profile, wait, pause)
+        if wait.reason is WaitReason.UNSCHEDULABLE:
+            wait = await with_blocked_member(self._reader, ready.tree, request.read.profile, wait, pause)
+        if MEMBER_BLOCKED in wait.reasons:
+            plan = replace(plan, blocked_message=wait.message)
         if plan.outcome is not GroupOutcome.SCHEDULED:
             self._decided(ready, replace(outcome, message=outcome.message + post_filter.suffix))
         return CycleResult(wait, ReserveGroupResult(plan), decision_id=decision_id)
