@@ -7,6 +7,7 @@ by candidate name, so the candidate need not be known. Only `ClusterState` chang
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
+from math import inf
 from operator import attrgetter
 from typing import Final
 
@@ -145,11 +146,17 @@ class HoldTable:
         return any(member in standing.members for standing in self.standings)
 
     def standings_against(self, item: Item) -> tuple[Standing, ...]:
-        """Return the standing reservations whose capacity the item may not use."""
-        return () if item.passes_kept_capacity else self._ahead_of(item, self.standings)
+        """Return the standing reservations whose capacity the item may not use. It may if it will leave in time."""
+        if item.passes_kept_capacity:
+            return ()
+        seconds = item.max_run_time or inf
+        return tuple(standing for standing in self._ahead_of(item, self.standings) if seconds > standing.window)
 
     def wanted_by_others(self, item: Item, columns: Columns) -> Wanted | None:
-        """Return the capacity that the item should use last, or None if no standing reservation goes before it."""
+        """Return the capacity that the item should use last, or None if no standing reservation goes before it.
+
+        A short item is no exception, because new Nodes may start a gang long before its expected start.
+        """
         ahead = [standing for standing in self._ahead_of(item, self.all_standings) if standing.steers]
         if not ahead:
             return None
@@ -177,8 +184,7 @@ class HoldTable:
     def _ahead_of(self, item: Item, standings: Sequence[Standing]) -> tuple[Standing, ...]:
         """Return those of `standings` that go before the item.
 
-        That leaves out its own, those of lower priority, those that it will leave in time (backfill), and, if it has
-        one itself, those of later owners.
+        That leaves out its own, those of lower priority, and, if it has one itself, those of later owners.
         """
         own = next((standing for standing in standings if item.uid in standing.members), None)
         priority = self._groups.priority_of(item)
@@ -186,9 +192,7 @@ class HoldTable:
         for standing in standings:
             if item.pool not in standing.pools or standing.priority < priority:
                 continue
-            is_ahead = own is None or standing.order < own.order
-            ends_in_time = item.max_run_time and item.max_run_time <= standing.window
-            if is_ahead and not ends_in_time:
+            if own is None or standing.order < own.order:
                 against.append(standing)
         return tuple(against)
 

@@ -108,6 +108,14 @@ async def test_a_node_that_becomes_free_outside_the_plan_is_kept():
     assert (await arrive(harness, pod_json("small")))["small"] == "old"
 
 
+async def test_a_pod_that_ends_before_the_expected_start_is_steered_too():
+    """The gang will not wait that long if its new Nodes stay free."""
+    limited = [pod_json(f"on-{name}", on=name, activeDeadlineSeconds=600) for name in "abc"]
+    harness = await waiting(*map(empty, "abc"), *limited, *gang())
+    assert harness.service.state.holds.all_standings[0].window > 60
+    assert (await arrive(harness, empty("new"), pod_json("short", activeDeadlineSeconds=60)))["short"] != "new"
+
+
 async def test_runs_are_steered_too():
     running = [run(f"r{number}", on=runtime_pod("old")) for number in range(2)]
     members = [RUNS.member(f"g{number}") for number in range(4)]

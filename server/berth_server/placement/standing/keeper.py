@@ -88,7 +88,8 @@ class StandingKeeper:
         self._config = config
         if not self._is_on:
             return
-        self._forget_past()
+        self._forget_ended()
+        self._forget_expired()
         planner = Planner(self._reader, ShortSteps(self._clock))
         given_up_priority = -inf
         try:
@@ -176,10 +177,9 @@ class StandingKeeper:
 
     # --- existing reservations --------------------------------------------------------------------------------------
 
-    def _forget_past(self) -> None:
-        """Account for the reservations that the state has ended, and drop what has expired."""
+    def _forget_ended(self) -> None:
+        """Account for the reservations that the state has ended, because a member was placed or deleted."""
         state = self._state
-        now = self._clock.monotonic()
         for uid in [uid for uid in self._progress if self._holds.standing(uid) is None]:
             progress = self._progress.pop(uid)
             if progress.is_soft:
@@ -189,6 +189,9 @@ class StandingKeeper:
             started_on = filter(None, (seat_of(state, item) for item in members))
             self._patience.renew(started_on, progress.priority)
             self._count("ended")
+
+    def _forget_expired(self) -> None:
+        now = self._clock.monotonic()
         if self._patience.expire(now, self._config.give_up_after):
             self._hopeless.clear()  # they may fit on the candidates that are open again
         self._hopeless = {key: until for key, until in self._hopeless.items() if until > now}
@@ -339,6 +342,7 @@ class StandingKeeper:
     def _begin(
         self, owner: Owner, plan: Plan, gathered: Sequence[Placed], outlook: _Prospect, *, is_soft: bool
     ) -> None:
+        self._forget_ended()  # the history of this owner's last reservation is about to be replaced
         now = self._clock.monotonic()
         uid = owner.key.uid
         wait, missing = outlook
