@@ -39,6 +39,10 @@ MAX_STREAMS: Final = 1024
 _OURS: Final = "/berth."
 _WAIT: Final = "/berth.v1.PlacementService/WaitForReservation"
 """It is unary, but lasts as a stream does. It must neither take the slots of other calls nor delay a shutdown."""
+_KEEPING_CALLS: Final = frozenset(
+    {"RenewReservation", "RenewReservations", "GetReservation", "Release", "ReleaseGroup"}
+)
+"""They have slots of their own. Binds that wait for volumes can fill the others for longer than a reservation lasts."""
 _DRAIN_SECONDS: Final = 0.2  # lets a health watcher see NOT_SERVING before its stream ends
 
 Context = grpc.aio.ServicerContext[Any, Any]
@@ -84,6 +88,7 @@ class CallGuard:
         self._now = deadlines.clock.monotonic
         self._streams: set[asyncio.Timeout] = set()
         self._open_streams = CallLimiter(MAX_STREAMS, "streams")
+        self._keeping_calls = CallLimiter(what="renewals and releases")
         self._draining = False
 
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
@@ -96,7 +101,7 @@ class CallGuard:
     @property
     def turned_away(self) -> int:
         """How many calls were refused since `drain`."""
-        return self.admission.turned_away
+        return self.admission.turned_away + self._keeping_calls.turned_away
 
     def drain(self) -> None:
         """Reject new Berth calls and end open streams, both with SHUTTING_DOWN. Unary calls in progress continue."""
@@ -104,6 +109,7 @@ class CallGuard:
             return  # every stream has its end, and one that is ending cannot be given another
         self._draining = True
         self.admission.close()
+        self._keeping_calls.close()
         end = asyncio.get_running_loop().time() + _DRAIN_SECONDS
         for stream in self._streams:
             stream.reschedule(end)
@@ -134,9 +140,16 @@ class CallGuard:
         wrapped: Handler = make(behaviour, None, serialize)  # see _decoded
         return wrapped
 
+    def _gate(self, method: str) -> AbstractContextManager[Any]:
+        """Return the limit that a unary call counts against."""
+        if not method.startswith(_OURS):
+            return _OPEN
+        if method == _WAIT:
+            return self._open_streams
+        return self._keeping_calls if method.rpartition("/")[2] in _KEEPING_CALLS else self.admission
+
     def _unary(self, method: str, handler: Handler, authenticator: Authenticator | None) -> Behaviour:
-        limiter = self._open_streams if method == _WAIT else self.admission
-        gate = limiter if method.startswith(_OURS) else _OPEN
+        gate = self._gate(method)
         behaviour: Behaviour = handler.unary_unary or handler.stream_unary  # type: ignore[assignment]
         if method.rpartition("/")[2] in LONG_CALLS:
             behaviour = one_at_a_time(behaviour)

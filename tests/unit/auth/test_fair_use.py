@@ -11,7 +11,7 @@ from berth_server.objects.access import User
 from berth_server.rpc import guard
 from berth_server.rpc.deadlines import CallDeadlines
 from testkit.fakes.clock import FakeClock
-from tests.unit.auth.test_authorizing import ITEM, READ, TOKEN, Guarded, guarded
+from tests.unit.auth.test_authorizing import ITEM, READ, RESERVE, TOKEN, Guarded, guarded
 
 OTHER = (("authorization", "Bearer other"),)
 
@@ -50,6 +50,30 @@ async def test_calls_that_hang_leave_room_for_others(rpc: str, request_: dict[st
         gate.set()
         await asyncio.gather(*waiting)
         await server.call(rpc, request_)
+
+
+@pytest.mark.parametrize(
+    ("rpc", "request_"),
+    [
+        ("RenewReservation", {"reservationId": "own"}),
+        ("GetReservation", {"reservationId": "own"}),
+        ("RenewReservations", {"renewals": [{"reservationIds": ["own"]}]}),
+        ("Release", {"reservationId": "own"}),
+        ("ReleaseGroup", {"member": ITEM}),
+    ],
+)
+async def test_calls_that_hang_do_not_stop_renewals_and_releases(rpc: str, request_: dict[str, Any]) -> None:
+    """A reservation would expire while binds that wait for their volumes fill all slots."""
+    async with guarded(call_limit=1) as server:
+        server.may(RESERVE)
+        service = server.rig.service
+        gate = service.gate = asyncio.Event()
+        bind = asyncio.create_task(server.call("Bind", {"reservationId": "slow"}))
+        await service.entered.wait()
+        service.gate = None
+        await server.call(rpc, request_)
+        gate.set()
+        await bind
 
 
 async def test_open_streams_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
