@@ -1,8 +1,12 @@
 """Sends TokenReviews and SubjectAccessReviews to the API server. `auth` caches the results.
 
 Reviews use the verb `create` but store nothing, so every replica may send them, including one that must not write.
+
+An API server answers reviews before it has read its roles and keys, and denies them all in those seconds. A denial is
+final for the caller, so it counts only if the API server had finished starting.
 """
 
+from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -18,9 +22,11 @@ TOKEN_REVIEWS: Final = Api("TokenReview", "authentication.k8s.io", plural="token
 ACCESS_REVIEWS: Final = Api(
     "SubjectAccessReview", "authorization.k8s.io", plural="subjectaccessreviews", namespaced=False
 )
-
+_STILL_STARTING: Final = (b"[-]informer-sync", b"[-]poststarthook/")
+"""The failed checks in /readyz of an API server that is starting. Others, such as etcd, do not affect reviews."""
 
 Review = TypeVar("Review")
+Verdict = TypeVar("Verdict")
 
 
 class _User(msgspec.Struct):
@@ -56,6 +62,22 @@ class Reviews:
 
     async def authenticate(self, token: str) -> User | None:
         """Return the user of a token, or None if the token is invalid, has expired or is not meant for Berth."""
+        return await self._confirmed(lambda: self._user_of(token))
+
+    async def allows(self, user: User, right: Right) -> bool:
+        """Whether the user has the right."""
+        return await self._confirmed(lambda: self._has_right(user, right))
+
+    async def _confirmed(self, review: Callable[[], Awaitable[Verdict]]) -> Verdict:
+        """Return a grant at once, and a denial only from an API server that has finished starting."""
+        if granted := await review():
+            return granted
+        readiness = await self._connection.request("GET", "/readyz", accept="*/*", seconds=REVIEW_SECONDS)
+        if any(check in readiness.body for check in _STILL_STARTING):
+            raise UnavailableError("the API server is still starting")
+        return await review()  # it may have finished starting only after the denial
+
+    async def _user_of(self, token: str) -> User | None:
         answer = await self._ask(TOKEN_REVIEWS, {"token": token, "audiences": [AUDIENCE]}, _TokenReview)
         status = answer.status
         # An authenticator that ignores audiences returns no audiences. Its tokens are for the API server, not Berth.
@@ -64,8 +86,7 @@ class Reviews:
         user = status.user
         return User(user.username, user.uid, user.groups, user.extra)
 
-    async def allows(self, user: User, right: Right) -> bool:
-        """Whether the user has the right."""
+    async def _has_right(self, user: User, right: Right) -> bool:
         attributes = {"group": right.group, "verb": right.verb, "resource": right.resource}
         if right.namespace:
             attributes["namespace"] = right.namespace
