@@ -31,6 +31,8 @@ _LAST_ASK_SECONDS: Final = 2.0
 """The time in which a call whose deadline has passed may still fetch its result."""
 _TRANSFER_SHARE: Final = 0.6
 """The server answers a transfer within half a term. An answer that is missing after this share of the term is lost."""
+_RECOVERABLE: Final = ("Transferred", NEW_LEADER)
+"""The causes after which the hold may still have its place, under another ID."""
 Bound = TypeVar("Bound")
 T = TypeVar("T")
 
@@ -118,12 +120,17 @@ class Grant(ABC, Generic[Bound]):
 
     # --- keeping --------------------------------------------------------------------------------------------------
 
-    async def renew(self) -> None:
-        """Renew by ID. Follow an unanswered transfer, and ask a new leader for the places that it has not inherited."""
+    async def renew(self, known_end: BerthError | None = None) -> None:
+        """Renew by ID. Follow an unanswered transfer, and ask a new leader for the places that it has not inherited.
+
+        `known_end` is the error with which a batch has reported the end of the reservation, if one has.
+        """
+        if known_end is not None and known_end.cause not in ("", *_RECOVERABLE):
+            raise known_end
         try:
             await self.client.renew_reservation(self.reservations[0], hold=self.hold, owner_token=self.owner_token)
         except BerthError as error:
-            if error.cause in ("Transferred", NEW_LEADER) and await self._follow_transfer():
+            if error.cause in _RECOVERABLE and await self._follow_transfer():
                 return
             is_older_server = error.code is grpc.StatusCode.UNIMPLEMENTED  # it renews on a repeated Reserve
             if not ((is_older_server or error.cause == NEW_LEADER) and await self._reserve_again()):

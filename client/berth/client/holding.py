@@ -231,7 +231,7 @@ class Held(Generic[Bound]):
     async def _renew_alone(self, term: Term) -> None:
         async with self._turn:
             try:
-                await self._grant.renew()
+                await self._grant.renew(term.ends.pop(self.reservation.id, None))
             except BerthError as error:
                 term.error = error
                 if error.cause == "Bound":  # after a bind that outlasted its deadline

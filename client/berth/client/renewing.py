@@ -12,7 +12,7 @@ import grpc
 
 from berth.client.placement import PlacementCalls
 from berth.client.transport import set_duration
-from berth.errors import BerthError
+from berth.errors import BerthError, NotFoundError
 from berth.v1 import placement_service_pb2 as placement_pb
 
 _MOST_IN_A_CALL: Final = 1000
@@ -31,7 +31,9 @@ class Term:
     error: BerthError | None = None
     """Why the last renewal has failed, if it has."""
     in_doubt: asyncio.Event = field(default_factory=asyncio.Event)
-    """Tells the hold to renew by itself, which gives it the cause of a loss, and works with an older server."""
+    """Tells the hold that the server does not know its ID, or is too old to renew in batches."""
+    ends: dict[str, BerthError] = field(default_factory=dict)
+    """How the server says that the reservation of an ID has ended."""
 
     def renewed(self) -> None:
         """Start the term again."""
@@ -112,6 +114,8 @@ class Renewer:
                 term.renewed()
                 continue
             term.error = BerthError.from_failure(failures[reservation_id])
+            if isinstance(term.error, NotFoundError):
+                term.ends.setdefault(reservation_id, term.error)  # a later leader may not know the cause
             if not term.error.passing:  # otherwise the next round repeats the renewal
                 term.in_doubt.set()
 

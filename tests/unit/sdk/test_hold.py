@@ -1,7 +1,9 @@
 """`hold` and `hold_group` against an embedded server."""
 
 import asyncio
+import math
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from unittest.mock import AsyncMock
 
@@ -12,6 +14,7 @@ import berth
 from berth.client import holding
 from berth.errors import NotFoundError, NotPlacedError
 from berth.testing import Cluster
+from berth.v1.placement_service_pb2 import Failure, RenewReservationsResponse
 from berth_server.api.ports import ThrottledError
 from berth_server.kube.memory.store import EmbeddedStore
 from testkit.cluster.berth import until
@@ -71,6 +74,8 @@ async def test_it_is_released_on_exit(cluster, client, pod, method, error):
 
 
 async def test_a_loss_ends_the_block(cluster, client, pod, method):
+    client.renew_reservation = never  # the batch has the cause, and the server may be gone a moment later
+
     async def prepare():
         async with getattr(client, method)(pod):
             cluster.delete(NODE)
@@ -210,3 +215,52 @@ def test_the_blocking_client(cluster, pod, method):
     with hold(pod) as held:
         held.bind()
     assert outcome(cluster) == ("n2", 0)
+
+
+@pytest.mark.parametrize("step", ["preparing", "waiting"])
+def test_closing_a_blocking_client_ends_the_hold_of_another_thread(cluster, pod, method, step):
+    if step == "waiting":
+        cluster.delete(NODE)
+
+    def work():
+        with getattr(client, method)(pod, wait=math.inf) as held:
+            while True:
+                held.check()
+                time.sleep(0.01)
+
+    with ThreadPoolExecutor() as threads:
+        with berth.SyncClient(cluster.target) as client:
+            holder = threads.submit(work)
+            while not client._client._holds or (step == "preparing" and not client._client.renewer._terms):
+                time.sleep(0.005)
+        error = holder.exception(FOR_EVER)
+    want_cause = "Released" if step == "preparing" else ""
+    assert (error.code, error.cause, error.passing) == (grpc.StatusCode.CANCELLED, want_cause, False)
+    assert outcome(cluster) == ("", 0)
+
+
+async def test_a_block_may_close_its_own_client(cluster, client, pod, method):
+    async with getattr(client, method)(pod) as held:
+        await client.close()
+        assert outcome(cluster) == ("", 0)
+        with pytest.raises(berth.BerthError, match="closed"):
+            await held.bind()
+
+
+async def test_a_refused_hold_leaves_another_one_of_its_owner_alone(cluster, client, pod, method):
+    async with getattr(client, method)(pod) as held:
+        with pytest.raises(berth.errors.InvalidArgumentError):
+            await getattr(client, method)(pod, hold=1000, wait=FOR_EVER).__aenter__()
+        await held.bind()
+    assert outcome(cluster) == ("n1", 0)
+
+
+async def test_a_passing_failure_in_a_batch_only_waits_for_the_next_batch(cluster, client, pod, method):
+    alone = client.renew_reservation = AsyncMock()
+    async with getattr(client, method)(pod) as held:
+        unknown = Failure(code=grpc.StatusCode.UNAVAILABLE.value[0], reason="ACCESS_UNKNOWN")
+        answer = RenewReservationsResponse(failures={held.reservation.id: unknown})
+        batch = client.renew_reservations = AsyncMock(return_value=answer)
+        await until(lambda: batch.await_count > 2, "the renewal is repeated", patience=FOR_EVER)
+        await held.bind()
+    assert (outcome(cluster), alone.await_count) == (("n1", 0), 0)
