@@ -221,11 +221,11 @@ class KindWrites(Protocol):
         write = self.unassigned("Preempted", f"preempted to accommodate a higher priority {preemptor}")
         return EvictionWrites(None, write, None)
 
-    def invalidate(self, sent: int, message: str = "") -> StatusPatch:
+    def invalidate(self, sent: int, message: str = "", cause: str = "") -> StatusPatch:
         """Return a write that bumps the item's resourceVersion.
 
         After this write, an in-flight assignment that was sent at version `sent` can no longer succeed. If the item's
-        `message` stores a reservation, the write keeps that.
+        `message` stores a reservation, the write keeps that. `cause` is the error that the assignment got, if any.
         """
         ...
 

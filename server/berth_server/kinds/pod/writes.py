@@ -48,12 +48,12 @@ class PodWrites(KindWrites):
         return self.waiting(f"{reason}: {message}", reason, nominated="")
 
     @override
-    def invalidate(self, sent: int, message: str = "") -> StatusPatch:
+    def invalidate(self, sent: int, message: str = "", cause: str = "") -> StatusPatch:
         """Return a patch that bumps the Pod's resourceVersion, so that a binding sent at version `sent` fails.
 
         Only a real change bumps the version. The message includes `sent`, so it differs from that of any earlier call.
         """
-        unknown = f"the outcome of a binding at version {sent} was unknown"
+        unknown = f"the outcome of a binding at version {sent} was unknown" + (f" ({cause})" if cause else "")
         if record := message.partition(RECORD_PREFIX)[2]:
             return self.waiting(f"{unknown}; {RECORD_PREFIX}{record}", RESERVED_BY_CALLER)
         return self.waiting(f"{unknown}: scheduling again", SCHEDULER_ERROR)

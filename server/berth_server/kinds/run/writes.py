@@ -51,9 +51,10 @@ class RunWrites(KindWrites):
         return StatusPatch(status, [OwnCondition("Scheduled", "False", reason, message)])
 
     @override
-    def invalidate(self, sent: int, message: str = "") -> StatusPatch:
+    def invalidate(self, sent: int, message: str = "", cause: str = "") -> StatusPatch:
         # The message includes the version, because a patch that changes nothing would not bump it.
-        return StatusPatch({"message": f"the outcome of an assignment at version {sent} was unknown: scheduling again"})
+        unknown = f"the outcome of an assignment at version {sent} was unknown" + (f" ({cause})" if cause else "")
+        return StatusPatch({"message": f"{unknown}: scheduling again"})
 
 
 def _cut(message: str) -> str:

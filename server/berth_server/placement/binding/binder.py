@@ -32,7 +32,7 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
 from berth_server.placement.binding.assign import assign
-from berth_server.placement.binding.failures import UNREACHABLE, BindFailure, passes, refused
+from berth_server.placement.binding.failures import UNREACHABLE, BindFailure, passes, refused, status_of
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.binding.pre_bind import PreBinder, waiting_for_claims
 from berth_server.placement.context.attempts import Attempts
@@ -266,13 +266,11 @@ class Binder:
 
     def _unknown(self, reservation: Reservation, error: OutcomeUnknownError) -> CycleResult[int]:
         result = _unconfirmed(reservation)
-        if error.status:
+        if status := status_of(error):
             # A webhook that fails closed gives a 500 each time. So from the second one on, back off as after a refusal.
             if self._health.failures(reservation.item.uid).refused_as:
-                result = CycleResult(refused(error.status), result.answer, error.status, str(error))
-            self._count_failure(
-                reservation, BindFailure(error.status, "the admission webhooks and the API server"), error
-            )
+                result = CycleResult(refused(status), result.answer, status, str(error))
+            self._count_failure(reservation, BindFailure(status, "the admission webhooks and the API server"), error)
         self._attempts.record(reservation.attempt_id, result)
         self._stalled(reservation)
         # The writer may have sent a newer resourceVersion than the watch has delivered. Only versions after the sent
@@ -290,7 +288,7 @@ class Binder:
             return CycleResult(CONFLICT, answer, stale_version=reservation.version)
         if isinstance(error, RefusedError):
             remedy = f"the rights on {self._reader.kind(item).messages.rights} and the admission policies and webhooks"
-            cause = UNREACHABLE if error.is_unreachable else BindFailure(f"{error.code} {error.reason}", remedy)
+            cause = UNREACHABLE if error.is_unreachable else BindFailure(status_of(error), remedy)
             self._count_failure(reservation, cause, error)
             return CycleResult(refused(cause.status), answer, cause.status, str(error))
         until = self._reader.clock.monotonic() + error.retry_after if isinstance(error, ThrottledError) else None

@@ -1,28 +1,59 @@
-"""The words for binds that fail. They omit the API server's text, which may name objects of other tenants."""
+"""The words for binds that fail.
 
+They name the webhook, the policy or the right that is at fault. They omit the rest of the API server's text, which may
+name objects of other tenants.
+"""
+
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from http import HTTPStatus
 from typing import Final
 
-from berth_server.api.ports import KubeError, NotFoundError, RefusedError
+from berth_server.api.ports import KubeError, NotFoundError, OutcomeUnknownError, RefusedError
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.workload import Tenant, Workload
 from berth_server.queue.wait import Wait, WaitReason
 
 _MOST_NAMED: Final = 3
+_CULPRITS: Final = {
+    r'failed calling webhook "([\w.-]+)"': "webhook {} cannot be called",
+    r'admission webhook "([\w.-]+)" denied the request': "denied by webhook {}",
+    r"[Pp]olicy '([\w.-]+)'(?: with binding '[\w.-]+')? denied request": "denied by admission policy {}",
+    r'cannot (\w+) resource "([\w/]+)"': "Berth may not {} {}",
+}
+"""The API server's words for each cause, and Berth's. A Status has no field for the cause."""
 
 
 class BindFailure(Frozen):
     """Why a bind failed."""
 
     status: str
-    """Such as `403 Forbidden`."""
+    """The result of `status_of`."""
     remedy: str
     """What to check."""
 
 
 UNREACHABLE: Final = BindFailure("Unreachable", "the connection to the API server")
+
+
+def status_of(error: KubeError) -> str:
+    """Return how the API server has refused a write, such as `400 BadRequest, denied by webhook quota.example.com`.
+
+    Return "" if it has not answered, or if another try may succeed.
+    """
+    if isinstance(error, RefusedError) and error.code:
+        status = f"{error.code} {error.reason}"
+    elif isinstance(error, OutcomeUnknownError) and error.status:
+        status = error.status
+    else:
+        return ""
+    matches = [match for pattern in _CULPRITS if (match := re.search(pattern, str(error)))]
+    if not matches:
+        return status
+    # The API server's own words come first. A webhook's message follows them, and may quote anything.
+    first = min(matches, key=re.Match.start)
+    return f"{status}, {_CULPRITS[first.re.pattern].format(*first.groups())}"
 
 
 def passes(error: KubeError) -> bool:

@@ -66,6 +66,8 @@ class Failures(Mutable):
     at: float = -inf
     reservation_id: str = ""
     refused_as: Workload | None = None
+    status: str = ""
+    """How the API server has refused the last one, if it has."""
 
     @property
     def is_persistent(self) -> bool:
@@ -123,6 +125,7 @@ class BindHealth:
         if failures.reservation_id != reservation.id:
             failures.count = self.failures(uid).count + 1  # this starts again at 1 once the last failure is old
             failures.in_pre_bind = in_pre_bind
+            failures.status = ""
             failures.at = self._clock.monotonic()
             failures.reservation_id = reservation.id
         return failures
@@ -137,6 +140,7 @@ class BindHealth:
             self._forget_refusal(item.uid)  # its labels may have changed
             self._records.setdefault(workload, _Record()).refused.add(item.uid)
         failures.refused_as = workload
+        failures.status = cause.status
         self._probes.pop(workload, None)
 
         tenant = self._records.setdefault(workload.tenant, _Record())

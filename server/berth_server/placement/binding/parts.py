@@ -47,7 +47,15 @@ class BindingParts:
             reader, reservations, attempts, self.claim_writer, changes, reporter, telemetry, self.health.places, done
         )
 
-        self.settler = Settler(reader, reservations, dispatcher, telemetry, jitter, self._landed)
+        self.settler = Settler(
+            reader,
+            reservations,
+            dispatcher,
+            telemetry,
+            jitter,
+            self._landed,
+            status_of=lambda uid: self.health.failures(uid).status,
+        )
         self.binder = Binder(
             reader,
             reservations,

@@ -38,8 +38,11 @@ class Settler:
         jitter: Jitter,
         landed: Callable[[Reservation], None],
         *,
+        status_of: Callable[[str], str],
         sleep: Sleep = asyncio.sleep,
     ) -> None:
+        """`status_of` returns how the API server has answered the last bind of the item with a UID, if it has."""
+        self._status_of = status_of
         self._reader = reader
         self._reservations = reservations
         self._dispatcher = dispatcher
@@ -86,7 +89,9 @@ class Settler:
     async def _try(self, reservation: Reservation, sent: int) -> None:
         """Try once to settle the reservation. Raises KubeError if the outcome is still unknown."""
         item = self._reader.state.items[reservation.item.uid]
-        write = self._reader.kind(item).writes.invalidate(sent, item.message if reservation.outlasts_bind else "")
+        kept_message = item.message if reservation.outlasts_bind else ""
+        # This write replaces the item's message at each retry, so it must name the cause too.
+        write = self._reader.kind(item).writes.invalidate(sent, kept_message, self._status_of(item.uid))
         try:
             await self._dispatcher.send(invalidate_bind(reservation.item, sent, write), Lane.BIND)
         except (ConflictError, NotFoundError):

@@ -8,10 +8,11 @@ import asyncio
 from dataclasses import dataclass, field
 from typing import Final
 
-from berth_server.api.ports import KubeError, OutcomeUnknownError, RefusedError
+from berth_server.api.ports import KubeError
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.writes import Binding
+from berth_server.placement.binding.failures import status_of
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.preemption.search.result import Preemption
@@ -114,7 +115,7 @@ class BindCheck:
         try:
             await self._dispatcher.send(try_bind(item, target), Lane.BIND)
         except KubeError as error:
-            status = _refusal(error)
+            status = status_of(error)
             return f"the API server refuses to bind {item.title}: {status}" if status else _not_accepted(item)
         return ""
 
@@ -135,10 +136,3 @@ class BindCheck:
 
 def _not_accepted(item: Item) -> str:
     return f"the API server has not accepted a dry run to bind {item.title}"
-
-
-def _refusal(error: KubeError) -> str:
-    """Return the status with which the API server has refused, or "" if another try may succeed."""
-    if isinstance(error, RefusedError) and error.code:
-        return f"{error.code} {error.reason}"
-    return error.status if isinstance(error, OutcomeUnknownError) else ""

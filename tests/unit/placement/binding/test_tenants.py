@@ -1,12 +1,14 @@
 """Whatever admission does to the writes of some items, the others are bound, and the load stays bounded."""
 
 import asyncio
+import json
 from contextlib import asynccontextmanager
 
 import pytest
 
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.ports import STALL_SECONDS, OutcomeUnknownError, RefusedError
+from berth_server.kube.client.api_errors import write_failure
 from berth_server.placement.binding.health import PROBE_SECONDS
 from berth_server.placement.queueing.group_keys import RELEASE_SECONDS
 from testkit.builders import run, runtime_pod
@@ -201,6 +203,48 @@ async def test_explain_gives_the_cause_of_a_backoff():
         await run_for(harness, 2)
         explained = await harness.inspector.explain(ExplainRequest(named("bad")))
         assert explained.message.endswith("the API server refuses the assignment: 500 InternalError.")
+
+
+@pytest.mark.parametrize("count", [1, 8], ids=["alone", "with the brake"])
+@pytest.mark.parametrize("is_gang", [False, True], ids=["Pods", "a gang"])
+@pytest.mark.parametrize(
+    ("code", "text", "want"),
+    [
+        pytest.param(
+            500, 'Internal error occurred: failed calling webhook "a.b": SECRET', "webhook a.b cannot be", id="down"
+        ),
+        pytest.param(
+            400,
+            'admission webhook "a.b" denied the request: SECRET, failed calling webhook "c"',
+            "denied by webhook a.b",
+            id="a webhook denies",
+        ),
+        pytest.param(
+            422,
+            "pods \"p\" is forbidden: ValidatingAdmissionPolicy 'a' with binding 'b' denied request: SECRET",
+            "denied by admission policy a",
+            id="a policy denies",
+        ),
+        pytest.param(
+            403,
+            'User "SECRET" cannot create resource "pods/binding" in API group ""',
+            "Berth may not create pods/binding",
+            id="no right",
+        ),
+    ],
+)
+@pytest.mark.one_in(3)
+async def test_the_condition_names_the_cause(code, text, want, count, is_gang):
+    """It does so between the retries too, and never quotes the rest of the API server's text."""
+    names = [f"bad-{number}" for number in range(count)]
+    things = [pod_group("g", count), *map(member_pod, names)] if is_gang else map(pod_json, names)
+    async with serving(things) as harness:
+        Admission(harness, write_failure(code, json.dumps({"message": text}).encode()))
+        await run_for(harness, 10)
+        for _ in range(10):
+            await run_for(harness, 2)
+            message = condition_of(harness, "bad-0")["message"]
+            assert (want in message, "SECRET" in message) == (True, False), message
 
 
 async def test_writes_that_cannot_be_settled_hold_little_capacity(monkeypatch):
