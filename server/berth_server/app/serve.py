@@ -36,6 +36,7 @@ from berth_server.observability.exposition import Exposition, ExpositionError, P
 from berth_server.observability.log_setup import configure_logging, log_loop_error, start_log
 from berth_server.observability.logging import Log
 from berth_server.observability.outage_log import OutageLog
+from berth_server.placement.cycle.shared_indexes import build_shared_indexes
 from berth_server.placement.service import PlacementService
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.forwarding import Forwarder
@@ -116,7 +117,7 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
         stopping = listen_for_signals()
         await server.start()
         stack.push_async_callback(parts.service.stop)
-        if not await _done_before(stopping, _start(parts)):
+        if not await _done_before(stopping, _start(settings, parts)):
             await server.stop(0)
             return stopping
         reading.close()
@@ -130,10 +131,12 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
     return stopping
 
 
-async def _start(parts: Parts) -> None:
+async def _start(settings: Settings, parts: Parts) -> None:
     if parts.candidacy is not None:
         await parts.candidacy.look()
     await parts.service.start(needs_all=parts.connection is None)
+    if settings.role == "scheduler":
+        await build_shared_indexes(parts.service.reader)
     if parts.candidacy is None:
         await parts.service.derive_standing_reservations()
 

@@ -263,6 +263,10 @@ class WarmsUp(Protocol):
         """Fill the caches that items share. Their cost is not this item's doing."""
         ...
 
+    def build_all_indexes(self, current_view: Callable[[], View]) -> Iterable[None]:
+        """Fill the shared caches that any item may need."""
+        ...
+
     def warm_up(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
         """Fill the caches that only this item needs."""
         del item, current_view

@@ -212,7 +212,8 @@ def _parse_template(data: bytes) -> PodNeeds:
     """Parse an encoded manifest. The result is cached, because thousands of Pods often share a few templates."""
     manifest = _manifests.decode(data)
     from_sibling = _parse_as_sibling(manifest) if len(data) <= _MAX_KEPT else None
-    return _shared(from_sibling or _parse(manifest))
+    # A sibling has a Node or claims of its own, so there is no equal value to share.
+    return from_sibling or _shared(_parse(manifest))
 
 
 def _parse_as_sibling(manifest: _Manifest) -> PodNeeds | None:
@@ -231,13 +232,16 @@ def _parse_as_sibling(manifest: _Manifest) -> PodNeeds | None:
     common = structs.replace(spec, volumes=list(map(_with_any_claim, volumes)))
     if required is not None:
         common = structs.replace(common, affinity=spec.affinity | {"nodeAffinity": node_affinity | {_REQUIRED: None}})
+    common_needs, common_points = _parse_common(msgspec.json.encode(structs.replace(manifest, spec=common, name="")))
     needs = replace(
-        _parse_common(msgspec.json.encode(structs.replace(manifest, spec=common, name=""))),
+        common_needs,
         nodes=compile_node_selector(required, "", faults),
         claims=claims,
         ephemeral=_claims(manifest, [volume for volume in volumes if volume.ephemeral is not None]),
     )
-    return None if needs.fault or faults.first() or _too_costly(spec, needs) else needs
+    # This may count a claim twice, and adds 1 for rounding. If that is too much, `_parse` counts exactly.
+    most_points = common_points + points.selector_points("", required) + points.CLAIM * len(claims) + 1
+    return None if needs.fault or faults.first() or most_points > points.MAX_STORED_POINTS else needs
 
 
 def _with_any_claim(volume: Volume) -> Volume:
@@ -248,8 +252,11 @@ def _with_any_claim(volume: Volume) -> Volume:
 
 
 @lru_cache(maxsize=1024)
-def _parse_common(data: bytes) -> PodNeeds:
-    return _parse(_manifests.decode(data))
+def _parse_common(data: bytes) -> tuple[PodNeeds, int]:
+    """Return what siblings have in common, and its points."""
+    manifest = _manifests.decode(data)
+    needs = _parse(manifest)
+    return needs, sum(_points_by_field(manifest.spec, needs).values())
 
 
 @lru_cache(maxsize=4096)
@@ -307,8 +314,8 @@ def _parse(manifest: _Manifest) -> PodNeeds:
     return needs if too_costly is None else replace(needs, fault=too_costly)
 
 
-def _too_costly(spec: PodSpec, needs: PodNeeds) -> Fault | None:
-    by_field = {
+def _points_by_field(spec: PodSpec, needs: PodNeeds) -> dict[str, int]:
+    return {
         "nodeSelector": points.REQUIREMENT * len(needs.selector),
         "affinity": points.selector_points("", spec.affinity),
         "topologySpreadConstraints": points.selector_points("", spec.topology_spread_constraints),
@@ -316,6 +323,10 @@ def _too_costly(spec: PodSpec, needs: PodNeeds) -> Fault | None:
         "resourceClaims": points.CLAIM * len(needs.resource_claims),
         "containers": points.RESOURCE * len(needs.requests) + points.PORT_OR_DISK * len(needs.host_ports),
     }
+
+
+def _too_costly(spec: PodSpec, needs: PodNeeds) -> Fault | None:
+    by_field = _points_by_field(spec, needs)
     total = sum(by_field.values())
     if total <= points.MAX_STORED_POINTS:
         return None

@@ -122,6 +122,10 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
         return index_devices(current_view) if needs.resource_claims or needs.extended else ()
 
     @override
+    def build_all_indexes(self, current_view: Callable[[], View]) -> Iterable[None]:
+        return index_devices(current_view)
+
+    @override
     def warm_up(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
         needs = needs_of(item)
         return warm_up(item, current_view) if needs.resource_claims or needs.extended else ()

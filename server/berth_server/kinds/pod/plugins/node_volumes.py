@@ -101,6 +101,10 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
         return index_volumes(current_view) if needs.claims or needs.disks or needs.claim_templates else ()
 
     @override
+    def build_all_indexes(self, current_view: Callable[[], View]) -> Iterable[None]:
+        return index_volumes(current_view)
+
+    @override
     def prepare(self, item: Item, view: View) -> _Filtered | None:
         """Compute the filter result for all Nodes. The checks run backwards, so that the first failure remains."""
         needs = needs_of(item)

@@ -1,0 +1,24 @@
+"""Builds the indexes that items share before a replica leads, so that no item waits for them.
+
+An index is otherwise built by the first item that needs it. With 150,000 Pods, counting the volumes of every Node takes
+over a second, and the first Pod with a volume would hold up the whole queue for that long. From then on, each index
+follows the cluster's changes. A replica that only reads builds none in advance, because it may never need one.
+"""
+
+from functools import partial
+
+from berth_server.objects.steps import ShortSteps
+from berth_server.placement.context.reader import Reader
+
+
+async def build_shared_indexes(reader: Reader) -> None:
+    """Build the indexes of each kind that has a scheduler name, in short steps."""
+    pause = ShortSteps(reader.clock)
+    for kind in reader.kinds:
+        # A view is taken for an item. Any item will do, because these indexes cover the whole pool.
+        sample = next((item for item in reader.state.items.values() if item.kind == kind.name), None)
+        if sample is None or not kind.schedulers:
+            continue
+        for plugin in reader.profile_of(sample).warming:
+            for _ in plugin.build_all_indexes(partial(reader.state.view, sample)):
+                await pause()
