@@ -390,6 +390,10 @@ bench: venv ## Measure, and print the table with goals
 bench-headline: apiserver ## Time the RPCs, and race kube-scheduler three times, on a lived-in cluster of 1,000 Nodes
 	@$(BIN)/python -m benchmarks.lived_in.headline
 
+.PHONY: bench-full-size
+bench-full-size: apiserver ## Race kube-scheduler on 5,000 Nodes with 150,000 Pods
+	@$(BIN)/python -m benchmarks.lived_in.full_size
+
 .PHONY: bench-lived-in
 bench-lived-in: apiserver ## Compare Berth with kube-scheduler on lived-in clusters, and look for cliffs
 	@$(BIN)/python -m benchmarks.lived_in

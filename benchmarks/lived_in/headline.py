@@ -1,4 +1,4 @@
-"""Prints the first two tables of the performance page, from one cluster: the RPCs, and the race with kube-scheduler."""
+"""Prints two tables of the performance page, from one cluster: the RPCs, and the race with kube-scheduler."""
 
 import argparse
 import gc

@@ -16,7 +16,7 @@ import msgspec
 from google.protobuf.any_pb2 import Any as KeyAndValue  # its fields 1 and 2 are those of etcd's PutRequest
 
 from benchmarks.peers.schedulers import Scheduler, cpu_seconds, fail_on_exit
-from berth_server.api.ports import NotFoundError, ThrottledError
+from berth_server.api.ports import KubeError, NotFoundError, ThrottledError
 from testkit.builders import Json
 from testkit.cluster.api import Api, admin
 from testkit.cluster.kruntimes import in_parallel
@@ -31,6 +31,7 @@ _METADATA: Final = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1
 _BATCH: Final = 500
 """More objects at once can overflow a watch, and the new list would count as the scheduler's work."""
 _IDLE_CORES: Final = 0.025
+_PAUSE_SECONDS: Final = 0.2
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +88,24 @@ class Track:
         await self.remove(load.objects)
         return lap
 
+    async def waits(self, load: Load) -> list[float]:
+        """Create the Pods of a load one at a time, and return the seconds that each has waited. Then delete the load.
+
+        The churn is spread over the pauses between the Pods.
+        """
+        pods = [_timed(thing) for thing in load.objects if thing["kind"] == "Pod"]
+        await self.add([thing for thing in load.objects if thing["kind"] != "Pod"])
+        await self.until_idle()
+        waits = []
+        for number, pod in enumerate(pods):
+            began = time.monotonic()
+            await self.put([pod])
+            waits.append(await self._binding_of(pod) - began)
+            await self.put(load.churn[number :: len(pods)])
+            await asyncio.sleep(_PAUSE_SECONDS)
+        await self.remove(load.objects)
+        return waits
+
     async def add(self, objects: Sequence[Json]) -> None:
         """Store objects, and wait until the scheduler has had the chance to read them."""
         for start in range(0, len(objects), _BATCH):
@@ -106,10 +125,15 @@ class Track:
         spec = {"priority": 0, "containers": [{"name": "main", "image": "main:1"}]}
         pod = _timed(stored("Pod", uuid.uuid4().hex, "default", spec=spec, status={"phase": "Pending"}))
         await self.put([pod])
-        async with asyncio.timeout(PATIENCE_SECONDS):
-            while pod["metadata"]["uid"] not in self._bound:  # noqa: ASYNC110 -- this wait is not timed
-                await asyncio.sleep(0.02)
+        await self._binding_of(pod)
         await self.delete([key_of(pod)])
+
+    async def _binding_of(self, pod: Json) -> float:
+        """Wait until a timed Pod is bound, and return when the watch has shown that."""
+        async with asyncio.timeout(PATIENCE_SECONDS):
+            while pod["metadata"]["uid"] not in self._bound:  # noqa: ASYNC110 -- the watch notes the time
+                await asyncio.sleep(0.02)
+        return self._bound[pod["metadata"]["uid"]]
 
     async def put(self, objects: Iterable[Json]) -> None:
         """Store objects, each with its own revision."""
@@ -130,7 +154,7 @@ class Track:
             watch = self._api.connection.stream(
                 "/api/v1/pods", params=params, accept=_METADATA, silence=PATIENCE_SECONDS
             )
-            with suppress(ThrottledError):
+            with suppress(KubeError):  # the API server is busy, or restarts
                 async with watch as response:
                     async for line in response.content:
                         uid = msgspec.json.decode(line)["object"]["metadata"].get("uid", "")
@@ -141,11 +165,18 @@ class Track:
         request = KeyAndValue(type_url=f"/registry/{key}", value=value)
         await self._etcd.unary_unary(f"/etcdserverpb.KV/{method}")(request.SerializeToString())
 
+    async def until_pods_are_cached(self) -> None:
+        """Wait until an API server that has just started can list Pods."""
+        await self._until_served(f"/api/v1/pods?limit=1&resourceVersion=0&labelSelector={_TIMED}")
+
     async def _until_cached(self, thing: Json) -> None:
+        await self._until_served(f"{collection(thing)}/{thing['metadata']['name']}?resourceVersion=0")
+
+    async def _until_served(self, path: str) -> None:
         async with asyncio.timeout(PATIENCE_SECONDS):
             while True:
                 with suppress(NotFoundError, ThrottledError):
-                    await self._api.send("GET", f"{collection(thing)}/{thing['metadata']['name']}?resourceVersion=0")
+                    await self._api.send("GET", path)
                     return
                 await asyncio.sleep(0.05)
 
