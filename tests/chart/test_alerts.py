@@ -26,6 +26,8 @@ HEALTHY: Final = {
     'berth_event_loop_lag_seconds_bucket{le="2.5"}': "0+240x60",
     "berth_event_loop_lag_seconds_count": "0+240x60",
     "berth_overcommitted_candidates": "0x60",
+    "process_resident_memory_bytes": "700x60",
+    "berth_memory_limit_bytes": "1000x60",
     'berth_undecodable_objects{resource="runs"}': "0x60",
 }
 """The values of each series, one per minute, in promtool's notation."""
@@ -84,6 +86,8 @@ SLOW: Final = 'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le=
             {'berth_event_loop_lag_seconds_bucket{le="2.5"}': "0+240x9 2399+240x50"}, set(), id="an old stall"
         ),
         pytest.param({SLOW: "0+50x60"}, {"BerthDecidesSlowly"}, id="slow decisions"),
+        pytest.param({"process_resident_memory_bytes": "700+1x60"}, {"BerthNearsItsMemoryLimit"}, id="growing"),
+        pytest.param({"berth_memory_limit_bytes": "0x60"}, set(), id="no memory limit"),
         pytest.param({"berth_overcommitted_candidates": "1x60"}, {"BerthCandidatesAreOvercommitted"}, id="too full"),
         pytest.param(
             {"berth_partly_bound_oldest_age_seconds": "0+60x60"}, {"BerthGroupIsPartlyBound"}, id="a split gang"

@@ -244,3 +244,10 @@ async def test_a_running_kube_scheduler_is_found(shared_cluster: Cluster, tmp_pa
     assert await findings(running) == [State.FAILED]
     assert await findings(running, lease_namespace=running, lease_name="kube-scheduler") == [State.OK]
     assert await findings(stopped) == [State.OK]
+
+
+@pytest.mark.parametrize(("mebibytes", "want"), [(0, []), (200, [State.WARNING]), (4096, [])])
+async def test_a_memory_limit_that_is_too_low_for_the_cluster(shared_cluster, monkeypatch, mebibytes, want):
+    monkeypatch.setattr("berth_server.app.doctor.memory_limit", lambda: mebibytes * 2**20)
+    findings = examine(Settings(kubeconfig=str(shared_cluster.kubeconfig())), Config(pods=PodsConfig("read")))
+    assert [finding.state async for finding in findings if finding.check == "memory"] == want

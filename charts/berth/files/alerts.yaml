@@ -76,6 +76,14 @@ groups:
         annotations:
           summary: Berth's event loop was blocked for more than 2.5 s.
           description: A leader that is blocked until its renew deadline exits. Remove any CPU limit, and check custom plugins.
+      - alert: BerthNearsItsMemoryLimit
+        expr: >-
+          max(process_resident_memory_bytes{job="berth-metrics",namespace="berth"}
+          / (berth_memory_limit_bytes{job="berth-metrics",namespace="berth"} > 0)) > 0.75
+        labels: {severity: warning}
+        annotations:
+          summary: A Berth replica uses over three quarters of its memory limit.
+          description: All replicas hold the whole cluster, so at the limit all are killed and nothing is scheduled. Raise resources.limits.memory.
       - alert: BerthCandidatesAreOvercommitted
         expr: max(berth_overcommitted_candidates{job="berth-metrics",namespace="berth"}) > 0
         for: 5m

@@ -15,7 +15,7 @@ import click
 
 from berth.cli import options
 from berth.cli.failures import failure_of
-from berth.cli.findings import SHARED_NODES_REMEDY, Finding, State, print_findings
+from berth.cli.findings import SHARED_NODES_REMEDY, Finding, State, memory_warnings, print_findings
 from berth.cli.session import Session
 from berth.cli.table import printable
 
@@ -160,6 +160,8 @@ def health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
             "objects", State.WARNING, f"{undecodable} objects cannot be decoded", "the server's log names them"
         )
     yield from _capacity(info)
+    peak = info.counts.get("memory_peak_bytes", 0)
+    yield from memory_warnings("the server has used", peak, info.counts.get("memory_limit_bytes", 0))
     if info.brake:
         yield Finding("placement", State.FAILED, f"paused: {info.brake}", _SERVER_DOCTOR)
 

@@ -1,6 +1,6 @@
 """The result of one check, as `berth doctor` and `berth-server doctor` both print it."""
 
-from collections.abc import AsyncIterable
+from collections.abc import AsyncIterable, Iterator
 from dataclasses import dataclass
 from enum import Enum
 from typing import Final
@@ -13,6 +13,8 @@ SHARED_NODES_REMEDY: Final = (
     "route all Pods to Berth (the chart's routing.enabled), dedicate Nodes to it, or use the extender: "
     "see docs/tasks/choose-a-setup.md"
 )
+_MEMORY_SHARE: Final = 0.75
+"""The alert BerthNearsItsMemoryLimit has the same threshold."""
 
 
 class State(Enum):
@@ -34,6 +36,14 @@ class Finding:
     state: State
     says: str
     remedy: str = ""
+
+
+def memory_warnings(what: str, used: int, limit: int) -> Iterator[Finding]:
+    """Warn if `used` bytes are near a limit, which is 0 if there is none. `what` is such as "the server has used"."""
+    if limit and used > _MEMORY_SHARE * limit:
+        says = f"{what} {used >> 20:,} MiB, and its memory limit is {limit >> 20:,} MiB"
+        remedy = "raise the chart's resources.limits.memory to twice that use: at the limit, every replica is killed"
+        yield Finding("memory", State.WARNING, says, remedy)
 
 
 async def print_findings(findings: AsyncIterable[Finding]) -> bool:

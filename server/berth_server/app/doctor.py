@@ -14,7 +14,7 @@ from typing import Final
 
 from cryptography import x509
 
-from berth.cli.findings import Finding, State, print_findings
+from berth.cli.findings import Finding, State, memory_warnings, print_findings
 from berth.manifests.gangs import LABEL, MIN_COUNT
 from berth.manifests.limits import problem_of, read_bytes
 from berth_server.api.ports import KubeError
@@ -39,6 +39,7 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.reports import LIMITATIONS
 from berth_server.objects.timestamps import micros
+from berth_server.observability.memory import memory_limit
 
 KRUNTIMES_LEASE: Final = "kruntimes-scheduler.kruntimes.com"
 MOST_SKEW: Final = 10.0
@@ -46,6 +47,9 @@ MOST_SKEW: Final = 10.0
 ALIVE_SECONDS: Final = 60.0
 """A Lease that has not been renewed for this long counts as expired."""
 ENDS_SOON_DAYS: Final = 14
+_BASE_BYTES: Final = 160 * 2**20
+_BYTES_FOR_EACH_POD: Final = 11 * 2**10
+"""With its share of Nodes, volumes and controllers. Both figures follow from docs/reference/sizing.md."""
 _NO_WORKLOAD_API: Final = Finding(
     "gangs",
     State.OK,
@@ -116,6 +120,8 @@ async def _cluster(
             yield finding
         async for finding in neighbours(settings, config, kinds, checkup):
             yield finding
+        for finding in await _memory(kinds, checkup):
+            yield finding
     except KubeError as error:
         yield Finding("connection", State.FAILED, str(error), "Run doctor again: the API server did not answer.")
 
@@ -173,6 +179,17 @@ async def _leases(
             yield finding
     if (rival := rival_lease(settings, config, namespace)) is not None:
         yield await _kube_scheduler(checkup, *rival, now)
+
+
+async def _memory(kinds: Kinds, checkup: Checkup) -> Iterable[Finding]:
+    """Compare the limit of the container in which doctor runs with what a server would need for the cluster's Pods."""
+    limit = memory_limit()
+    pods = kinds.followed["Pod"]
+    if not limit or pods.selector or not await checkup.may(NeededRight("list", pods.api)):
+        return ()
+    count = await checkup.count(pods.api)
+    needed = _BASE_BYTES + count * _BYTES_FOR_EACH_POD
+    return memory_warnings(f"for {count:,} Pods, a server in this container needs about", needed, limit)
 
 
 async def _has_workload_api(connection: Connection) -> bool:

@@ -51,6 +51,7 @@ from berth_server.objects.installed import version_of
 from berth_server.objects.read_only import read_only
 from berth_server.objects.timestamps import format_time, micros
 from berth_server.observability.logging import Log
+from berth_server.observability.memory import memory_counts
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.outage_log import OutageLog
 from berth_server.observability.tracing import NoTracer, OtelTracer, Tracer, TracingError, otlp_tracer
@@ -263,7 +264,15 @@ def build_parts(
     return Parts(
         service,
         Inspector(
-            service, config, cluster.frozen_at, RECORDS, cluster.info, cluster.lookup, cluster.queue_source, revision
+            service,
+            config,
+            cluster.frozen_at,
+            RECORDS,
+            cluster.info,
+            cluster.lookup,
+            cluster.queue_source,
+            revision,
+            process_counts=dict if cluster.connection is None else memory_counts,
         ),
         metrics,
         registry,

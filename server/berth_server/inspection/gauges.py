@@ -5,6 +5,7 @@ They are set from the event loop instead of at scrape time, because scrapes run 
 
 from typing import Final
 
+from berth_server.observability.memory import memory_limit
 from berth_server.placement.recovery import rescue
 from berth_server.placement.service import PlacementService
 from berth_server.queue.wait import WaitReason
@@ -40,6 +41,7 @@ def refresh(service: PlacementService) -> None:
     age = 0.0 if oldest is None else (service.clock.wall() - oldest.created_at) / 1_000_000
     metrics.assumed_oldest_age.set(max(age, 0.0))
     metrics.snapshot_age.set(service.reader.view_age())
+    metrics.memory_limit.set(memory_limit())
     metrics.leader.set(1 if service.reader.replica.leader else 0)
     metrics.overcommitted_candidates.set(len(service.state.overcommits))
     metrics.overcommits.inc(service.state.overcommits.take_count())

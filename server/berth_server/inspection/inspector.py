@@ -67,6 +67,8 @@ class Inspector(Inspection):
         lookup: Lookup | None = None,
         queue_source: QueueSource = QueueSource.OWN,
         revision: str = "",
+        *,
+        process_counts: Callable[[], dict[str, int]] = dict,
     ) -> None:
         """`as_of` is the frozen time of a cluster loaded from files. Dumps include `config`, for replay."""
         self._service = service
@@ -75,6 +77,7 @@ class Inspector(Inspection):
         self._dump_records = dump_records
         self._cluster = cluster
         self._revision = revision
+        self._process_counts = process_counts
         self._simulator = Simulator(service.reader, self._preemption_planner)
         self._explainer = Explainer(
             service.reader, service.reservations, service.queue, service.binding.health, as_of, queue_source
@@ -299,6 +302,7 @@ class Inspector(Inspection):
             "partly_bound_groups": partly_bound,
             "device_conflicts": len(conflicts(state)),
             "uncompiled_terms": uncompiled,
+            **self._process_counts(),
             **by_state,
             **{f"pending_{name}": count for name, count in self._service.queueing.work.counts().items()},
         }

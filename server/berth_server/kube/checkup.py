@@ -89,6 +89,11 @@ class Checkup:
             if not params["continue"]:
                 return
 
+    async def count(self, api: Api) -> int:
+        """Return how many objects a resource has in all namespaces, without reading them."""
+        page = await self._get(api.path(), limit="1")
+        return len(page.get("items") or ()) + int(page.get("metadata", {}).get("remainingItemCount", 0))
+
     async def _get(self, path: str, **params: str) -> Any:
         """Return plain JSON. The library's models are slow for all Pods of a cluster, and drop unknown fields."""
         return await self._client.call_api(

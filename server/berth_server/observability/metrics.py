@@ -274,6 +274,7 @@ class Metrics:
         self.overcommitted_candidates = self._gauge(
             "berth_overcommitted_candidates", "Runtime Pods and Nodes whose use exceeds their capacity."
         )
+        self.memory_limit = self._gauge("berth_memory_limit_bytes", "The container's memory limit; 0 if it has none.")
         self.device_conflicts = self._gauge("berth_device_conflicts", "Exclusive devices that are in two claims.")
         self.overcommits = self._counter(
             "berth_overcommits_total", "Times that a Runtime Pod or Node became overcommitted."

@@ -129,6 +129,10 @@ def test_doctor_without_a_server() -> None:
         pytest.param({"counts": {"unguarded_candidates": 1}}, {"neighbours": "warning"}, id="unguarded"),
         pytest.param({"counts": {"partly_bound_groups": 1}}, {"groups": "warning"}, id="partly-bound"),
         pytest.param({"counts": {"device_conflicts": 1}}, {"devices": "warning"}, id="device-twice"),
+        pytest.param({"counts": {"memory_peak_bytes": 7, "memory_limit_bytes": 10}}, {}, id="enough-memory"),
+        pytest.param(
+            {"counts": {"memory_peak_bytes": 8, "memory_limit_bytes": 10}}, {"memory": "warning"}, id="memory"
+        ),
         pytest.param({"brake": "403"}, {"placement": "failed"}, id="brake"),
     ],
 )

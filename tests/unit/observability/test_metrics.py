@@ -41,6 +41,7 @@ WANT_FAMILIES = {
     "berth_event_loop_lag_seconds": "histogram",
     "berth_leader": "gauge",
     "berth_overcommitted_candidates": "gauge",
+    "berth_memory_limit_bytes": "gauge",
     "berth_device_conflicts": "gauge",
     "berth_overcommits": "counter",
     "berth_events": "counter",
