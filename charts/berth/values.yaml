@@ -183,6 +183,8 @@ rbac:
   create: true
   # -- Also create a ClusterRole and a ServiceAccount `NAME-viewer` that may read from Berth in all namespaces. The account may also list Events and workloads, for `berth why`.
   viewer: true
+  # -- Create a FlowSchema that gives Berth's requests kube-scheduler's priority level, `workload-high`: `true`, `false` or `auto` (if Berth binds Pods and `leaderElection.flowSchema` is on).
+  flowSchema: auto
 
 # -- Resources of the server; docs/reference/sizing.md has measurements.
 resources:

@@ -13,13 +13,20 @@ preemption:
   enabled: true
   taintNodes: true  # keeps exempt Pods, such as placeholders in kube-system, out of the capacity that a preemption frees
 
+# 5,000 Nodes and 150,000 Pods, the most that Kubernetes supports, take under half of this. See docs/reference/sizing.md.
+resources:
+  limits: {memory: 4Gi}
+
 # No routed Pod is bound while Berth is down, so none may evict Berth or keep it from starting.
 priorityClassName: system-cluster-critical
 extraObjects:
   # Outside kube-system, GKE admits this class only with a quota for it.
   - apiVersion: v1
     kind: ResourceQuota
-    metadata: {name: berth-critical-pods, namespace: '{{ include "berth.namespace" . }}'}
+    metadata:
+      name: berth-critical-pods
+      namespace: '{{ include "berth.namespace" . }}'
+      annotations: {helm.sh/resource-policy: keep}  # for the Job that removes the taints after `helm uninstall`
     spec:
       hard: {pods: "100"}
       scopeSelector:

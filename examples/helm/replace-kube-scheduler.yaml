@@ -19,6 +19,10 @@ kinds:
 preemption:
   enabled: true
 
+# 5,000 Nodes and 150,000 Pods, the most that Kubernetes supports, take under half of this. See docs/reference/sizing.md.
+resources:
+  limits: {memory: 4Gi}
+
 # kube-scheduler's defaults. To use your own file: --set-file schedulerConfig=FILE
 schedulerConfig: |
   apiVersion: kubescheduler.config.k8s.io/v1

@@ -12,8 +12,13 @@ ALL_PODS: Final = yaml.safe_load((ROOT / "examples/helm/all-pods.yaml").read_tex
 _PATIENCE: Final = 120
 
 
-def new_pods_get(cluster: Cluster, namespace: str = "default", **spec: object) -> str:
-    pod = {"metadata": {"name": "probe"}, "spec": {"containers": [{"name": "main", "image": "main"}], **spec}}
+def new_pods_get(
+    cluster: Cluster, namespace: str = "default", labels: dict[str, str] | None = None, **spec: object
+) -> str:
+    pod = {
+        "metadata": {"name": "probe", "labels": labels},
+        "spec": {"containers": [{"name": "main", "image": "main"}], **spec},
+    }
     return cluster.call("POST", f"/api/v1/namespaces/{namespace}/pods?dryRun=All", pod)["spec"]["schedulerName"]
 
 

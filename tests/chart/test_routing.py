@@ -26,3 +26,20 @@ def test_refusals(chart, flag, want):
 def test_the_first_name_is_written_on_the_oldest_cluster(chart):
     rendered = chart.render(ALL_PODS, flags=["--kube-version=1.36.0-gke.1", "--set=kinds.pod.schedulerNames={a,b}"])
     assert 'schedulerName: "a"' in str(rendered["MutatingAdmissionPolicy"]["spec"]["mutations"])
+
+
+@pytest.mark.parametrize(
+    ("flags", "want"),
+    [
+        pytest.param([], ["leader-election", "workload-high"], id="by default"),
+        pytest.param(["rbac.flowSchema=null"], ["leader-election", "workload-high"], id="values of an older chart"),
+        pytest.param(["leaderElection.flowSchema=false"], [], id="an installer who may create none"),
+        pytest.param(["rbac.flowSchema=false"], ["leader-election"], id="off"),
+        pytest.param(["leaderElection.flowSchema=false", "rbac.flowSchema=true"], ["workload-high"], id="alone"),
+        pytest.param(["rbac.create=false", "rbac.flowSchema=true"], [], id="no cluster-wide objects"),
+        pytest.param(["routing.enabled=false", "kinds.pod.mode=read"], ["leader-election"], id="binds no Pods"),
+    ],
+)
+def test_binds_have_the_priority_level_of_kube_scheduler(chart, flags, want):
+    schemas = chart.render(ALL_PODS, flags=[f"--set={flag}" for flag in flags]).all("FlowSchema")
+    assert sorted(schema["spec"]["priorityLevelConfiguration"]["name"] for schema in schemas) == want

@@ -162,7 +162,8 @@ async def test_renewals_have_another_priority_level_than_binds(bare_cluster, cha
     add_pod(cluster, "ours", "berth", "1")
     levels = cluster.call("GET", f"{FLOW_CONTROL}/prioritylevelconfigurations")["items"]
     level_of = {each["metadata"]["uid"]: each["metadata"]["name"] for each in levels}
-    await until(lambda: cluster.call("GET", f"{FLOW_CONTROL}/flowschemas/berth-lease")["status"], "it is in force")
+    schemas = [f"{FLOW_CONTROL}/flowschemas/berth-{name}" for name in ("lease", "scheduler")]
+    await until(lambda: all(cluster.call("GET", path)["status"] for path in schemas), "they are in force")
     path = server_kubeconfig(cluster, tmp_path)
     recorded = record_responses(monkeypatch)
 
@@ -196,7 +197,7 @@ async def test_renewals_have_another_priority_level_than_binds(bare_cluster, cha
 
         binding = {"metadata": {"name": "ours"}, "target": {"name": "node"}}
         await Api(connection).send("POST", f"{PODS}/ours/binding", binding)
-        assert take_requests() == [("POST", 201, "workload-low")]
+        assert take_requests() == [("POST", 201, "workload-high")]
 
         lease, stamp = LeaseClient(connection, NAMESPACE, "berth"), "2026-01-01T00:00:00.000000Z"
         await lease.write(LeaseRecord(holder="me", duration=15, renewed=stamp, acquired=stamp), "", 10)

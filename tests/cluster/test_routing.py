@@ -35,11 +35,13 @@ def test_the_life_of_the_policy(chart, bare_cluster, tmp_path):
         until_new_pods_get(cluster, "berth")
         check_prediction(cluster, router_of(parse_config(rendered.config)))
         if chosen:
-            chart.run(["uninstall", "berth", "--namespace", "berth", "--kubeconfig", str(cluster.kubeconfig())])
+            uninstall = ["uninstall", "berth", "--no-hooks"]  # no kubelet would run the Job that removes taints
+            chart.run([*uninstall, "--namespace", "berth", "--kubeconfig", str(cluster.kubeconfig())])
             until_new_pods_get(cluster, KUBE)
     check_command_line(cluster, tmp_path)
 
     ending = cluster.call("DELETE", "/api/v1/namespaces/berth")
+    until_new_pods_get(cluster, KUBE)  # no controller runs, so the namespace stays Terminating
     cluster.call("PUT", "/api/v1/namespaces/berth/finalize", ending | {"spec": {}})  # as its controller would
     until_new_pods_get(cluster, KUBE)
 
@@ -47,7 +49,12 @@ def test_the_life_of_the_policy(chart, bare_cluster, tmp_path):
 def check_prediction(cluster, router):
     for named, namespace, priority in product(NAMED, ("default", "hooks", "later", "berth", "kube-system"), PRIORITIES):
         got = new_pods_get(cluster, namespace, schedulerName=named, priorityClassName=priority)
-        assert got == router.scheduler_of(named, namespace, PRIORITIES[priority]), (named, namespace, priority)
+        assert got == router.scheduler_of(named, namespace, PRIORITIES[priority], {}), (named, namespace, priority)
+    for named, value in product(NAMED, ("false", "true", "")):
+        labels = {"berth.dev/routing": value}
+        got = new_pods_get(cluster, labels=labels, schedulerName=named)
+        assert got == router.scheduler_of(named, "default", 0, labels), (named, value)
+    assert new_pods_get(cluster, labels={"berth.dev/routing": "false"}) == KUBE
     assert new_pods_get(cluster, nodeName="n") == new_pods_get(cluster, "berth") == KUBE
 
 

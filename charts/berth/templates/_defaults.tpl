@@ -28,6 +28,17 @@ template here also has the default of its key.
 {{- if and $wanted $schedules (.Values.preemption).enabled }}true{{ end -}}
 {{- end -}}
 
+{{/*
+"true" if the chart gives Berth's requests the priority level of kube-scheduler, and otherwise empty. An installer who
+may not create FlowSchemas has turned off that of the Lease, so `auto` follows that value.
+*/}}
+{{- define "berth.ranksAsScheduler" -}}
+{{- $wanted := dig "flowSchema" "auto" .Values.rbac | toString -}}
+{{- $bindsPods := or (eq (include "berth.podMode" .) "schedule") (include "berth.extender" . | fromJson) -}}
+{{- $byDefault := and (eq $wanted "auto") $bindsPods (dig "flowSchema" true .Values.leaderElection) -}}
+{{- if and .Values.rbac.create (eq .Values.role "scheduler") (or (eq $wanted "true") $byDefault) }}true{{ end -}}
+{{- end -}}
+
 {{- define "berth.podMode" -}}
 {{- $mode := .Values.kinds.pod.mode | default "auto" -}}
 {{- $apis := .Capabilities.APIVersions -}}

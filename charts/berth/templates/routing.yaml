@@ -25,7 +25,13 @@ spec:
         {{- with .namespaces }}
         - {key: kubernetes.io/metadata.name, operator: In, values: {{ toJson . }}}
         {{- end }}
+    objectSelector:
+      matchExpressions:
+        - {key: berth.dev/routing, operator: NotIn, values: ["false"]}
   matchConditions:
+    # Berth's Pods are deleted first, and a finalizer can keep their namespace Terminating for long.
+    - name: berth-is-not-being-deleted
+      expression: "!has(params.metadata.deletionTimestamp)"
     - name: names-no-scheduler
       expression: object.spec.schedulerName in ["default-scheduler", "gke.io/optimize-utilization-scheduler"]
     - name: names-no-node

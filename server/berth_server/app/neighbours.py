@@ -67,7 +67,8 @@ async def _use_of_nodes(config: Config, kinds: Kinds, checkup: Checkup) -> tuple
         named = spec.get("schedulerName", "")
         namespace = metadata["namespace"]
         priority = spec.get("priority", 0)
-        is_ours[metadata["uid"]] = router.scheduler_of(named, namespace, priority) in config.pods.scheduler_names
+        next_scheduler = router.scheduler_of(named, namespace, priority, metadata.get("labels") or {})
+        is_ours[metadata["uid"]] = next_scheduler in config.pods.scheduler_names
         if not router.is_exempt(named, namespace, priority):
             nodes.add([spec["nodeName"]], is_ours=is_ours[metadata["uid"]])
     return nodes, is_ours

@@ -111,7 +111,7 @@ class PodEligibility(KindEligibility):
 
     @override
     def next_scheduler(self, item: Item) -> str:
-        return self._ownership.router.scheduler_of(item.scheduler, item.namespace, item.priority)
+        return self._ownership.router.scheduler_of(item.scheduler, item.namespace, item.priority, item.labels)
 
     @override
     def is_exempt(self, item: Item) -> bool:

@@ -1,5 +1,6 @@
 """Predicts which new Pods the chart's admission policy gives to Berth. Change `templates/routing.yaml` with it."""
 
+from collections.abc import Mapping
 from typing import Final
 
 import msgspec
@@ -10,6 +11,8 @@ from berth_server.objects.priority_classes import SYSTEM_CLASSES
 
 _STOCK_SCHEDULERS: Final = (KUBE_SCHEDULER_NAME, "gke.io/optimize-utilization-scheduler")
 """What a Pod gets if its template names no scheduler."""
+_OPT_OUT_LABEL: Final = "berth.dev/routing"
+"""A Pod with the value "false" is not routed, for example so that a webhook can give it to a third scheduler."""
 
 
 class Router(Frozen):
@@ -19,9 +22,10 @@ class Router(Frozen):
     target: str = ""
     """The schedulerName that the policy writes."""
 
-    def scheduler_of(self, named: str, namespace: str, priority: int) -> str:
+    def scheduler_of(self, named: str, namespace: str, priority: int, labels: Mapping[str, str]) -> str:
         """Return the scheduler of a new Pod without a nodeName, whose template has the schedulerName `named`."""
-        if not self._covers(named) or self.is_exempt(named, namespace, priority):
+        has_opted_out = labels.get(_OPT_OUT_LABEL) == "false"
+        if has_opted_out or not self._covers(named) or self.is_exempt(named, namespace, priority):
             return named
         is_chosen = not self.config.namespaces or namespace in self.config.namespaces
         return self.target if is_chosen else named
