@@ -169,6 +169,7 @@ ALLOWED = {
     "server/berth_server/kube/client/tls.py": ["load_cert_chain"],
     "server/berth_server/observability/exposition.py": ["load_cert_chain"],
     "server/berth_server/rpc/tls.py": ["create_default_context", "load_cert_chain"],
+    "server/berth_server/observability/memory.py": ["read_text"],  # the kernel's files about cgroups
 }
 
 
