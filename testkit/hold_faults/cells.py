@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from unittest.mock import patch
 
 import berth
+from berth import sync
+from berth.client import transport
 from berth_server.api.ports import ObjectRef
 from testkit.hold_faults.faults import OUTAGE_SECONDS, VANISHED_REQUEST
 from testkit.hold_faults.lives import BLOCKED_SECONDS, MAIN_LIVES, OTHER_LIVES, PREPARATION, TERM, Life
@@ -63,8 +65,8 @@ class Cell:
             clock = LoopClock(self._loop)
             for module in _TIMED_MODULES:
                 stack.enter_context(patch.object(module, "time", clock))
-            stack.enter_context(patch.object(berth.client.transport, "open_channel", self._open_channel))
-            stack.enter_context(patch.object(berth.sync, "LoopThread", lambda _: self._thread))
+            stack.enter_context(patch.object(transport, "open_channel", self._open_channel))
+            stack.enter_context(patch.object(sync, "LoopThread", lambda _: self._thread))
             self._site = Site(clock, self.life.objects())
             self._thread.run(self._site.start_leader())
             self._loop.call_later(_PATIENCE_SECONDS, self._thread.signal, _give_up)

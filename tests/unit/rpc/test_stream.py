@@ -291,6 +291,7 @@ async def test_a_failure_on_the_stream_is_that_of_the_unary_client(rig: Rig) -> 
     rig.service.failure = PlacementError(Reason.OVER_LIMIT, "slow down", metadata={"subject": "x"}, retry_after=2.5)
     for kind in (berth.Client, berth.StreamClient):
         async with kind(address) as client:
+            client.waits_for_leader = False
             for token in ("", "x" * 5000):
                 with pytest.raises(berth.BerthError) as caught:
                     await client.plan(item(), owner_token=token)
