@@ -15,6 +15,7 @@ import msgspec
 from typing_extensions import override
 
 from berth_server.api.ports import (
+    KubeError,
     Listing,
     ObjectRef,
     OutcomeUnknownError,
@@ -23,10 +24,11 @@ from berth_server.api.ports import (
     ThrottledError,
     WatchEvent,
 )
-from berth_server.kube.client.api_errors import UnavailableError, read_failure, write_failure
+from berth_server.kube.client.api_errors import DEFAULT_RETRY_AFTER, UnavailableError, read_failure, write_failure
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, STRATEGIC_PATCH, Connection
 from berth_server.kube.client.discovery import minor_version
 from berth_server.kube.client.exchange import Response
+from berth_server.kube.client.readiness import Start, start_of
 from berth_server.kube.informer.informer import SILENCE_SECONDS, Informer
 from berth_server.kube.scheme import Scheme
 from berth_server.kube.write_timeout import SHORT_SECONDS, WriteTimeout
@@ -49,6 +51,8 @@ _CREATED: Final = 201
 _ACCEPTED: Final = 202
 _INVALID: Final = 422
 _SERVER_ERROR: Final = 500
+_LACKS_RIGHT: Final = 'is forbidden: User "'
+"""The words of a 403 from authorization. One from admission has others."""
 _PROTOBUF: Final = "application/vnd.kubernetes.protobuf"
 _MAGIC: Final = b"k8s\0"
 """Precedes the protobuf envelope, whose field 2 is the object."""
@@ -223,6 +227,8 @@ class KubernetesStore(Store):
         if answer.code in (_OK, _CREATED, _ACCEPTED):
             return answer
         failure = write_failure(answer.code, answer.body, answer.retry_after)
+        if await self._is_denied_by_a_start(failure):
+            failure = ThrottledError(f"the API server is still starting: {failure}", retry_after=DEFAULT_RETRY_AFTER)
         if isinstance(failure, ThrottledError):
             self._pause(scope, failure.retry_after)
         if isinstance(failure, OutcomeUnknownError):
@@ -231,6 +237,18 @@ class KubernetesStore(Store):
             if gets_more_time:
                 failure.status = ""
         raise failure
+
+    async def _is_denied_by_a_start(self, failure: KubeError) -> bool:
+        """Whether the API server has denied a write only because it has not read Berth's roles yet.
+
+        The write can be repeated then. As a refusal it would end a caller's reservation for good.
+        """
+        if not isinstance(failure, RefusedError) or _LACKS_RIGHT not in str(failure):
+            return False
+        try:
+            return await start_of(self._connection) is not Start.FINISHED
+        except KubeError:
+            return False
 
     def _pause(self, scope: _Scope, seconds: float) -> None:
         now = self._monotonic()

@@ -1,9 +1,6 @@
 """Sends TokenReviews and SubjectAccessReviews to the API server. `auth` caches the results.
 
 Reviews use the verb `create` but store nothing, so every replica may send them, including one that must not write.
-
-An API server answers reviews before it has read its roles and keys, and denies them all in those seconds. A denial is
-final for the caller, so it counts only if the API server had finished starting.
 """
 
 from collections.abc import Awaitable, Callable
@@ -13,6 +10,7 @@ import msgspec
 
 from berth_server.kube.client.api_errors import UnavailableError, read_failure
 from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.readiness import Start, start_of
 from berth_server.objects.access import Right, User
 from berth_server.objects.followed import Api
 
@@ -22,8 +20,6 @@ TOKEN_REVIEWS: Final = Api("TokenReview", "authentication.k8s.io", plural="token
 ACCESS_REVIEWS: Final = Api(
     "SubjectAccessReview", "authorization.k8s.io", plural="subjectaccessreviews", namespaced=False
 )
-_STILL_STARTING: Final = (b"[-]informer-sync", b"[-]poststarthook/")
-"""The failed checks in /readyz of an API server that is starting. Others, such as etcd, do not affect reviews."""
 
 Review = TypeVar("Review")
 Verdict = TypeVar("Verdict")
@@ -72,8 +68,8 @@ class Reviews:
         """Return a grant at once, and a denial only from an API server that has finished starting."""
         if granted := await review():
             return granted
-        readiness = await self._connection.request("GET", "/readyz", accept="*/*", seconds=REVIEW_SECONDS)
-        if any(check in readiness.body for check in _STILL_STARTING):
+        # Berth was allowed to send the review, so FORBIDDEN cannot mean that no roles are read yet.
+        if await start_of(self._connection) is Start.RUNNING:
             raise UnavailableError("the API server is still starting")
         return await review()  # it may have finished starting only after the denial
 

@@ -1,0 +1,32 @@
+"""Tells whether the API server is still starting.
+
+An API server serves requests before it has read its roles and keys, and denies them all in those seconds. A denial is
+final for whoever gets it, so the code that receives one asks here first.
+"""
+
+from enum import Enum, auto
+from http import HTTPStatus
+from typing import Final
+
+from berth_server.kube.client.connection import Connection
+
+_SECONDS: Final = 3.0
+_CHECKS_OF_A_START: Final = (b"[-]informer-sync", b"[-]poststarthook/")
+"""How /readyz lists the checks that fail during a start. Other checks, such as etcd, do not affect denials."""
+
+
+class Start(Enum):
+    """What /readyz says about the start of the API server."""
+
+    FINISHED = auto()
+    RUNNING = auto()
+    FORBIDDEN = auto()
+    """The default roles let everybody read /readyz. So they are not read yet, or the cluster has removed them."""
+
+
+async def start_of(connection: Connection) -> Start:
+    """Ask the API server how far its start is. Raises a KubeError if it does not answer."""
+    answer = await connection.request("GET", "/readyz", accept="*/*", seconds=_SECONDS)
+    if answer.code == HTTPStatus.FORBIDDEN:
+        return Start.FORBIDDEN
+    return Start.RUNNING if any(check in answer.body for check in _CHECKS_OF_A_START) else Start.FINISHED
