@@ -16,6 +16,7 @@ from berth_server.api.requests import (
     FilterRequest,
     PlanGroupRequest,
     PlanRequest,
+    ReadOptions,
     ReleaseGroupRequest,
     ReleaseRequest,
     RenewBatchRequest,
@@ -163,6 +164,8 @@ class PlacementService(Service):
     @override
     async def plan(self, request: PlanRequest) -> results.PlanResult:
         with self._as_leader(writes=not request.dry_run):
+            if not (request.dry_run or request.attempt_id):
+                await self.callers.new_claims.wait_for_item(request.item, request.read)
             plan = await self._planner.plan(request)
             self.callers.answers.planned(request, plan)
             return plan
@@ -186,6 +189,8 @@ class PlacementService(Service):
     async def reserve_group(self, request: ReserveGroupRequest) -> ReserveGroupResult:
         with self._as_leader(writes=False):
             await self.groups.placer.wait_for_members(request)
+            if not request.attempt_id:
+                await self.callers.new_claims.wait_for_tree(request.what, request.read)
         with self._as_leader():
             result = await self.groups.placer.reserve(request)
             self.callers.answers.planned_group(request, result.plan)
@@ -208,7 +213,9 @@ class PlacementService(Service):
 
     @override
     async def reserve(self, request: ReserveRequest) -> results.ReserveResult:
-        with self._as_leader():
+        new_claims = self.callers.new_claims
+        with self._as_leader(), new_claims.passing_without_claims(request.item):
+            await new_claims.wait_for_item(request.item, ReadOptions(request.profile, deadline=request.deadline))
             return await self.cycle.reserver.reserve(request)
 
     @override

@@ -66,6 +66,12 @@ class End(Enum):
     """A later check found that the item no longer fits."""
     TAKEN = "taken"
     """Another scheduler has placed the item, or has given its place to other items."""
+    RESIZED = "resized"
+    """A running item has grown into its place."""
+    CROWDED = "crowded"
+    """Other items are in its way, and neither of the last two is known to be why."""
+    CANDIDATE_SHRUNK = "candidate_shrunk"
+    DEVICE_GONE = "device_gone"
     REFUSED = "refused"
     """The API server refused the write: nothing was written."""
     PRE_BIND_FAILED = "pre_bind_failed"
@@ -117,6 +123,8 @@ class Reservation:
     """Whether it comes from a stored record, and its owner has not renewed it since."""
     devices: tuple[ReservedDevice, ...] = field(default=(), metadata=OMITTED)
     """Set only for a caller's."""
+    evicted_priority: int | None = field(default=None, metadata=OMITTED)
+    """For a caller's: the highest priority that a preemption has evicted for this place, if any."""
 
     @property
     def key(self) -> str:

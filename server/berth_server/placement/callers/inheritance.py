@@ -19,6 +19,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.callers.losses import LOSSES, NEW_LEADER, Losses
 from berth_server.placement.callers.records import ReservationRecords, StoredReservation, placed_members
 from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.cycle.loss_causes import device_loss
 from berth_server.placement.cycle.validity import cycle_of, fingerprint_of, invalidity, strength
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import EXTENDER, End, Reservation
@@ -95,7 +96,7 @@ class Inheritance:
         if len(held) < len(members):
             for item, record in members:
                 self._losses.ended(record.id, root, record.owner, End.CANDIDATE_GONE)
-                self._records.withdraw(item, LOSSES[End.CANDIDATE_GONE])
+                self._records.withdraw(item, LOSSES[End.CANDIDATE_GONE], record.id)
             return []
         self._reservations.inherit(held)
         return held
@@ -128,6 +129,7 @@ class Inheritance:
             fingerprint=fingerprint_of(item) if record.fingerprint is None else record.fingerprint,
             is_inherited=True,
             devices=record.devices,
+            evicted_priority=record.evicted_priority,
         )
 
     def _check(self, reservation: Reservation) -> None:
@@ -148,7 +150,7 @@ class Inheritance:
         assumed = reserve_preferring(cycle, row, reservation.devices)
         devices = devices_in(assumed)
         if not {device.id for device in reservation.devices} <= {device.id for device in devices}:
-            return End.TAKEN
+            return device_loss(cycle.view, reservation) or End.CROWDED
         reservation.devices = devices
         self._reader.state.assume(reservation.item.uid, assumed)
         return None

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.groups.model.rank import rank_of
+from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import unknown_reservation
 from berth_server.placement.groups.trees import Trees
@@ -23,6 +24,11 @@ class Loss(NamedTuple):
     cause: str
     clause: str
 
+    def status_message(self, reservation_id: str) -> str:
+        """Return the message for the status of the item, from which a new leader reads the cause."""
+        message = f"its reservation has ended: {self.clause}"
+        return f"{message} (reservation {reservation_id})" if reservation_id else message
+
 
 NEW_LEADER: Final = Loss("NewLeader", "it did not pass to the new leader")
 _BOUND: Final = Loss("Bound", "it was bound")
@@ -37,6 +43,10 @@ LOSSES: Final[Mapping[End, Loss]] = {
     End.YIELDED: Loss("Revoked", "a preemptor of higher priority needs the place"),
     End.CANDIDATE_GONE: Loss("CandidateGone", "its Node or Runtime Pod is gone"),
     End.TAKEN: Loss("Taken", "another scheduler has taken the place or the item"),
+    End.RESIZED: Loss("Taken", "a Pod on its Node was resized, and now uses the place"),
+    End.CROWDED: Loss("Taken", "other items are now in its way"),
+    End.CANDIDATE_SHRUNK: Loss("NoLongerFits", "its Node or Runtime Pod offers less, as when a device plugin restarts"),
+    End.DEVICE_GONE: Loss("NoLongerFits", "no ResourceSlice has its device any more, as when the driver restarts"),
     End.REJECTED: Loss("NoLongerFits", "a filter now rejects the place"),
     End.ITEM_GONE: Loss("ItemChanged", "the item or its group was deleted"),
     End.ITEM_CHANGED: Loss("ItemChanged", "the item or its group has changed"),
@@ -49,6 +59,8 @@ LOSSES: Final[Mapping[End, Loss]] = {
 class _Ending(NamedTuple):
     loss: Loss
     root: str = ""
+    heir: str = ""
+    """After a transfer: the ID of the reservation that has taken the place."""
 
 
 class Losses:
@@ -78,6 +90,15 @@ class Losses:
             self._ends[root, owner] = ending
         while len(self._ends) > _REMEMBERED:
             self._ends.popitem(last=False)
+
+    def transferred(self, old: Reservation, heir: Reservation) -> None:
+        """Remember which reservation has taken the place of one that has just ended."""
+        self._ends[old.id, old.owner] = _Ending(LOSSES[End.TRANSFERRED], heir=heir.id)
+
+    def heir_of(self, reservation_id: str, owner: str) -> str:
+        """Return the ID of the reservation to which this leader has transferred another, or else ""."""
+        ending = self._ends.get((reservation_id, owner))
+        return "" if ending is None else ending.heir
 
     def was_lost(self, key: str, owner: str) -> bool:
         """Whether the reservation is known to have ended before its bind."""
@@ -111,7 +132,7 @@ class Losses:
             return self._ends.get((key, owner))
         item = self._reader.state.items.get(self._item_uids.get(key[ITEM_DIGITS], ""))
         if item is None or not is_id_of(key, item.uid, item.assigned_name, owner):
-            return _Ending(NEW_LEADER)
+            return _Ending((item and _shown_by(item, key)) or NEW_LEADER)
         root = Trees(self._reader).root_of_member(item)
         return _Ending(_BOUND, root.uid if root else "")
 
@@ -119,6 +140,11 @@ class Losses:
     def _item_uids(self) -> dict[str, str]:
         """By their digits in an ID. What an earlier leader has reserved existed by then, so it needs no updates."""
         return {item_digits(uid): uid for uid in self._reader.state.items}
+
+
+def _shown_by(item: Item, reservation_id: str) -> Loss | None:
+    """Return the cause that an earlier leader has written to the item's status for this very reservation, if any."""
+    return next((loss for loss in LOSSES.values() if item.message == loss.status_message(reservation_id)), None)
 
 
 def _with_cause(error: PlacementError, loss: Loss) -> PlacementError:

@@ -6,6 +6,7 @@ from berth_server.placement.callers.answers import CallerAnswers
 from berth_server.placement.callers.inheritance import Inheritance
 from berth_server.placement.callers.line import Line
 from berth_server.placement.callers.losses import Losses
+from berth_server.placement.callers.new_claims import NewClaims
 from berth_server.placement.callers.records import ReservationRecords
 from berth_server.placement.callers.renewal import Renewer
 from berth_server.placement.callers.suspects import Suspects
@@ -36,6 +37,7 @@ class CallerParts:
     ) -> None:
         self._context = context
         self._health = binding.health
+        self._preemption = preemption
         self._has_taken_over = False
         self.losses = losses = Losses(context.reader, context.reservations)
         self.records = records = ReservationRecords(context, reporter)
@@ -43,12 +45,14 @@ class CallerParts:
         self.answers = CallerAnswers(context, reporter, holds, losses, self.turns)
         self.renewer = Renewer(context, holds, losses)
         self.line = Line(context, quota, holds, work, self.turns)
-        self.transfers = Transfers(context, quota, losses, records)
+        self.new_claims = NewClaims(context.reader, holds)
+        self.transfers = Transfers(context, quota, losses, records, self.new_claims)
         self._suspects = Suspects(context, records.store_soon)
 
         context.ingest.subscribe(self._suspects.updated)
         context.ingest.subscribe(self.line.updated)
         context.ingest.subscribe(self.turns.updated)
+        context.ingest.subscribe(self.new_claims.updated)
         context.reservations.began = self._began
         context.reservations.held_again = self._held_again
         context.reservations.term_changed = records.store_soon
@@ -64,15 +68,26 @@ class CallerParts:
 
     def _began(self, reservation: Reservation) -> None:
         if reservation.owner == EXTENDER:
-            self._suspects.arrived(reservation.item)
+            self._suspects.arrived(reservation.item, End.TAKEN)
         if not reservation.is_callers:
             return
         if not reservation.is_inherited:
             reservation.fingerprint = fingerprint_of(reservation.item)
             reservation.devices = devices_in(self._context.state.assumed.of_holder(reservation.item.uid))
+            reservation.evicted_priority = self._evicted_for(reservation)
             self.records.store_soon(reservation)
         self.losses.began(reservation)
         self._suspects.began(reservation)
+
+    def _evicted_for(self, reservation: Reservation) -> int | None:
+        """Return the highest priority that the item's preemption has removed for this place, or None."""
+        ongoing = self._preemption.ongoing(reservation.item.uid)
+        if ongoing is None or all(member.candidate != reservation.candidate.uid for member in ongoing.plan.placed):
+            return None
+        removed = (*ongoing.plan.items, *ongoing.plan.awaited)
+        priorities = map(self._context.state.groups.priority_of, removed)
+        # An item of the same or a higher priority was leaving anyway.
+        return max((priority for priority in priorities if priority < ongoing.plan.priority), default=None)
 
     def _held_again(self, reservation: Reservation) -> None:
         self._context.reservations.renew(reservation, self._context.reader.clock.monotonic() + reservation.term)

@@ -47,6 +47,7 @@ class StoredReservation(Struct, frozen=True, omit_defaults=True, rename="camel")
     term: Annotated[int, Meta(ge=1, le=MAX_HOLD)] = MAX_HOLD
     fingerprint: int | None = None
     devices: tuple[ReservedDevice, ...] = ()
+    evicted_priority: int | None = None
 
 
 class ReservationRecords:
@@ -78,11 +79,11 @@ class ReservationRecords:
         """Remove the record, and with it the nomination, which would keep the capacity."""
         self._due.cancel(reservation.id)
         if not self._reader.state.holds.is_preempting(reservation.item.uid):
-            self.withdraw(reservation.item, LOSSES[end])
+            self.withdraw(reservation.item, LOSSES[end], reservation.id)
 
-    def withdraw(self, item: Item, loss: Loss) -> None:
+    def withdraw(self, item: Item, loss: Loss, reservation_id: str = "") -> None:
         """Replace an item's record by the cause of its end."""
-        self._reporter.withdraw(item.uid, f"its reservation has ended: {loss.clause}", "ReservationEnded")
+        self._reporter.withdraw(item.uid, loss.status_message(reservation_id), "ReservationEnded")
 
     def _record(self, key: str) -> None:
         state = self._reader.state
@@ -103,6 +104,7 @@ class ReservationRecords:
                 term=ceil(one.term) or MAX_HOLD,
                 fingerprint=one.fingerprint,
                 devices=one.devices,
+                evicted_priority=one.evicted_priority,
             )
             message = RECORD_PREFIX + msgspec.json.encode(record).decode()
             if not state.items[one.item.uid].message.endswith(message):

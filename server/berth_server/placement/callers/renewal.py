@@ -52,29 +52,35 @@ class Renewer:
         pause = ShortSteps(self._reader.clock)
         renewed = await self._extend_all(request, errors, pause)
         suspects = [held for held in renewed if held.checked_generation == UNCHECKED]
+        others = [held for held in renewed if held.checked_generation != UNCHECKED]
         async for held in pause.each(suspects):
-            errors |= await self._errors_of_check(held, renewed.pop(held))
+            await self._check_in_batch(held)
         began = self._reader.clock.monotonic()
-        if renewed and began >= self._next_turn:
-            held = min(renewed, key=_LAST_CHECK)
-            errors |= await self._errors_of_check(held, renewed[held])
+        if others and began >= self._next_turn:
+            await self._check_in_batch(min(others, key=_LAST_CHECK))
             self._next_turn = began + (self._reader.clock.monotonic() - began) / _TURN_SHARE
+        errors = self._ended(request) | errors
         return {key: results.Failure.of(error) for key, error in errors.items()}
 
-    async def _errors_of_check(self, held: Reservation, reservation_id: str) -> dict[str, PlacementError]:
-        try:
-            with suppress(PluginError):  # one broken plugin must not fail the other renewals; its bind reports it
-                await self._check(held)
-            self._own(reservation_id, held.owner)
-        except PlacementError as error:
-            return {reservation_id: error}
-        return {}
+    async def _check_in_batch(self, held: Reservation) -> None:
+        # A broken plugin or a removed profile must not fail the other renewals. The bind of this hold reports it.
+        with suppress(PluginError, PlacementError):
+            await self._check(held)
+
+    def _ended(self, request: RenewBatchRequest) -> dict[str, PlacementError]:
+        """Return the error for each ID that has ended. One check can end a whole gang, or a weaker hold nearby."""
+        return {
+            reservation_id: self._losses.unknown(reservation_id, renewal.owner)
+            for renewal in request.renewals
+            for reservation_id in renewal.reservation_ids
+            if self._find(reservation_id, renewal.owner) is None
+        }
 
     async def _extend_all(
         self, request: RenewBatchRequest, errors: dict[str, PlacementError], pause: ShortSteps
-    ) -> dict[Reservation, str]:
-        """Return the least recently checked member of each hold, with the ID by which the request names that hold."""
-        renewed = {}
+    ) -> list[Reservation]:
+        """Return the least recently checked member of each hold."""
+        renewed = []
         allowed = set[str]()
         clock = self._reader.clock
         for renewal in request.renewals:
@@ -90,11 +96,11 @@ class Renewer:
                     continue
                 if not held.group and held.state is State.HELD:
                     self._reservations.start_term(held, renewal.hold, clock.monotonic())
-                    renewed[held] = reservation_id
+                    renewed.append(held)
                 elif members := self._extend(held, renewal.hold):
-                    renewed[min(members, key=_LAST_CHECK)] = reservation_id
+                    renewed.append(min(members, key=_LAST_CHECK))
                     await pause()
-        return renewed
+        return list(dict.fromkeys(renewed))
 
     def _find(self, reservation_id: str, owner: str) -> Reservation | None:
         """Return the reservation of an ID. If that member is bound, return one of its tree that is not."""

@@ -21,7 +21,7 @@ from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.validity import fingerprint_of, has_changed, may_repel, misfit
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.reservations import UNCHECKED, Reservation
+from berth_server.state.reservations import UNCHECKED, End, Reservation
 
 _OF_CANDIDATE: Final = frozenset(
     {ChangeKind.CANDIDATE_UNAVAILABLE, ChangeKind.CANDIDATE_CAPACITY, ChangeKind.CANDIDATE_CHANGED}
@@ -58,6 +58,7 @@ class Suspects:
     def ended(self, reservation: Reservation) -> None:
         """Stop watching a reservation."""
         self._repelling.discard(reservation)
+        self._reader.newcomers.pop(reservation.id, None)
         for source in self._all.pop(reservation, ()):
             self._readers[source].remove(reservation)
             if not self._readers[source]:
@@ -75,18 +76,27 @@ class Suspects:
             _mark(held for held in self._all if held.group)  # a deleted group no longer shows its tree
         if change.related is not None:
             item_kind, kind, namespace, name = change.related
-            self._mark_readers(namespace, [item_kind, kind, f"{kind}/{name}"])
+            _mark(self._reading(namespace, [item_kind, kind, f"{kind}/{name}"]))
         for event in change.events:
             if event.change in _OF_CANDIDATE:
-                self._mark_on(event.subject)
+                _mark(self._on(event.subject))
 
-    def arrived(self, item: Item) -> None:
-        """Mark the reservations that an item may be in the way of, now that it is placed, resized or relabelled."""
-        for candidate_uid in self._state.occupancy.where(item.uid):
-            self._mark_on(candidate_uid)
-        self._mark_readers(item.namespace, item.claim_names)
+    def arrived(self, item: Item, how: End) -> None:
+        """Mark the reservations that an item may be in the way of, now that it is placed, resized or relabelled.
+
+        `how` is the end to report for a reservation that this item turns out to displace.
+        """
         others = self._all if _repels(item) else self._repelling
-        _mark(held for held in others if may_repel(item, self._state.items.get(held.item.uid, held.item)))
+        near = {held for held in others if may_repel(item, self._state.items.get(held.item.uid, held.item))}
+        for candidate_uid in self._state.occupancy.where(item.uid):
+            near |= self._on(candidate_uid)
+        near |= self._reading(item.namespace, item.claim_names)
+        newcomers = self._reader.newcomers
+        for held in near:
+            if held.checked_generation != UNCHECKED:
+                newcomers.pop(held.id, None)  # a check has found the earlier ones harmless
+            newcomers.setdefault(held.id, {}).setdefault(item.uid, how)
+        _mark(near)
 
     def _item_updated(self, item: Item, change: Update) -> None:
         held = self._reservations.of_item(item.uid)
@@ -94,9 +104,13 @@ class Suspects:
             self._accept_if_harmless(held, item)
         elif held is None and item.group:
             self._mark_tree(self._trees.root_of_member(item))
-        is_resized = change.before is not None and change.before.requests != item.requests
-        if is_resized or any(event.change is ChangeKind.TARGET_ADDED for event in change.events):
-            self.arrived(item)
+        before = change.before
+        has_new_presence = any(event.change is ChangeKind.TARGET_ADDED for event in change.events)
+        if before is not None and before.holds_capacity and before.requests != item.requests:
+            self.arrived(item, End.RESIZED)
+        elif has_new_presence or (before is not None and before.requests != item.requests):
+            is_newly_placed = item.holds_capacity and not (before and before.holds_capacity)
+            self.arrived(item, End.TAKEN if is_newly_placed else End.CROWDED)
 
     def _accept_if_harmless(self, held: Reservation, item: Item) -> None:
         """Check at once, so that a later conflict is not blamed on this change."""
@@ -106,13 +120,12 @@ class Suspects:
                 held.fingerprint = fingerprint_of(item)
                 self._item_changed(held)
 
-    def _mark_readers(self, namespace: str, names: Iterable[str]) -> None:
-        for name in names:
-            _mark(self._readers.get((namespace, name), ()))
+    def _reading(self, namespace: str, names: Iterable[str]) -> set[Reservation]:
+        return {held for name in names for held in self._readers.get((namespace, name), ())}
 
-    def _mark_on(self, candidate_uid: str) -> None:
+    def _on(self, candidate_uid: str) -> set[Reservation]:
         there = map(self._reservations.of_item, self._state.occupancy.ledger.items_on(candidate_uid))
-        _mark(self._all.keys() & there)
+        return self._all.keys() & there
 
     def _mark_tree(self, root: Group | None) -> None:
         if root is not None:

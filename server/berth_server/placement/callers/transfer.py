@@ -12,7 +12,9 @@ from berth_server.framework.recheck import unjudged
 from berth_server.kinds.pod.devices.reserved import reserve_preferring
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.item import Item
+from berth_server.placement.callers.lending import Lending
 from berth_server.placement.callers.losses import LOSSES, NEW_LEADER, Losses
+from berth_server.placement.callers.new_claims import NewClaims
 from berth_server.placement.callers.records import ReservationRecords
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.descriptions import (
@@ -26,6 +28,7 @@ from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.cycle.reserve import in_progress, row_of
 from berth_server.placement.cycle.rows import rejection_at
 from berth_server.state.holds import above_holds
+from berth_server.state.reservation_ids import ITEM_DIGITS, item_digits
 from berth_server.state.reservations import End, Reservation, State
 from berth_server.state.trial import Trial
 
@@ -33,37 +36,67 @@ from berth_server.state.trial import Trial
 class Transfers:
     """Implements TransferReservation. A call that fails changes nothing, and a repeated call has the same result."""
 
-    def __init__(self, context: ContextParts, quota: Quota, losses: Losses, records: ReservationRecords) -> None:
+    def __init__(
+        self, context: ContextParts, quota: Quota, losses: Losses, records: ReservationRecords, new_claims: NewClaims
+    ) -> None:
         self._reader = context.reader
         self._reservations = context.reservations
         self._quota = quota
         self._losses = losses
         self._records = records
+        self._new_claims = new_claims
+        self._lending = Lending(context)
 
     async def transfer(self, request: TransferRequest) -> results.ReservationInfo:
-        """Return the new reservation, once the next leader would find it in place of the old one."""
-        item = await self._reader.locate(request.item, request.read)
+        """Return the new reservation, if possible once the next leader would find it in place of the old one."""
+        reader = self._reader
+        await self._new_claims.wait_for_item(request.item, request.read)
+        with self._new_claims.passing_without_claims(request.item):
+            item = await reader.locate(request.item, request.read)
+            if (old := self._movable(request)) and not self._reservations.of_item(item.uid):
+                await self._lending.check(old, item, self._fit(old, item))
+            # That check may have paused, so look at both again. From here on, nothing can get in between.
+            item = reader.find(request.item)
+            old = self._movable(request)
+            if old is None:
+                return reservation_info(reader.clock, self._transferred_earlier(item, request))
+            new = self._replace(old, item, request)
+        if new is not old:
+            self._losses.transferred(old, new)
+        # The caller cannot renew before it has the ID, so slow writes must use up neither its term nor its deadline.
+        with suppress(TimeoutError):
+            async with asyncio.timeout(reader.patience(request.read, request.hold / 2)):
+                await asyncio.shield(self._records.store_now([new, old]))
+        return reservation_info(reader.clock, new)
+
+    def _movable(self, request: TransferRequest) -> Reservation | None:
+        """Return the reservation to pass on, or None if it has ended. Raises PlacementError if it may not pass."""
         old = self._reservations.get(request.reservation_id)
-        if old is None:
-            return reservation_info(self._reader.clock, self._transferred_earlier(item, request))
-        new = self._replace(old, item, request)
-        with suppress(TimeoutError):  # the caller cannot renew before it has the ID
-            await asyncio.wait_for(asyncio.shield(self._records.store_now([new, old])), request.hold / 2)
-        return reservation_info(self._reader.clock, new)
+        if old is not None:
+            check_owner(old, request.owner)
+            check_single(old)
+            if old.state is not State.HELD:
+                raise in_progress(old)
+        return old
 
     def _transferred_earlier(self, item: Item, request: TransferRequest) -> Reservation:
+        """Answer a call that is repeated because its answer was lost, with what has become of the new reservation."""
         error = self._losses.unknown(request.reservation_id, request.owner)
-        may_have_passed = error.metadata.get("cause") in {LOSSES[End.TRANSFERRED].cause, NEW_LEADER.cause}
         held = self._reservations.of_item(item.uid)
+        if heir_id := self._losses.heir_of(request.reservation_id, request.owner):
+            if heir_id[ITEM_DIGITS] != item_digits(item.uid):
+                raise error  # it has passed to another item
+            if held is None or held.id != heir_id:
+                raise self._losses.unknown(heir_id, request.owner)
+        # A new leader cannot tell to which item the previous one has passed the place.
+        may_have_passed = error.metadata.get("cause") in {LOSSES[End.TRANSFERRED].cause, NEW_LEADER.cause}
         if held is None or held.owner != request.owner or not may_have_passed:
             raise error
+        if held.state is State.HELD:
+            self._reservations.start_term(held, request.hold, self._reader.clock.monotonic())
         return held
 
     def _replace(self, old: Reservation, item: Item, request: TransferRequest) -> Reservation:
-        check_owner(old, request.owner)
-        check_single(old)
-        if old.state is not State.HELD:
-            raise in_progress(old)
         if existing := self._reservations.of_item(item.uid):
             return self._merge(old, existing)
         assumed = self._fit(old, item)
@@ -82,6 +115,7 @@ class Transfers:
             term=request.hold,
         )
         new.decision_id = old.decision_id
+        new.evicted_priority = old.evicted_priority
         return new
 
     def _merge(self, old: Reservation, existing: Reservation) -> Reservation:
@@ -109,7 +143,7 @@ class Transfers:
             raise not_eligible(item, why)
         row = row_of(cycle, old.candidate.ref, reader.kind(item))
         code = cycle.filter_one(row)
-        if code and self._takes_no_more(old, cycle, row, trial):
+        if code and self._takes_no_more(old, cycle, row, trial) and not self._lending.overrides_standing(old, item):
             cycle = Cycle(cycle.profile, item, trial.view(above_holds(item)))
             code = cycle.filter_one(row)
         if code:

@@ -7,7 +7,7 @@ against its pool. The driver and all other callers start cycles with `Reader.new
 from collections.abc import Callable, Hashable, Mapping
 from copy import copy
 from dataclasses import replace
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from berth_server.api import results
 from berth_server.api.errors import PlacementError, Reason, invalid_field, not_watched
@@ -44,6 +44,9 @@ from berth_server.queue.key import QueueKey
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 
+if TYPE_CHECKING:
+    from berth_server.state.reservations import End
+
 DEFAULT_WAIT_SECONDS: Final = 30.0
 ANSWER_SECONDS: Final = 0.1
 
@@ -66,6 +69,8 @@ class Reader:
         self.waiters = Waiters()
         self.arrivals = Arrivals(ingest.state)
         ingest.subscribe(self.arrivals.updated)
+        self.newcomers: dict[str, dict[str, End]] = {}
+        """By the ID of a caller's reservation: the items that have come near it since its last check, and how."""
         self.amend: Callable[[Item, str], Item] = lambda item, _: item
         """Changes the item of the manifest with a given field. A simulation sets it to try a remedy."""
         self.manifest_caveats: tuple[str, ...] = ()
@@ -314,7 +319,7 @@ class Reader:
         except PlacementError as error:
             if error.reason is not Reason.VIEW_TOO_OLD or not read.max_view_age:
                 raise
-            await self._ingest.refresh(read.max_view_age, self._patience(read))
+            await self._ingest.refresh(read.max_view_age, self.patience(read))
             self.check_view(read)
 
     async def wait_for_members(self, namespace: str, read: ReadOptions) -> None:
@@ -324,14 +329,14 @@ class Reader:
             for kind, followed in self.kinds.followed.items()
             if kind in self.kinds or followed.role is Role.GROUP or kind in FOREIGN_KINDS
         ]
-        if not await self._ingest.shows_namespace(kinds, namespace, self._patience(read)):
+        if not await self._ingest.shows_namespace(kinds, namespace, self.patience(read)):
             message = f"the view may lack the newest groups or members in namespace {namespace}: try again."
             raise PlacementError(Reason.VIEW_BEHIND, message)
 
-    def _patience(self, read: ReadOptions) -> float:
-        """Use at most half of the call's time, so that a client that retries still gets the error and no timeout."""
+    def patience(self, read: ReadOptions, most: float = CONFIRM_SECONDS) -> float:
+        """Return the seconds for one wait within a call: half of its time at most, so that the answer arrives."""
         left = DEFAULT_WAIT_SECONDS if read.deadline is None else read.deadline - self.clock.monotonic()
-        return min(CONFIRM_SECONDS, left / 2)
+        return min(most, left / 2)
 
     def check_view(self, read: ReadOptions) -> None:
         """Raise PlacementError unless the view is synced and meets the consistency and age that `read` requires."""

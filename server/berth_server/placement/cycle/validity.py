@@ -5,7 +5,7 @@ the search for victims, all contenders are taken out of a trial, and put back on
 then fails its filters ends.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 from zlib import crc32
@@ -16,10 +16,12 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import Ineligible
 from berth_server.framework.recheck import CandidateGone, Rejected, recheck
 from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.kinds.pod.preemption import blocking_keys
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import conflict, not_eligible, stale_item, stale_target
+from berth_server.placement.cycle.loss_causes import newcomer_loss, supply_loss
 from berth_server.placement.cycle.rows import rejection_at
 from berth_server.state.reservations import End, Reservation, Reservations, State
 from berth_server.state.trial import Trial
@@ -137,17 +139,31 @@ def misfit(reader: Reader, reservation: Reservation, trial: Trial | None = None)
             return Invalidity(End.CANDIDATE_GONE, stale_target(item, candidate.ref, uid, kind))
         case Rejected(row, code):
             error = conflict(item, candidate.name, rejection_at(cycle, row, code))
-            if code not in cycle.profile.resolvable:
-                return Invalidity(End.REJECTED, error)
-            return Invalidity(_why_crowded(reader, reservation, item), error, is_crowded=True)
+            is_crowded = code in cycle.profile.resolvable
+            return Invalidity(_end_of(reader, reservation, cycle, row, code), error, is_crowded)
     return None
 
 
-def _why_crowded(reader: Reader, reservation: Reservation, item: Item) -> End:
+def _end_of(reader: Reader, reservation: Reservation, cycle: Cycle, row: int, code: int) -> End:
+    """Return the cause to report for a reservation whose place a filter rejects with `code`."""
+    state = reader.state
+    item = cycle.item
+    candidate = state.candidates[reservation.candidate.uid]
+    plugin, _ = cycle.profile.reasons[code - 1]
+    shortage = supply_loss(cycle.view, reservation, candidate, plugin)
+    if code not in cycle.profile.resolvable:
+        is_about_supply = plugin == DYNAMIC_RESOURCES or bool(cycle.lacks(row, code))
+        return shortage if shortage and is_about_supply else End.REJECTED
     if has_changed(reservation, item):
         return End.ITEM_CHANGED
-    has_same_size = reader.state.candidates[reservation.candidate.uid].capacity == reservation.candidate.capacity
-    return End.TAKEN if has_same_size else End.REJECTED
+
+    def fits_without(uids: Collection[str]) -> bool:
+        trial = Trial(state, without={*uids, *state.holds.nominees()} - {item.uid})
+        again = reader.new_cycle(item, reservation.profile, trial)
+        return recheck(reader.kind(item), again, candidate.uid, _waived(again, reservation)) is None
+
+    newcomers = reader.newcomers.get(reservation.id, {})
+    return newcomer_loss(newcomers, fits_without) or shortage or End.CROWDED
 
 
 def cycle_of(reader: Reader, reservation: Reservation) -> Cycle:

@@ -120,4 +120,4 @@ async def test_the_next_batch_reports_a_lost_device(happen):
     await caller.renew(h)
     await happen(h)
     h.pump()
-    assert await cause_of(caller.renew_in_batch(h, other.id)) in {"NoLongerFits", "Taken"}
+    assert await cause_of(caller.renew_in_batch(h, other.id)) == "NoLongerFits"

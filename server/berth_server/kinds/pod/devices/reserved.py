@@ -5,9 +5,12 @@ from collections.abc import Sequence
 from berth_server.framework.cycle import Cycle
 from berth_server.kinds.pod.devices.claims import allocation_of
 from berth_server.kinds.pod.devices.demand import Demand
+from berth_server.kinds.pod.devices.index import DeviceIndex
+from berth_server.kinds.pod.devices.inventory import newest_slices
 from berth_server.kinds.pod.devices.usage import devices_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.objects.assumptions import Assumptions, ReservedDevice
+from berth_server.state.view import View
 
 
 def devices_in(assumed: Assumptions) -> tuple[ReservedDevice, ...]:
@@ -19,6 +22,17 @@ def devices_in(assumed: Assumptions) -> tuple[ReservedDevice, ...]:
             results = allocation_of(allocation).results
             devices += [ReservedDevice(claim_name, result.driver, result.pool, result.device) for result in results]
     return tuple(devices)
+
+
+def is_published(view: View, device: ReservedDevice) -> bool:
+    """Whether a ResourceSlice has the device. A driver may remove its slices while it restarts."""
+    slices = newest_slices(view.index(DeviceIndex).slices((device.driver, device.pool)))
+    return any(spec.name == device.name for owner in slices for spec in owner.devices or ())
+
+
+def is_tainted(view: View, device: ReservedDevice) -> bool:
+    """Whether the device has a taint, from its slice or from a rule."""
+    return bool(view.index(DeviceIndex).taints(device.id))
 
 
 def reserve_preferring(cycle: Cycle, row: int, devices: Sequence[ReservedDevice]) -> Assumptions:

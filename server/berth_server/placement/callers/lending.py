@@ -1,0 +1,96 @@
+"""Keeps a stand-in from lending its priority to the item that takes over its place.
+
+Kubernetes limits the use of a PriorityClass with a ResourceQuota, and a deleted stand-in uses none. Without this check,
+one permitted stand-in could win places for any number of Pods of low priority. A place that was simply free may pass to
+any priority, also if a higher one has arrived since.
+"""
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.framework.contracts import PluginError
+from berth_server.groups.algorithm.context import Pause, PlacementContext
+from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.item import Item
+from berth_server.objects.steps import ShortSteps
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.cycle.left_to_callers import caller_wait
+from berth_server.placement.groups.trees import Trees
+from berth_server.state.reservations import Reservation
+from berth_server.state.trial import Trial
+
+
+class Lending:
+    """Checks whether an item could have won a reservation with its own priority. Changes nothing."""
+
+    def __init__(self, context: ContextParts) -> None:
+        self._reader = context.reader
+        self._queue = context.queue
+        self._trees = Trees(context.reader)
+
+    async def check(self, old: Reservation, item: Item, assumed: Assumptions) -> None:
+        """Raise PlacementError RESERVATION_CONFLICT if `old` owes its place to a priority that `item` lacks."""
+        if item.priority >= old.item.priority:
+            return
+        if old.evicted_priority is not None and old.evicted_priority >= item.priority:
+            raise _refusal(old, item, f"priority {old.evicted_priority} was evicted for it")
+        if (priority := await self._overtaken(old, item, assumed)) is not None:
+            raise _refusal(old, item, f"priority {priority} was waiting for it")
+
+    def overrides_standing(self, old: Reservation, item: Item) -> bool:
+        """Whether `old` has taken capacity that was kept for a priority which `item` could not override."""
+        return any(
+            item.priority <= standing.priority < old.item.priority
+            and old.candidate.uid in standing.kept
+            and standing.created_at <= old.created_at
+            for standing in self._reader.state.holds.standings
+        )
+
+    async def _overtaken(self, old: Reservation, item: Item, assumed: Assumptions) -> int | None:
+        """Return the priority of a key that was waiting when `old` was reserved, and would lose its place to `item`."""
+        state = self._reader.state
+        pause = ShortSteps(self._reader.clock)
+        keys = (row.key for row in self._queue.rows())
+        rivals = [key for key in keys if key.priority > item.priority and key.arrival <= old.created_at]
+        released = Trial(state, without=[old.item.uid])
+        transferred = Trial(state, without=[old.item.uid])
+        transferred.place(item, old.candidate.uid, assumed)
+        for key in rivals:
+            await pause()
+            tree = None if key.uid == old.item.uid else await self._to_place(key.uid, pause)
+            placed = 0 if tree is None else await self._count_placed(tree, released, pause)
+            if tree is not None and placed and await self._count_placed(tree, transferred, pause) < placed:
+                return key.priority
+        return None
+
+    async def _to_place(self, uid: str, pause: Pause) -> Tree | None:
+        """Return what an attempt on a key would try to place, or None if it would not try."""
+        reader = self._reader
+        if root := reader.state.groups.get(uid):
+            ready = await self._trees.assembled_in_steps(root, pause)
+            if not isinstance(ready, ReadyTree):
+                return None
+            members = [member for leaf in leaves(ready.tree) for member in leaf.pending]
+            return None if caller_wait(reader, [*ready.objects.values(), *members]) else ready.tree
+        item = reader.state.items.get(uid)
+        if item is None or uid in reader.state.reserved or reader.ineligibility(item) or caller_wait(reader, [item]):
+            return None
+        return Leaf(item.name, 1, (item,))
+
+    async def _count_placed(self, tree: Tree, trial: Trial, pause: Pause) -> int:
+        reader = self._reader
+        context = PlacementContext(reader.state, reader.engines_of(""), reader.kinds, trial, pause)
+        try:
+            return len((await evaluate(context, tree, skip=True)).placed)
+        except PluginError:
+            return 0  # its own attempt fails too
+
+
+def _refusal(old: Reservation, item: Item, because: str) -> PlacementError:
+    message = (
+        f"{item.title} has priority {item.priority}, and could not have won the place on {old.candidate.name}:"
+        f" {because}. Give it the priority of {old.item.title}, which is {old.item.priority}."
+    )
+    metadata = {"why": "PriorityTooLow", "candidate": old.candidate.name}
+    return PlacementError(Reason.RESERVATION_CONFLICT, message, metadata=metadata)

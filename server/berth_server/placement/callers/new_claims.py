@@ -1,0 +1,74 @@
+"""Lets a caller reserve for a Pod right after it has created it.
+
+Kubernetes makes the claims of a Pod's templates a moment after the Pod, and until then no Node fits. The queue tries
+the driver's Pods again when the claims arrive. A caller's own call has only one try, so it waits for them first.
+"""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Final
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import ExistingItem, GroupRef, ItemRef, ReadOptions
+from berth_server.kinds.pod.unmade_claims import unmade_claims
+from berth_server.objects.item import Item, is_waiting
+from berth_server.placement.context.ingest import Update
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.groups.holds import GroupHolds
+from berth_server.placement.groups.trees import Trees
+
+PATIENCE_SECONDS: Final = 2.0
+
+
+class NewClaims:
+    """Waits briefly for claims that are still being made."""
+
+    def __init__(self, reader: Reader, holds: GroupHolds) -> None:
+        self._reader = reader
+        self._holds = holds
+        self._trees = Trees(reader)
+        self._changed = asyncio.Event()
+
+    def updated(self, _change: Update) -> None:
+        """Subscribe this to `Ingest`."""
+        self._changed.set()
+
+    async def wait_for_item(self, ref: ItemRef, read: ReadOptions) -> None:
+        """Wait for the claims of one item. Raises the PlacementErrors of `Reader.locate`."""
+        if isinstance(ref, ExistingItem) and ref.uid:
+            await self._wait([await self._reader.locate(ref, read)], read)
+
+    async def wait_for_tree(self, what: GroupRef | ExistingItem, read: ReadOptions) -> None:
+        """Wait for the claims of all members of a tree. Raises the PlacementErrors of `Trees.find`."""
+        if root := self._trees.root(await self._trees.find(what, read)):
+            await self._wait(self._holds.members(root), read)
+
+    @contextmanager
+    def passing_without_claims(self, ref: ExistingItem) -> Iterator[None]:
+        """Tell the caller to repeat a call that fails because the item's claims are slower than the wait for them."""
+        try:
+            yield
+        except PlacementError as error:
+            is_rejection = error.reason is Reason.RESERVATION_CONFLICT and "plugin" in error.metadata
+            if is_rejection and self._lacks_claim(ref.uid):
+                error.mark_passing()
+            raise
+
+    async def _wait(self, items: list[Item], read: ReadOptions) -> None:
+        lacking = [item.uid for item in items if self._lacks_claim(item.uid)]
+        if not lacking:
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._reader.patience(read, PATIENCE_SECONDS)):
+                for uid in lacking:
+                    while self._lacks_claim(uid):
+                        self._changed.clear()
+                        await self._changed.wait()
+
+    def _lacks_claim(self, uid: str) -> bool:
+        state = self._reader.state
+        item = state.items.get(uid)
+        if item is None or not is_waiting(item) or uid in state.reserved:
+            return False
+        return any(kind in self._reader.kinds.followed for kind in unmade_claims(state, item))

@@ -1,0 +1,41 @@
+"""Finds out why a filter rejects a place that it once accepted, so that the holder is told the real cause.
+
+"Insufficient cpu" alone does not say who is responsible: another scheduler, the resize of a neighbour, or a Node that
+offers less. An item is blamed only if the reservation would still fit without it.
+"""
+
+from collections.abc import Callable, Collection, Mapping
+
+from berth_server.kinds.pod.devices.reserved import is_published, is_tainted
+from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
+from berth_server.objects.candidate import Candidate
+from berth_server.state.reservations import End, Reservation
+from berth_server.state.view import View
+
+
+def newcomer_loss(newcomers: Mapping[str, End], fits_without: Callable[[Collection[str]], bool]) -> End | None:
+    """Return the end for a place that recent arrivals have taken, or None if it would not fit without them either."""
+    blamed: list[str] = []
+    for end in (End.TAKEN, End.RESIZED, End.CROWDED):
+        uids = [uid for uid, how in newcomers.items() if how is end]
+        blamed += uids
+        if uids and fits_without(blamed):
+            return end
+    return None
+
+
+def supply_loss(view: View, reservation: Reservation, candidate: Candidate, plugin: str) -> End | None:
+    """Return the end for a place that has lost a device or capacity, or else None. `plugin` has rejected the place."""
+    if plugin == DYNAMIC_RESOURCES:
+        return device_loss(view, reservation)
+    before = reservation.candidate.capacity or {}
+    now = candidate.capacity or {}
+    has_shrunk = any(now.get(resource, 0) < before.get(resource, 0) for resource, _ in reservation.item.requests)
+    return End.CANDIDATE_SHRUNK if has_shrunk else None
+
+
+def device_loss(view: View, reservation: Reservation) -> End | None:
+    """Return the end for a reservation whose devices are gone or tainted, or else None."""
+    if not all(is_published(view, device) for device in reservation.devices):
+        return End.DEVICE_GONE
+    return End.REJECTED if any(is_tainted(view, device) for device in reservation.devices) else None
