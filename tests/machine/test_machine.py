@@ -93,6 +93,7 @@ def test_no_history_of_callers_violates_an_invariant() -> None:
     ran = run_machine("--machine=callers", span(range(30)))
     assert ran.returncode == 0, ran.stderr
     events = ["callers served in line", "reservations passed on", "binds repeated by callers"]
+    events += ["broken connections of waiting callers"]
     events += ["faults between the binds of a gang", "failovers between the binds of a gang"]
     events += [f"callers told {cause}" for cause in ("Bound", "BindFailed", "Expired")]
     assert [event for event in events if not re.search(rf"{event} \| [1-9]", ran.stdout)] == []

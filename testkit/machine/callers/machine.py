@@ -1,9 +1,10 @@
-"""Histories in which callers compete with the driver's Pods for four places, while writes fail and leaders die.
+"""Histories in which callers compete with the driver's Pods for four places, while writes, calls and leaders fail.
 
 Each step takes half a second. `world` and `holds.callers` have the invariants.
 """
 
 import sys
+from math import inf
 from typing import Final
 
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
@@ -38,7 +39,7 @@ class CallersMachine(RuleBasedStateMachine):
             world.cluster.put(thing)
         world.add(Workload("rival", self._shape, _CPU, 0, 5))
         world.settle(2)
-        self.call("gang", 10, wait=20, seconds=0, preempts=True)
+        self.call("gang", 10, wait=20, seconds=0, longest_call=inf, preempts=True)
 
     # --- callers and the cluster ----------------------------------------------------------------------------------
 
@@ -48,14 +49,17 @@ class CallersMachine(RuleBasedStateMachine):
         wait=sampled_from((0, 3, 20, 20)),
         seconds=sampled_from((0, 2, 6)),
         preempts=booleans(),
+        longest_call=sampled_from((1, inf, inf)),
     )
-    def call(self, what: str, priority: int, wait: int, seconds: int, *, preempts: bool) -> None:
+    def call(self, what: str, priority: int, wait: int, seconds: int, longest_call: float, *, preempts: bool) -> None:
         world = self.world
         if len(world.callers) < _MOST_CALLERS:
             workload = Workload(world.new_name("called"), self._shape, _CPU, priority, 1, None if preempts else "Never")
             if what == "gang":
                 workload.size, workload.gang = 2, "single"
-            habits = Habits(seconds, wait, is_late=what == "late", has_stand_in=what == "stand-in")
+            habits = Habits(
+                seconds, wait, is_late=what == "late", has_stand_in=what == "stand-in", longest_call=longest_call
+            )
             world.start(Caller(world, workload, self.coverage, habits))
 
     @rule(pick=PICK)
@@ -74,6 +78,11 @@ class CallersMachine(RuleBasedStateMachine):
     @rule(gate=sampled_from(("Pod", "ResourceClaim", "plan", "done")), steps=integers(1, 3))
     def lag(self, gate: str, steps: int) -> None:
         self.world.gates.closed[gate] = steps
+
+    @rule(pick=PICK)
+    def break_connection(self, pick: int) -> None:
+        for caller in picked((caller for caller in self.world.callers if caller.is_waiting), pick):
+            self.world.run(caller.break_connection())
 
     @rule(fault=FAULT)
     def strike_between_next_binds(self, fault: str) -> None:
@@ -152,5 +161,5 @@ class CallersMachine(RuleBasedStateMachine):
             world.settle(3)
         assert not world.callers, f"RELY: {world.callers[0].workload.name} is neither bound nor told a cause"
         waiters = world.replica.service.reader.waiters
-        left = [*world.replica.reservations, *waiters.present, *waiters.expected]
+        left = [*world.replica.reservations, *waiters.present, *waiters.expected, *waiters.named_by]
         assert not left, f"LEAK: {left[0]} outlasts its caller"

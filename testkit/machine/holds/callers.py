@@ -3,7 +3,9 @@
 import asyncio
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from math import inf
 from typing import Final
 
 from berth_server.api.errors import KEPT, PlacementError, Reason
@@ -12,6 +14,8 @@ from berth_server.api.requests import (
     BindRequest,
     ExistingItem,
     PlanRequest,
+    ReleaseGroupRequest,
+    ReleaseRequest,
     Renewal,
     RenewBatchRequest,
     RenewRequest,
@@ -19,7 +23,7 @@ from berth_server.api.requests import (
     TransferRequest,
     WaitRequest,
 )
-from berth_server.api.results import Failure
+from berth_server.api.results import Failure, ReservationInfo
 from berth_server.placement.service import PlacementService
 from testkit.builders import Json
 from testkit.machine.cluster import uid_of
@@ -29,6 +33,7 @@ from testkit.machine.preemption.pods import name_of, node_of
 _OWNER: Final = "local"
 _HOLD: Final = 3
 _TRIES: Final = 4
+_RECONNECT_SECONDS: Final = 2
 LONGEST_SECONDS: Final = 20
 """After this long, every caller that does not wait in line has given up or has called Bind."""
 
@@ -41,6 +46,8 @@ class Habits:
     wait: int = 0
     is_late: bool = False
     has_stand_in: bool = False
+    longest_call: float = inf
+    """A caller with a short limit repeats its wait."""
 
 
 class Caller:
@@ -59,10 +66,12 @@ class Caller:
         """The causes that the history has given for an end of its reservation."""
         self.is_done = False
         self._reserved_at = 0.0
+        self._has_given_up = False
+        self._connection: asyncio.Timeout | None = None
 
     @property
     def is_waiting(self) -> bool:
-        return bool(self._habits.wait) and not self.id and not self.is_done
+        return bool(self._habits.wait) and not self.id and not self._has_given_up and not self.is_done
 
     @property
     def _service(self) -> PlacementService:
@@ -107,16 +116,50 @@ class Caller:
 
     async def _ask(self) -> str:
         if self._habits.wait:
-            answer = await self._service.wait_for_reservation(
-                WaitRequest(self._first, _OWNER, self._habits.wait, _HOLD)
-            )
-            self._coverage["callers served in line" if answer.reservations else "callers that gave up"] += 1
-            return answer.reservations[0].id if answer.reservations else ""
+            return await self._wait_in_line()
         if self.workload.gang:
             return (
                 await self._service.reserve_group(ReserveGroupRequest(self._first, _OWNER, hold=_HOLD))
             ).reservation_id
         return (await self._service.plan(PlanRequest(self._first, _OWNER, hold=_HOLD))).reservation_id
+
+    async def _wait_in_line(self) -> str:
+        """Repeat the call until the time is up, and then give up, as the SDK does."""
+        loop = self._world.loop
+        until = loop.time() + self._habits.wait
+        while (left := until - loop.time()) > 0:
+            request = WaitRequest(self._first, _OWNER, min(left, self._habits.longest_call), _HOLD)
+            with suppress(TimeoutError):
+                if held := await self._call(request):
+                    self._coverage["callers served in line"] += 1
+                    return held[0].id
+            await asyncio.sleep(_RECONNECT_SECONDS)
+        self._has_given_up = True
+        if self.workload.gang:
+            await self._service.release_group(ReleaseGroupRequest(self._first, _OWNER))
+        else:
+            await self._service.release(ReleaseRequest("", _OWNER, item=self._first))
+        waiters = self._service.reader.waiters
+        turns = (*waiters.present.values(), *waiters.expected.values())
+        assert not any(item.name in self.names for turn in turns for item in turn.items), (
+            "LEAK: a turn outlasts Release"
+        )
+        self._coverage["callers that gave up"] += 1
+        return ""
+
+    async def _call(self, request: WaitRequest) -> Sequence[ReservationInfo]:
+        """Raises TimeoutError if the connection breaks."""
+        try:
+            async with asyncio.timeout(None) as self._connection:
+                return (await self._service.wait_for_reservation(request)).reservations
+        finally:
+            self._connection = None
+
+    async def break_connection(self) -> None:
+        """Cancel the open wait, if there is one."""
+        if self._connection is not None and not self._connection.expired():
+            self._connection.reschedule(0)
+            self._coverage["broken connections of waiting callers"] += 1
 
     async def _keep_renewing(self) -> None:
         while not self._habits.is_late:
