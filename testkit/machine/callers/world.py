@@ -109,11 +109,11 @@ class CallersWorld(HoldsWorld):
                 self.loop.fail(AssertionError(f"TURN: {new.item.name} overtakes {caller.workload.name}"))
 
     def _is_in_line(self, caller: Caller) -> bool:
-        """Whether its Pods show that they found no place, and none is reserved or being freed for them since."""
+        """Whether its Pods show that they found no place, and none is reserved, kept or being freed for them since."""
         state, pods = self.replica.service.state, caller.unbound()
         if len(pods) < len(caller.names) or any(_scheduled(pod).get("reason") != "Unschedulable" for pod in pods):
             return False
-        return not any(uid in state.reserved or state.items[uid].nominated for uid in map(uid_of, pods))
+        return not any(uid in state.reserved or state.holds.is_nominee(uid) for uid in map(uid_of, pods))
 
 
 def _scheduled(pod: Json) -> Json:
