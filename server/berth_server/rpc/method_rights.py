@@ -17,7 +17,7 @@ RIGHTS: Final[Mapping[str, tuple[Right, ...]]] = {
     "/berth.v1.PlacementService/RenewReservations": (rights.RESERVE,),
     "/berth.v1.PlacementService/WaitForReservation": (rights.RESERVE,),
     "/berth.v1.PlacementService/TransferReservation": (rights.RESERVE,),
-    "/berth.v1.PlacementService/Release": (rights.DELETE,),
+    "/berth.v1.PlacementService/Release": (rights.RESERVE, rights.DELETE),
     "/berth.v1.PlacementService/Bind": (rights.BIND,),
     "/berth.v1.GroupService/PlanGroup": (rights.READ,),
     "/berth.v1.GroupService/ReserveGroup": (rights.RESERVE,),

@@ -53,6 +53,7 @@ CALLS: tuple[tuple[str, str, dict[str, Any], Right | None], ...] = (
     ("TransferReservation", "", {"reservationId": "own", "item": ITEM}, RESERVE),
     ("Release", "own", {"reservationId": "own"}, None),
     ("Release", "own-by-another-token", {"reservationId": "own", "ownerToken": "t"}, DELETE),
+    ("Release", "own-by-item", {"item": ITEM}, None),
     ("Release", "of-others", {"reservationId": "others"}, DELETE),
     ("Bind", "", {"target": {"item": ITEM, "candidate": CANDIDATE}}, BIND),
     ("Bind", "by-reservation", {"reservationId": "own"}, BIND),

@@ -7,7 +7,7 @@ from google.protobuf.duration_pb2 import Duration
 
 from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import placement_service_pb2 as pb
-from berth_server.api.errors import Reason
+from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.paging import ListQuery
 from berth_server.api.requests import (
     BindRequest,
@@ -140,6 +140,40 @@ def test_decodes_a_reserve() -> None:
         ExistingItem("Run", "default", "train", "u"), CandidateRef("py-1", "c"), "unix/t", 30.0, "p", deadline=9.0
     )
     assert decode.reserve_question(request, identity="unix", deadline=9.0) == want
+
+
+POD_REF = {"pod": {"namespace": "ns", "name": "a", "uid": "u"}}
+
+
+def test_decodes_a_release_of_an_item() -> None:
+    decoded = decode.release_question(pb.ReleaseRequest(item=POD_REF), identity="local")
+    assert (decoded.reservation_id, decoded.item.uid) == ("", "u")
+
+
+@pytest.mark.parametrize(
+    ("scope", "want"),
+    [(pb.WAIT_SCOPE_UNSPECIFIED, "Any"), (pb.WAIT_SCOPE_ITEM, "Item"), (pb.WAIT_SCOPE_GROUP, "Group")],
+)
+def test_decodes_the_scope_of_a_wait(scope: int, want: str) -> None:
+    request = pb.WaitForReservationRequest(item=POD_REF, scope=scope)
+    assert decode.wait_request(request, identity="local", deadline=None).scope.value == want
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        pytest.param({"item": POD_REF, "scope": 9}, id="unknown"),
+        pytest.param({"pod_group": POD_REF["pod"], "scope": pb.WAIT_SCOPE_ITEM}, id="a group as an item"),
+    ],
+)
+def test_refuses_an_impossible_scope(fields: dict) -> None:
+    with pytest.raises(PlacementError, match="scope"):
+        decode.wait_request(pb.WaitForReservationRequest(**fields), identity="local", deadline=None)
+
+
+def test_refuses_a_release_of_both_an_id_and_an_item() -> None:
+    with pytest.raises(PlacementError, match="reservation_id"):
+        decode.release_question(pb.ReleaseRequest(reservation_id="r", item=POD_REF), identity="local")
 
 
 def test_decodes_a_release() -> None:
