@@ -69,12 +69,12 @@ class Renewer:
 
     def _ended(self, request: RenewBatchRequest) -> dict[str, PlacementError]:
         """Return the error for each ID that has ended. One check can end a whole gang, or a weaker hold nearby."""
-        return {
-            reservation_id: self._losses.unknown(reservation_id, renewal.owner)
-            for renewal in request.renewals
-            for reservation_id in renewal.reservation_ids
-            if self._find(reservation_id, renewal.owner) is None
-        }
+        errors = {}
+        for renewal in request.renewals:
+            for reservation_id in renewal.reservation_ids:
+                if self._find(reservation_id, renewal.owner) is None:
+                    errors[reservation_id] = self._losses.unknown(reservation_id, renewal.owner)
+        return errors
 
     async def _extend_all(
         self, request: RenewBatchRequest, errors: dict[str, PlacementError], pause: ShortSteps
