@@ -57,12 +57,11 @@ OPTIONS: Final = (
     # Go clients ping every 10 s; the default minimum of 5 min would end their connections with too_many_pings.
     ("grpc.http2.min_ping_interval_without_data_ms", 10_000),
     ("grpc.keepalive_permit_without_calls", 1),
-    # Notice a silent caller within 80 s, so that nothing more is evicted for its wait. gRPC applies the timeout of all
-    # pings to these too, and by default it stops pinging a connection on which a call waits without data.
+    # Notice a silent caller within 80 s, so that nothing more is evicted for its wait. gRPC waits for the answer to a
+    # keepalive ping as long as for any other, which by default is a minute. So both timeouts must be set.
     ("grpc.keepalive_time_ms", _MINUTE),
     ("grpc.keepalive_timeout_ms", _PING_TIMEOUT),
     ("grpc.http2.ping_timeout_ms", _PING_TIMEOUT),
-    ("grpc.http2.max_pings_without_data", 0),
     # Close connections periodically, so that clients find new replicas.
     ("grpc.max_connection_age_ms", 30 * _MINUTE),
     ("grpc.max_connection_age_grace_ms", _MINUTE),

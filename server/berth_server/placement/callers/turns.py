@@ -94,7 +94,8 @@ class Turns:
         waiting = filter(is_waiting, self._reader.state.items.values())
         in_line = [item for item in waiting if item.message.endswith(IN_LINE)]
         for uid in filter(self._is_labelled, dict.fromkeys(map(self._keys.key_of, in_line))):
-            self._expect(uid, Waiter())
+            if uid not in self._waiters:
+                self._expect(uid, Waiter())
         for item in in_line:
             self._reporter.correct_turn(item)
 
