@@ -85,7 +85,8 @@ async def test_small_pods_leave_a_gang_its_new_nodes(tmp_path):
     gang["spec"]["template"]["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "3700m"
     config = replace(CONFIG, queue=QueueConfig())
     async with site(tmp_path, "berth", with_karpenter=True, config=config, boots_nodes=False) as here:
-        await here.kubelet.add_node("old", {"cpu": "3", "memory": "8Gi"})
+        # Without a zone, the default spreading would prefer the old Node anyway.
+        await here.kubelet.add_node("old", {"cpu": "3", "memory": "8Gi"}, labels={ZONE: "test-zone-a"})
         await here.apply(node_class, pool, deployment("service", 1, "1"))
         await here.running("service", 1)
         await here.apply(gang)
