@@ -19,7 +19,7 @@ from testkit.lived_in import loading
 from testkit.lived_in.cluster import LivedIn
 from testkit.lived_in.nodes import Node
 
-NODES, GANGS, SIZE, NEW_NODES, ROUNDS, BURSTS = 1_000, 4, 8, 6, 2, 3
+NODES, GANGS, SIZE, NEW_NODES, ROUNDS, BURSTS = 1_000, 4, 8, 6, 3, 2
 _NODE_CPU, _MEMBER_CPU, _NODE_MEMORY = 64_000, 62_500, 256 * 1024
 """A new Node is as large as the largest old ones, so a gang's plan also has old Nodes that it waits to be drained."""
 

@@ -40,8 +40,11 @@ class Steering:
         """Whether the row can have a cost. This is much cheaper than `costs`."""
         return row in self._wanted.row_set
 
-    def costs(self) -> Int64s:
-        """Return the cost of each row, by the usage that the cycle's view shows now."""
+    def costs(self, *, by_requests: bool = False) -> Int64s:
+        """Return the cost of each row, by the usage that the cycle's view shows now.
+
+        With `by_requests`, leave out `conflicts`. That is quicker, and can only make a cost lower.
+        """
         view = self._cycle.view
         wanted = self._wanted
         rows = wanted.rows
@@ -55,7 +58,9 @@ class Steering:
 
         # 1. The item is in the way if it leaves too little of a resource that both need, or has another conflict.
         needed = np.maximum(wanted.kept, wanted.gathered)
-        is_in_the_way = ((needed > 0) & (asked > 0) & (free - asked < needed)).any(axis=0) | self.conflicts()
+        is_in_the_way = ((needed > 0) & (asked > 0) & (free - asked < needed)).any(axis=0)
+        if not by_requests:
+            is_in_the_way |= self.conflicts()
 
         # 2. A place that one Pod has already spoilt is cheaper, so that the next Pod does not spoil a second one.
         is_intact = wanted.gathered.any(axis=0) & (free >= wanted.gathered).all(axis=0)
@@ -108,7 +113,12 @@ def best_of_totals(cycle: Cycle, best: int, totals: Int64s) -> int:
     steering = steering_of(cycle)
     if steering is None or not steering.concerns(best):
         return best
-    costs = steering.costs()
+    # The conflicts take a second PreFilter, and matter only if the choice by requests falls on a wanted row.
+    row = _cheapest(steering.costs(by_requests=True), best, totals)
+    return _cheapest(steering.costs(), best, totals) if steering.concerns(row) else row
+
+
+def _cheapest(costs: Int64s, best: int, totals: Int64s) -> int:
     for cost in range(costs.item(best)):
         allowed = np.where(costs == cost, totals, -1)
         row = int(allowed.argmax())
