@@ -168,7 +168,12 @@ class Actuator:
                 has_victims = other.has_victims
                 other.has_victims = False
             self.end(other, DID_NOT_FIT if is_own else "its group has changed")
+        is_callers = subject_of(preemptor).uid in self._reader.waiters
         for item in pending:
+            if is_callers:
+                # The plan replaces what was kept between two calls. If that outlasted a plan that is called off, it
+                # would call off the plans that count on these victims too, and all would start again for ever.
+                state.remove_related(Hold("").related(item).key)
             if item.uid in names:
                 self._reporter.nominate(item.uid, names[item.uid], message)
             else:

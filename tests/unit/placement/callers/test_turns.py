@@ -9,6 +9,7 @@ from berth_server.api.requests import PlanRequest, ReleaseRequest, WaitRequest
 from berth_server.config.queue import QueueConfig
 from berth_server.placement.callers.inheritance import RETURN_SECONDS
 from berth_server.placement.status.reporter import IN_LINE
+from berth_server.state.holds import RETRY_HOLD
 from testkit.holders import ME, MINE, OnePod, assert_served, error_of, full, holding, successor, waiting
 from testkit.pods import named, node_json, node_of, pod_json
 from testkit.preempting import Preempting
@@ -106,7 +107,7 @@ async def test_it_evicts_nobody_between_two_calls(caller):
     await assert_served(h, caller, call)
 
 
-async def test_an_eviction_that_is_not_sent_yet_ends_with_the_call(caller):
+async def broken_before_its_eviction(caller):
     h = await full(caller, priority=0)
     call = asyncio.create_task(h.service.wait_for_reservation(WaitRequest(named("mine"), ME, 600)))
     await h.rest()
@@ -118,6 +119,21 @@ async def test_an_eviction_that_is_not_sent_yet_ends_with_the_call(caller):
     h.store.held = False
     for write in list(h.store.writes):
         await h.store.answer(write)
+    return h
+
+
+async def test_a_new_preemption_replaces_what_was_kept_of_the_last(caller):
+    """Two holds for one item would make two preemptors on one Node call each other off for ever."""
+    h = await broken_before_its_eviction(caller)
+    assert RETRY_HOLD in {record.kind for record in h.service.state.holds.records()}
+    call = await waiting(h)
+    assert RETRY_HOLD not in {record.kind for record in h.service.state.holds.records()}
+    await h.terminate("running")
+    await assert_served(h, caller, call)
+
+
+async def test_an_eviction_that_is_not_sent_yet_ends_with_the_call(caller):
+    h = await broken_before_its_eviction(caller)
     await h.run_for(RETURN_SECONDS + 1)
     assert (h.evicted, bool(h.service.state.holds), h.nominated("mine")) == ([], False, "")
 
