@@ -25,6 +25,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.writes import ObjectWrite, StatusPatch
 from berth_server.observability.logging import Log
 from berth_server.placement.binding.changes import Changes
+from berth_server.placement.binding.failures import status_of
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.placement.writes.requests import WriteRequest, change_item, change_object
@@ -70,6 +71,8 @@ class ClaimWriter:
         self._open: dict[_Target, Batch] = {}
         self._rewinds = 0
         self._undoing: dict[Batch, ObjectWrite] = {}
+        self._statuses: dict[_Target, str] = {}
+        """How the API server has last refused each write that is being repeated."""
         self.unsettled: set[_Target] = set()
         """The objects with a write that is in flight or has an unknown outcome. `stop` does not clear it."""
 
@@ -99,6 +102,13 @@ class ClaimWriter:
         """Return an open write of `undo` to one of these claims. Until it ends, the claim may only look ready."""
         claims = {assumption.claim for assumption in assumed} if self._undoing else ()
         return next((write for write in self._undoing.values() if (write.namespace, write.name) in claims), None)
+
+    def describe(self, writes: Sequence[ObjectWrite]) -> str:
+        """Return what an item with these writes waits for. If one keeps failing, name the cause, such as a webhook."""
+        for write in writes:
+            if status := self._statuses.get(_target(write)):
+                return f"the write of {write.title} ({status})"
+        return f"the write of {writes[0].title}"
 
     def rewound(self) -> None:
         """Stop waiting for written versions, because the store was restored from a backup."""
@@ -141,6 +151,8 @@ class ClaimWriter:
                 if not self._has_moved(chained):
                     await self._changes.wait([chained.uid], POLL_SECONDS)
                 return None
+            finally:
+                self._statuses.pop(_target(write), None)
             self.unsettled.remove(_target(write))
         return None
 
@@ -167,7 +179,8 @@ class ClaimWriter:
                 return replace(write, version=await self._request(change_item(write.item, write.patch)))
             result = await self._request(change_object(write))
             return replace(write, uid=result.uid, version=result.version)
-        except KubeError:
+        except KubeError as error:
+            self._statuses[_target(write)] = status_of(error)
             raise
         except Exception as bug:  # the write may have been sent
             raise OutcomeUnknownError(repr(bug)) from bug

@@ -22,7 +22,7 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.objects.tasks import Tasks
 from berth_server.objects.writes import ObjectWrite, PatchObject
 from berth_server.placement.binding.changes import Changes
-from berth_server.placement.binding.claim_writer import POLL_SECONDS, Batch, ClaimWriter, ItemStatusWrite, WriteRefusal
+from berth_server.placement.binding.claim_writer import POLL_SECONDS, ClaimWriter, ItemStatusWrite, WriteRefusal
 from berth_server.placement.binding.failures import passes
 from berth_server.placement.binding.refused_candidates import RefusedCandidates
 from berth_server.placement.context.attempts import Attempts
@@ -145,9 +145,12 @@ class PreBinder:
     async def _nominate(self, held: Sequence[Reservation]) -> None:
         """Show on each item where it will go and what it waits for."""
         async for reservation in ShortSteps(self._reader.clock).each(held):
-            if self._is_open(reservation) and not reservation.is_callers:  # see `placement.callers.records`
-                message = f"waiting for {reservation.waiting_for or 'the claims of its group'}"
-                self._reporter.reserved(reservation.item.uid, reservation.candidate.name, message, WAITING_FOR_CLAIMS)
+            self._show_wait(reservation)
+
+    def _show_wait(self, reservation: Reservation) -> None:
+        if self._is_open(reservation) and not reservation.is_callers:  # see `placement.callers.records`
+            message = f"waiting for {reservation.waiting_for or 'the claims of its group'}"
+            self._reporter.reserved(reservation.item.uid, reservation.candidate.name, message, WAITING_FOR_CLAIMS)
 
     async def _until_ready(self, reservation: Reservation) -> Fail | None:
         """Return None when all plugins are done or the reservation has ended, otherwise the failure."""
@@ -163,13 +166,13 @@ class PreBinder:
                     return step
             waits = [step for step in steps if isinstance(step, Await)]
             writes = self._writes(reservation, [step for step in steps if isinstance(step, Send)])
-            reservation.waiting_for = f"the write of {writes[0].title}" if writes else waits[0].message
+            reservation.waiting_for = self._writer.describe(writes) if writes else waits[0].message
             if clock.monotonic() >= reservation.held_until:
                 return _timed_out(reservation, waits, is_refusal=not writes)
             # If the same writes come twice in a row, they had no effect on the view, so pause before the next try.
             if writes and writes != last:
                 last = writes
-                refusal = await self._outcome(reservation, self._writer.send(writes, reservation.pre_bound))
+                refusal = await self._send(reservation, writes)
                 if refusal and not (reservation.outlasts_bind and passes(refusal.error)):
                     return Fail(self._refused(refusal))
             else:
@@ -177,14 +180,20 @@ class PreBinder:
                 await self._changes.wait([reservation.id, *_awaited_uids(waits)], POLL_SECONDS)
         return None
 
-    async def _outcome(self, reservation: Reservation, batch: Batch) -> WriteRefusal | None:
-        """Wait for a batch, at most until the reservation ends or times out. The batch continues in any case."""
+    async def _send(self, reservation: Reservation, writes: list[ObjectWrite]) -> WriteRefusal | None:
+        """Send writes, and wait at most until the reservation ends or times out. The writes continue in any case."""
+        batch = self._writer.send(writes, reservation.pre_bound)
         batch.add_done_callback(lambda _: self._changes.notify(reservation.id))
         while not batch.done():
             left = reservation.held_until - self._reader.clock.monotonic()
             if left <= 0 or not self._is_open(reservation):
                 return None
-            await self._changes.wait([reservation.id], left)
+            # A webhook that is down fails each try with a 500, perhaps long after the item was nominated.
+            waiting_for = self._writer.describe(writes)
+            if waiting_for != reservation.waiting_for:
+                reservation.waiting_for = waiting_for
+                self._show_wait(reservation)
+            await self._changes.wait([reservation.id], min(left, POLL_SECONDS))
         return batch.result()
 
     def _steps(self, reservation: Reservation, assumed: Assumptions) -> Iterator[PreBindStep]:

@@ -218,6 +218,31 @@ async def test_no_member_is_bound_before_the_last_volume(stage, failures):
     assert_idle(harness)
 
 
+@pytest.mark.parametrize("seconds", [0, 5], ids=["at once", "after the nomination"])
+@pytest.mark.parametrize("things", [user("a"), [pod_group(), *members("a", "b")]], ids=["a Pod", "a gang"])
+async def test_the_condition_names_a_webhook_that_fails_the_write_of_a_claim(stage, things, seconds):
+    """Such a webhook gives a 500, so the outcome is unknown and the write is repeated until the webhook is back."""
+    harness = await stage(DYNAMIC, *things)
+    apply = harness.api.apply
+    answers_from = harness.clock.monotonic() + seconds
+
+    async def fails_closed(_write):
+        if harness.clock.monotonic() < answers_from:
+            raise OutcomeUnknownError("timed out")
+        raise OutcomeUnknownError('failed calling webhook "a.b": SECRET', status="500 InternalError")
+
+    harness.api.apply = fails_closed
+    for elapsed in (30, TIMEOUT_SECONDS):
+        await settle(harness, elapsed)
+        message = condition_of(harness, "a")["message"]
+        assert ("webhook a.b cannot be called" in message, "SECRET" in message) == (True, False), message
+
+    harness.api.apply = apply
+    for _ in range(3):
+        await settle(harness, 30, controller=True)
+    assert node_of(harness, "a")
+
+
 def sharing(mode="ReadWriteMany", node=None):
     """Each member needs a whole Node."""
     claim = merge_patch(waiting_claim("data", accessModes=[mode]), {"metadata": {"annotations": {SELECTED_NODE: node}}})
