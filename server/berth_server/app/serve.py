@@ -36,7 +36,7 @@ from berth_server.observability.exposition import Exposition, ExpositionError, P
 from berth_server.observability.log_setup import configure_logging, log_loop_error, start_log
 from berth_server.observability.logging import Log
 from berth_server.observability.outage_log import OutageLog
-from berth_server.placement.cycle.shared_indexes import build_shared_indexes
+from berth_server.placement.cycle.shared_indexes import build_shared_indexes, refresh_on_standby
 from berth_server.placement.service import PlacementService
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.forwarding import Forwarder
@@ -181,6 +181,7 @@ async def _run_until(
     if candidacy is None:
         await lead()
     else:
+        background.append(supervised("indexes", refresh_on_standby(service.reader)))
         background.append(
             supervised("election", _elect(candidacy, service, _address(settings, server), lead, stopping))
         )
