@@ -23,11 +23,16 @@ extraObjects:
   # Outside kube-system, GKE admits this class only with a quota for it.
   - apiVersion: v1
     kind: ResourceQuota
-    metadata:
-      name: berth-critical-pods
-      namespace: '{{ include "berth.namespace" . }}'
-      annotations: {helm.sh/resource-policy: keep}  # for the Job that removes the taints after `helm uninstall`
-    spec:
+    metadata: {name: berth-critical-pods, namespace: '{{ include "berth.namespace" . }}'}
+    spec: &critical-pods
       hard: {pods: "100"}
       scopeSelector:
         matchExpressions: [{scopeName: PriorityClass, operator: In, values: [system-cluster-critical]}]
+  # `helm uninstall` deletes that quota before it runs the Job that removes the taints. This one lasts as long as the Job.
+  - apiVersion: v1
+    kind: ResourceQuota
+    metadata:
+      name: berth-untaint
+      namespace: '{{ include "berth.namespace" . }}'
+      annotations: {helm.sh/hook: post-delete, helm.sh/hook-delete-policy: "before-hook-creation,hook-succeeded"}
+    spec: *critical-pods

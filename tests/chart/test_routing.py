@@ -43,3 +43,13 @@ def test_the_first_name_is_written_on_the_oldest_cluster(chart):
 def test_binds_have_the_priority_level_of_kube_scheduler(chart, flags, want):
     schemas = chart.render(ALL_PODS, flags=[f"--set={flag}" for flag in flags]).all("FlowSchema")
     assert sorted(schema["spec"]["priorityLevelConfiguration"]["name"] for schema in schemas) == want
+
+
+def test_the_last_job_has_a_quota_and_nothing_outlives_the_release(chart):
+    """Helm deletes the release's quota before it runs the Job that removes taints, which GKE would then refuse."""
+    rendered = chart.render(ALL_PODS)
+    quotas = rendered.all("ResourceQuota")
+    annotations = [quota["metadata"].get("annotations") for quota in quotas]
+    hook = {"helm.sh/hook": "post-delete", "helm.sh/hook-delete-policy": "before-hook-creation,hook-succeeded"}
+    assert annotations == [None, hook]
+    assert quotas[0]["spec"] == quotas[1]["spec"]

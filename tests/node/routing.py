@@ -64,3 +64,4 @@ async def test_route_all_pods_and_go_back(node: Node) -> None:
     await sh(f"{uninstall}; {delete}; kubectl label nodes --all pool=late")
     await until_pods("-n shop", [*["berth Running"] * 6, "default-scheduler Running"])
     assert not await sh("kubectl get mutatingadmissionpolicies,mutatingadmissionpolicybindings -o name")
+    assert not await sh("kubectl -n berth get resourcequotas,jobs -o name")
