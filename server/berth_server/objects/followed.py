@@ -69,6 +69,8 @@ class Absence(Enum):
     """The cluster serves it only in a version that Berth cannot read. Answers get the same caveats."""
     UNAVAILABLE = "Unavailable"
     """Its list fails or hangs. Answers get the same caveats."""
+    UNDECODABLE = "Undecodable"
+    """One of its objects cannot be decoded, and may hold anything. Answers get the same caveats."""
 
     @property
     def hides_objects(self) -> bool:

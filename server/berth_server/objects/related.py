@@ -22,6 +22,8 @@ FORBIDDEN: Final = "ForbiddenResource"
 The marker's `name` is the kind of that resource. The marker is stored as a related object, so it wakes waiting items
 and is part of dumps, replays and simulations. Its value is true if the resource is unavailable instead.
 """
+UNDECODABLE: Final = "Undecodable"
+"""The value of a FORBIDDEN marker if the resource is unavailable because one of its objects cannot be decoded."""
 CANDIDATES: Final = "Candidates"
 """The name of a FORBIDDEN marker which says that the candidates, or some of the items on them, are not known."""
 NOT_SERVED: Final = "UnservedResource"

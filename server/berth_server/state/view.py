@@ -25,7 +25,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
-from berth_server.objects.related import FORBIDDEN, OLDER_API, Related
+from berth_server.objects.related import FORBIDDEN, OLDER_API, UNDECODABLE, Related
 from berth_server.objects.selectors import SelectingTerm, Selector
 from berth_server.state.catalog import OwnedTerm
 from berth_server.state.domains import Domains, domains_by, domains_of, topology_value
@@ -352,6 +352,10 @@ class View:
     def is_unavailable(self, kind: str) -> bool:
         """Whether `is_forbidden` is due to a failure, and not to the rights that an administrator has chosen."""
         return bool(self.related(FORBIDDEN, "", kind))
+
+    def why_unlisted(self, kind: str) -> str:
+        """Return the words to append to "cannot list ...", if the cause is neither a right nor the API server."""
+        return ", because one cannot be decoded" if self.related(FORBIDDEN, "", kind) == UNDECODABLE else ""
 
     def older_api(self, kind: str) -> OlderApi | None:
         """Return how the cluster serves this kind of object, if it is too old to serve it as Berth declares it."""

@@ -14,6 +14,7 @@ from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.discovery import serves
 from berth_server.kube.informer.pages import page_of
 from berth_server.objects.followed import Api
+from berth_server.objects.repair import decode_served
 
 _POLICIES: Final = Api("MutatingAdmissionPolicy", "admissionregistration.k8s.io", "v1", "mutatingadmissionpolicies")
 _LABEL: Final = "berth.dev/routing"
@@ -36,7 +37,7 @@ async def with_routing(given: Config, connection: Connection) -> tuple[Config, s
         return given, ""
     if len(policies) > 1:
         return given, f"several {_POLICIES.plural} have the label {_LABEL}, {_ASSUMED}"
-    annotations = at(msgspec.json.decode(policies[0]), "metadata", "annotations")
+    annotations = at(decode_served(msgspec.json.Decoder(), policies[0]), "metadata", "annotations")
     try:
         installed = parse_config(annotations[_ANNOTATION])
     except (KeyError, ConfigError):

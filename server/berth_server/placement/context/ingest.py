@@ -393,7 +393,7 @@ class Ingest(Timed):
 
     def _mark_absence(self, resource: str) -> None:
         view = self.views[resource]
-        absent = Absence.UNAVAILABLE if view.hiding_keys else view.absent
+        absent = Absence.UNDECODABLE if view.hiding_keys else view.absent
         for kind, _ in self._kinds.followers(resource):
             mark_absence(self.state, kind.name, resource, absent, view.older)
         self.declared.absence_changed(resource)

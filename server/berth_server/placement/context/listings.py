@@ -13,7 +13,7 @@ from berth_server.objects.decode import Undecodable
 from berth_server.objects.followed import Absence, OlderApi
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
-from berth_server.objects.related import FORBIDDEN, NOT_SERVED, OLDER_API, Related
+from berth_server.objects.related import FORBIDDEN, NOT_SERVED, OLDER_API, UNDECODABLE, Related
 from berth_server.objects.resources import Identity, Resource
 from berth_server.state.cluster import ClusterState
 
@@ -85,7 +85,8 @@ def mark_absence(
         OLDER_API: older is not None,
         NOT_SERVED: absent is Absence.NOT_SERVED and resource in FOREIGN_KINDS,
     }
-    values = {OLDER_API: older, FORBIDDEN: True if absent is Absence.UNAVAILABLE else None}
+    failures: dict[Absence | None, object] = {Absence.UNAVAILABLE: True, Absence.UNDECODABLE: UNDECODABLE}
+    values = {OLDER_API: older, FORBIDDEN: failures.get(absent)}
     for name, applies in markers.items():
         marker = Related(PoolKey(kind, "", ""), name, "", resource, uid="", version=0, value=values.get(name))
         if applies:

@@ -99,11 +99,20 @@ async def test_a_claim_keeps_its_devices(harness, path, want, was_unallocated):
     await show(harness, spoiled(allocated(device_claim("odd"), "n1"), path))
     own = pod_json("own", resourceClaims=uses("odd"))
     assert await bound_of(harness, own, *device_users(harness), pod_json("plain")) == [*want, "plain"]
-    assert ("resourceclaim not" if want else "cannot list resourceclaims") in condition_of(harness, "own")["message"]
+    cause = "resourceclaim cannot be decoded" if want else "resourceclaims, because one cannot be decoded"
+    assert cause in condition_of(harness, "own")["message"]
 
     await show(harness, device_claim("odd", 3))
     await bound_of(harness)
     assert node_of(harness, "a") == node_of(harness, "b") == "n1"
+
+
+async def test_a_repaired_claim_wakes_its_pod(harness):
+    await show(harness, spoiled(device_claim("odd"), STAMP))
+    assert await bound_of(harness, pod_json("own", resourceClaims=uses("odd"))) == []
+    await show(harness, device_claim("odd"))
+    await bound_of(harness)
+    assert node_of(harness, "own") == "n1"
 
 
 @pytest.mark.parametrize(

@@ -16,6 +16,7 @@ from berth_server.kinds.pod.plugins.nodes import Mask, taint_sets
 OF_CLAIMS = (
     *("ClaimNotFound", "ClaimLost", "ClaimDeleting", "ClaimNotOwned", "ClaimUnbound", "VolumeNotFound"),
     *("ResourceClaimNotFound", "ResourceClaimDeleting", "ResourceClaimNotOwned", "DeviceClassNotFound"),
+    "ResourceClaimUndecodable",
 )
 """These reject every Node, whatever else is true of it."""
 SELECTION = ("OtherNode", "NodeAffinity")

@@ -83,7 +83,7 @@ def _named(index: DeviceIndex, item: Item, name: str) -> Claim | DeviceRefusal:
     if claim is None:
         return DeviceRefusal(DeviceReason.NOT_FOUND, f'resourceclaim "{name}" not found')
     if claim.stored.unreadable:
-        return DeviceRefusal(DeviceReason.NOT_FOUND, f'resourceclaim "{name}" cannot be decoded: see the log of Berth')
+        return DeviceRefusal(DeviceReason.UNDECODABLE, f'resourceclaim "{name}" cannot be decoded: see the log')
     if claim.stored.deleting:
         return DeviceRefusal(DeviceReason.DELETING, f'resourceclaim "{name}" is being deleted')
     return claim

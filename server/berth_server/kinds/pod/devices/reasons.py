@@ -20,6 +20,7 @@ class DeviceReason(IntEnum):
     BAD_POOL = 9
     SEARCH_LIMIT = 10
     SELECTOR_LIMIT = 11
+    UNDECODABLE = 12
 
 
 WORDS: Final = {
@@ -69,6 +70,11 @@ WORDS: Final = {
         "DeviceSelectorLimit",
         "device selectors are too expensive to evaluate",
         "simpler selectors in its claim or DeviceClass",
+    ),
+    DeviceReason.UNDECODABLE: (
+        "ResourceClaimUndecodable",
+        "resourceclaim cannot be decoded",
+        "a fix to the field of its ResourceClaim that Berth's log names",
     ),
 }
 """Each reason's name, its message (kube-scheduler's, where it has one) and its remedy."""

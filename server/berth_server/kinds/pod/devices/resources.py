@@ -63,8 +63,9 @@ def unlisted(view: View) -> str:
     for followed in (*_INVENTORY, _CLAIMS):
         if view.is_forbidden(followed.kind):
             older = view.older_api(followed.kind)
-            is_unreadable = older is not None and not followed.reads(older.version)
-            return f"{followed.api.plural} of {older.version}" if older and is_unreadable else followed.api.plural
+            if older is not None and not followed.reads(older.version):
+                return f"{followed.api.plural} of {older.version}"
+            return followed.api.plural + view.why_unlisted(followed.kind)
     return ""
 
 

@@ -102,7 +102,7 @@ def limit_blockers(item: Item, view: View) -> Iterator[str]:
     counted_from = CSIDriver.kind, VolumeAttachment.kind, CLAIM, VOLUME
     unknown = CSI_NODE if view.is_forbidden(CSI_NODE) else next(filter(view.is_unavailable, counted_from), "")
     if unknown and slots_of(view, needs_of(item).terms):
-        yield f"{_PLUGIN} (cannot list {unknown.lower()}s)"
+        yield f"{_PLUGIN} (cannot list {unknown.lower()}s{view.why_unlisted(unknown)})"
 
 
 def limit_caveats(item: Item, view: View) -> Iterator[str]:
