@@ -18,9 +18,10 @@ TOKEN_SECONDS: Final = 60.0
 RIGHT_SECONDS: Final = 10.0
 """How long a revoked right can remain in effect."""
 STALE_SECONDS: Final = 600.0
-"""The maximum age of a cached review that still allows reads while the API server is unavailable.
+"""The maximum age of a cached review that still allows reads and renewals while the API server is unavailable.
 
-This lets users diagnose problems during an outage.
+This lets users diagnose problems during an outage. It also keeps an outage of 40 s from ending every reservation with
+a term of 30 s. A renewal only keeps what a fresh review has granted.
 """
 _READS: Final = frozenset({"get", "list", "watch"})
 
@@ -43,20 +44,21 @@ class Authenticator:
         self._certificates = certificates
         self._users: ReviewCache[bytes, User | None] = ReviewCache(TOKEN_SECONDS, clock, log)
 
-    async def authenticate(self, peer: str, token: str) -> Caller:
+    async def authenticate(self, peer: str, token: str, *, is_renewal: bool = False) -> Caller:
         """Identify the caller and set `calling` for the rest of the call. Raises PlacementError.
 
         `peer` is the identity of the connection. `token` is the bearer token, or empty.
         """
-        caller = Caller(UNIX_IDENTITY) if peer == UNIX_IDENTITY else await self._remote_caller(peer, token)
+        stale = STALE_SECONDS if is_renewal else 0.0
+        caller = Caller(UNIX_IDENTITY) if peer == UNIX_IDENTITY else await self._remote_caller(peer, token, stale)
         calling.set(caller)
         return caller
 
-    async def _remote_caller(self, peer: str, token: str) -> Caller:
+    async def _remote_caller(self, peer: str, token: str, stale: float) -> Caller:
         user = None
         if token:
             key = hashlib.sha256(token.encode()).digest()  # the cache must not hold tokens
-            user = await self._users.ask(key, lambda: self._reviewer.authenticate(token))
+            user = await self._users.ask(key, lambda: self._reviewer.authenticate(token), stale=stale)
         elif peer.startswith(CERTIFICATE):
             user = self._certificates.get(peer.removeprefix(CERTIFICATE))
         if user is None:
@@ -71,22 +73,22 @@ class Authorizer:
         self._reviewer = reviewer
         self._rights: ReviewCache[tuple[User, Right], bool] = ReviewCache(RIGHT_SECONDS, clock, log)
 
-    async def check(self, right: Right) -> None:
+    async def check(self, right: Right, *, is_renewal: bool = False) -> None:
         """Raise PlacementError PERMISSION_DENIED unless the caller has the right."""
         user = _current_user()
-        if user is not None and not await self.allows(right):
+        if user is not None and not await self.allows(right, is_renewal=is_renewal):
             raise PlacementError(
                 Reason.PERMISSION_DENIED,
                 f'{right.resource}.{API_GROUP} is forbidden: User "{user.name}" cannot {right}',
                 metadata={"verb": right.verb, "resource": right.resource, "namespace": right.namespace},
             )
 
-    async def allows(self, right: Right) -> bool:
+    async def allows(self, right: Right, *, is_renewal: bool = False) -> bool:
         """Return whether the caller has the right, in `right.namespace` or cluster-wide. Raises PlacementError."""
         user = _current_user()
         if user is None:
             return True
-        stale = STALE_SECONDS if right.verb in _READS else 0.0
+        stale = STALE_SECONDS if is_renewal or right.verb in _READS else 0.0
         return await self._rights.ask((user, right), lambda: self._reviewer.allows(user, right), stale=stale)
 
 

@@ -124,12 +124,12 @@ class AuthorizingService(Service):
     @override
     async def renew(self, request: requests.RenewRequest) -> results.ReservationInfo:
         """A caller whose right was taken away cannot keep what it holds."""
-        return await self._service.renew(replace(request, authorize=partial(self._check, rights.RESERVE)))
+        return await self._service.renew(replace(request, authorize=self._check_renewal))
 
     @override
     async def renew_batch(self, request: requests.RenewBatchRequest) -> Mapping[str, results.Failure]:
         """A denial in one namespace does not fail the renewals in others."""
-        return await self._service.renew_batch(replace(request, authorize=partial(self._check, rights.RESERVE)))
+        return await self._service.renew_batch(replace(request, authorize=self._check_renewal))
 
     @override
     async def wait_for_reservation(self, request: requests.WaitRequest) -> results.WaitResult:
@@ -189,6 +189,9 @@ class AuthorizingService(Service):
 
     async def _check(self, right: Right, namespace: str) -> None:
         await self._authorizer.check(right.within(namespace))
+
+    async def _check_renewal(self, namespace: str) -> None:
+        await self._authorizer.check(rights.RESERVE.within(namespace), is_renewal=True)
 
     async def _redacted(self, answer: results.PlanResult) -> results.PlanResult:
         """Remove the candidates that were not chosen, unless the caller may list candidates."""

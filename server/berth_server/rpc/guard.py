@@ -39,9 +39,8 @@ MAX_STREAMS: Final = 1024
 _OURS: Final = "/berth."
 _WAIT: Final = "/berth.v1.PlacementService/WaitForReservation"
 """It is unary, but lasts as a stream does. It must neither take the slots of other calls nor delay a shutdown."""
-_KEEPING_CALLS: Final = frozenset(
-    {"RenewReservation", "RenewReservations", "GetReservation", "Release", "ReleaseGroup"}
-)
+_RENEWALS: Final = frozenset({"RenewReservation", "RenewReservations"})
+_KEEPING_CALLS: Final = _RENEWALS | {"GetReservation", "Release", "ReleaseGroup"}
 """They have slots of their own. Binds that wait for volumes can fill the others for longer than a reservation lasts."""
 _DRAIN_SECONDS: Final = 0.2  # lets a health watcher see NOT_SERVING before its stream ends
 
@@ -151,13 +150,14 @@ class CallGuard:
     def _unary(self, method: str, handler: Handler, authenticator: Authenticator | None) -> Behaviour:
         gate = self._gate(method)
         behaviour: Behaviour = handler.unary_unary or handler.stream_unary  # type: ignore[assignment]
-        if method.rpartition("/")[2] in LONG_CALLS:
+        name = method.rpartition("/")[2]
+        if name in LONG_CALLS:
             behaviour = one_at_a_time(behaviour)
 
         async def admitted(request: Any, context: Context) -> Any:
             # Authenticate first, so that an unauthenticated call is never decoded and takes no admission slot.
             if authenticator is not None:
-                await self._admit(authenticator, context, request)
+                await self._admit(authenticator, context, request, is_renewal=name in _RENEWALS)
             with gate:
                 await self._wait_for_turn(method)
                 try:
@@ -202,8 +202,10 @@ class CallGuard:
 
         return work
 
-    async def _admit(self, authenticator: Authenticator, context: Context, request: object) -> None:
-        caller = await authenticator.authenticate(identity_of(context), token_of(context))
+    async def _admit(
+        self, authenticator: Authenticator, context: Context, request: object, *, is_renewal: bool = False
+    ) -> None:
+        caller = await authenticator.authenticate(identity_of(context), token_of(context), is_renewal=is_renewal)
         if caller.user is not None:
             self.pace.take(caller.identity)
             if isinstance(request, bytes):

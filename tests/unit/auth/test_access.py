@@ -202,6 +202,29 @@ async def test_without_an_api_server_reads_go_on_and_writes_do_not() -> None:
     assert [line for line, _ in log.lines] == [warning, warning], "once for rights and once for tokens"
 
 
+async def test_a_renewal_uses_old_reviews_only_in_an_outage_and_for_ten_minutes() -> None:
+    reviewer, clock = reviewer_of(BIND), FakeClock()
+    access = access_of(reviewer, clock)
+
+    async def renew() -> None:
+        await access.authenticator.authenticate("", "good", is_renewal=True)
+        await access.authorizer.check(BIND, is_renewal=True)
+
+    await renew()
+    reviewer.away = True
+    clock.advance(STALE_SECONDS - 1)
+    await renew()
+    clock.advance(1)
+    assert await reason_of(renew()) is Reason.ACCESS_UNKNOWN
+
+    reviewer.away = False
+    clock.advance(1)
+    await renew()
+    reviewer.rights.clear()
+    clock.advance(RIGHT_SECONDS)
+    assert await reason_of(renew()) is Reason.PERMISSION_DENIED
+
+
 async def test_an_api_server_that_is_away_is_asked_once_a_second() -> None:
     """The failure is cached for a second, because otherwise every call would wait for a timeout."""
     reviewer, clock = reviewer_of(), FakeClock()
