@@ -45,7 +45,14 @@ func (c *Client) currentHolds() []*Hold {
 
 // keepRenewing renews all holds together, so that the calls of a client do not grow with their number.
 func (c *Client) keepRenewing() {
-	for sleep(c.open, renewEvery) {
+	// Rounds begin at a fixed rate. A pause after a lost call, which lasts until its timeout, could use up a short term.
+	ticks := time.Tick(renewEvery)
+	for {
+		select {
+		case <-c.open.Done():
+			return
+		case <-ticks:
+		}
 		for holds := range slices.Chunk(c.currentHolds(), renewalsInCall) {
 			c.renew(holds)
 		}

@@ -11,7 +11,12 @@ from testkit.e2e.process import ROOT
 def build(package: str, folder: Path) -> Path:
     """Build a package, such as ./example, and return the program."""
     program = folder / Path(package).name
-    # Use the same flags as `make proto`, to reuse the packages that it compiled.
-    command = [needs.tool("go", "see https://go.dev/dl"), "build", "-trimpath", "-o", str(program), package]
-    subprocess.run(command, cwd=ROOT / "go", env={**os.environ, "GOTOOLCHAIN": "auto"}, check=True)
+    run("build", "-o", str(program), package)
     return program
+
+
+def run(verb: str, *arguments: str) -> None:
+    """Run a command of the Go tool in go/. Raises CalledProcessError if it fails."""
+    # Use the same flags as `make proto`, to reuse the packages that it compiled.
+    command = [needs.tool("go", "see https://go.dev/dl"), verb, "-trimpath", *arguments]
+    subprocess.run(command, cwd=ROOT / "go", env={**os.environ, "GOTOOLCHAIN": "auto"}, check=True)

@@ -317,3 +317,7 @@ async def test_a_final_error_is_not_repeated(world):
     await world.launch(ITEM)
     assert await world.result("bind") == "refused: PERMISSION_DENIED"
     assert await world.left() == ((), [])
+
+
+def test_the_tests_on_the_virtual_clock_of_go_pass():
+    go.run("test", "-vet=off", "./berth")
