@@ -11,7 +11,7 @@ from berth import sync
 from berth.client import transport
 from berth_server.api.ports import ObjectRef
 from testkit.hold_faults.faults import OUTAGE_SECONDS, VANISHED_REQUEST
-from testkit.hold_faults.lives import BLOCKED_SECONDS, MAIN_LIVES, OTHER_LIVES, PREPARATION, TERM, Life
+from testkit.hold_faults.lives import BLOCKED_SECONDS, MAIN_LIVES, OTHER_LIVES, TERM, Life
 from testkit.hold_faults.network import Channel
 from testkit.hold_faults.site import Site
 from testkit.hold_faults.virtual_time import InlineLoop, LoopClock, VirtualLoop
@@ -67,8 +67,8 @@ class Cell:
                 stack.enter_context(patch.object(module, "time", clock))
             stack.enter_context(patch.object(transport, "open_channel", self._open_channel))
             stack.enter_context(patch.object(sync, "LoopThread", lambda _: self._thread))
-            self._site = Site(clock, self.life.objects())
-            self._thread.run(self._site.start_leader())
+            self.site = Site(clock, self.life.objects())
+            self._thread.run(self.site.start_leader())
             self._loop.call_later(_PATIENCE_SECONDS, self._thread.signal, _give_up)
             if self.life.wait and self.life.wait > BLOCKED_SECONDS:
                 self._loop.call_later(BLOCKED_SECONDS, lambda: self._spawn(self._free_node()))
@@ -92,7 +92,7 @@ class Cell:
 
     def _block(self):
         # A hold that waits gets the UID, so that the wait is the first call of its client.
-        pod = berth.ref(self._site.get("a")) if self.life.wait else berth.pod("a", namespace="ns")
+        pod = berth.ref(self.site.get("a")) if self.life.wait else berth.pod("a", namespace="ns")
         if self.life.is_group:
             return self._client.hold_group(pod, hold=TERM, wait=self.life.wait)
         return self._client.hold(pod, self.life.node, hold=TERM, wait=self.life.wait)
@@ -101,11 +101,11 @@ class Cell:
         self._holder = asyncio.current_task()
         async with berth.Client() as self._client, self._block() as held:
             self._begin_block()
-            await asyncio.sleep(PREPARATION)
+            await asyncio.sleep(self.life.preparation)
             if self.life.transfers:
                 self._step = "transfer"
                 await held.transfer("pod/ns/b")
-                await asyncio.sleep(PREPARATION)
+                await asyncio.sleep(self.life.preparation)
             self._step = "end"
             if self.life.want != "left":
                 await held.bind()
@@ -124,7 +124,7 @@ class Cell:
 
     def _prepare(self, held):
         for _ in range(3):
-            self._thread.run(asyncio.sleep(PREPARATION / 3))
+            self._thread.run(asyncio.sleep(self.life.preparation / 3))
             held.check()
 
     def _begin_block(self):
@@ -139,7 +139,7 @@ class Cell:
 
     async def _carry(self, name, deliver):
         async def send():
-            return await deliver(self._site.listener)
+            return await deliver(self.site.listener)
 
         row = Row(self.life, self._step, name)
         self.calls[row] = None
@@ -172,14 +172,14 @@ class Cell:
             self._spawn(self._client.close())
 
     async def _fail_over(self, *, forgets=False):
-        await self._site.crash()
+        await self.site.crash()
         for name in self.life.pods if forgets else ():
-            await self._site.leader.set_status("Pod", name, conditions=None, nominatedNodeName=None)
+            await self.site.leader.set_status("Pod", name, conditions=None, nominatedNodeName=None)
         await asyncio.sleep(OUTAGE_SECONDS)
-        await self._site.start_leader()
+        await self.site.start_leader()
 
     async def _free_node(self):
-        await self._site.api.delete(ObjectRef("Pod", "ns", "blocker"))
+        await self.site.api.delete(ObjectRef("Pod", "ns", "blocker"))
 
     def _spawn(self, work):
         self._background.append(self._loop.create_task(work))
@@ -206,13 +206,13 @@ class Cell:
     async def _wrong_with_cluster(self, end):
         await asyncio.gather(*self._background)
         await asyncio.sleep(0.1)
-        bound = [name for name in self.life.pods if self._site.is_bound(name)]
+        bound = [name for name in self.life.pods if self.site.is_bound(name)]
         want = [self.life.pods_to_bind if end == "bound" else []]
         if self._interrupted_at is not None and self.row.call.startswith("Bind"):
             want.append(self.life.pods_to_bind)  # a bind that has arrived cannot be taken back
         if bound not in want:
             return [f"it ended as {end}, but bound are {bound}"]
-        if left := [held.item.name for held in self._site.leader.reservations]:
+        if left := [held.item.name for held in self.site.leader.reservations]:
             return [f"still reserved are {left}"]
         if not bound and self.life.wait and not await self._is_node_free():
             return ["the Node is still kept for its turn"]
@@ -222,11 +222,11 @@ class Cell:
         """Whether a Pod of low priority gets the Node."""
         if self.life.wait < BLOCKED_SECONDS:
             await self._free_node()
-        self._site.api.load([pod_json("low", cpu="2")])
+        self.site.api.load([pod_json("low", cpu="2")])
         # A caller that gives up does not wait long for the answer. If its call vanishes, the server ends the turn.
         has_vanished = self.row and self.row.call.startswith("Release") and self._fault is VANISHED_REQUEST
-        await asyncio.sleep(_TURN_SECONDS if has_vanished else _AT_ONCE_SECONDS)
-        return self._site.is_bound("low")
+        await asyncio.sleep(_TURN_SECONDS if has_vanished or self.life.loses_its_name else _AT_ONCE_SECONDS)
+        return self.site.is_bound("low")
 
 
 def _interrupt():

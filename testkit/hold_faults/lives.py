@@ -25,6 +25,9 @@ class Life:
     transfers: bool = False
     is_forgotten: bool = False
     """Whether the block begins with a failover to a leader that does not inherit the reservation."""
+    loses_its_name: bool = False
+    """Whether no leader knows any more the member that named the gang, so that the caller cannot end its turn."""
+    preparation: float = PREPARATION
     want: str = "bound"
 
     def objects(self):

@@ -1,11 +1,12 @@
 """A cluster of one Node, and the replica that leads it."""
 
 import asyncio
+from copy import copy
 from functools import cache
 
 from berth.v1.group_service_pb2_grpc import add_GroupServiceServicer_to_server
 from berth.v1.placement_service_pb2_grpc import add_PlacementServiceServicer_to_server
-from berth_server.api.ports import ObjectRef
+from berth_server.api.ports import NotFoundError, ObjectRef
 from berth_server.auth import rights
 from berth_server.auth.authorizing import AuthorizingService
 from berth_server.objects.access import User
@@ -14,14 +15,17 @@ from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.group_servicer import GroupServicer
 from berth_server.rpc.guard import CallGuard
 from berth_server.rpc.placement_servicer import PlacementServicer
+from testkit import preempting
 from testkit.fakes.gated_store import GatedStore
 from testkit.fakes.reviewer import FakeReviewer, access_control
 from testkit.harness import Harness, new_metrics
 from testkit.hold_faults.network import TOKEN, Listener
 from testkit.pods import ENGINES, POD_PROFILE, node_json
-from testkit.preempting import KINDS, GracefulStore
 
 _RIGHTS = {("me", right) for right in (rights.READ, rights.RESERVE, rights.BIND, rights.CANDIDATES)}
+KINDS = copy(preempting.KINDS)
+"""Without the optional resources, such as StorageClasses. Their two dozen empty watches would slow every cell."""
+KINDS.followed = {name: followed for name, followed in KINDS.followed.items() if not followed.optional}
 
 
 @cache
@@ -34,8 +38,9 @@ class Site:
 
     def __init__(self, clock, objects):
         self._clock = clock
-        self.api = GracefulStore(KINDS, clock)
+        self.api = preempting.GracefulStore(KINDS, clock)
         self.api.load([node_json(cpu="2"), *objects])
+        self.reviewer = FakeReviewer({TOKEN: User("me")}, _RIGHTS)
 
     async def start_leader(self):
         store = GatedStore(self.api)
@@ -48,7 +53,7 @@ class Site:
     def _listen(self):
         listener = Listener()
         deadlines = CallDeadlines(clock=self._clock)
-        access = access_control(FakeReviewer({TOKEN: User("me")}, _RIGHTS), self._clock, self.leader.log)
+        access = access_control(self.reviewer, self._clock, self.leader.log)
         guard = CallGuard(listener, CallLimiter(), _metrics(), deadlines, authenticator=access.authenticator)
         service = AuthorizingService(self.leader.service, access.authorizer)
         add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines, guard.turns), guard)
@@ -69,4 +74,7 @@ class Site:
         return self.api.get(ObjectRef("Pod", "ns", name))
 
     def is_bound(self, name):
-        return bool(self.get(name)["spec"].get("nodeName"))
+        try:
+            return bool(self.get(name)["spec"].get("nodeName"))
+        except NotFoundError:
+            return False

@@ -56,6 +56,8 @@ class Grant(ABC, Generic[Bound]):
     """Whether the server may keep something whose ID is unknown: a turn in line, or an unanswered reservation."""
     _successors: list[pb.Item] = field(default_factory=list, init=False)
     """The items of the transfers that got no answer. One of them may have the place now."""
+    _end: BerthError | None = field(default=None, init=False)
+    """How a transfer has found the place lost. If the place had passed on before, the known ID says only that."""
 
     @property
     def seconds(self) -> float:
@@ -116,6 +118,7 @@ class Grant(ABC, Generic[Bound]):
 
     def _accept(self, reservations: Sequence[pb.Reservation]) -> None:
         self.reservations = reservations
+        self._end = None
         self._may_have_more = False
 
     # --- keeping --------------------------------------------------------------------------------------------------
@@ -125,13 +128,15 @@ class Grant(ABC, Generic[Bound]):
 
         `known_end` is the error with which a batch has reported the end of the reservation, if one has.
         """
-        if known_end is not None and known_end.cause not in ("", *_RECOVERABLE):
-            raise known_end
+        if loss := self._end or _as_loss(known_end):
+            raise loss
         try:
             await self.client.renew_reservation(self.reservations[0], hold=self.hold, owner_token=self.owner_token)
         except BerthError as error:
             if error.cause in _RECOVERABLE and await self._follow_transfer():
                 return
+            if self._end is not None:
+                raise self._end from None
             is_older_server = error.code is grpc.StatusCode.UNIMPLEMENTED  # it renews on a repeated Reserve
             if not ((is_older_server or error.cause == NEW_LEADER) and await self._reserve_again()):
                 raise
@@ -187,6 +192,7 @@ class Grant(ABC, Generic[Bound]):
         except Exception as error:
             if not _may_have_worked(error):
                 self._successors.remove(successor)
+            self._end = self._end or _as_loss(error)
             raise
         self._successors.clear()
         self._accept([reservation])
@@ -362,6 +368,13 @@ async def _answered(call: Callable[[], Awaitable[T]]) -> T:
 def _may_have_worked(error: Exception) -> bool:
     """Whether a failed call may have had its effect. Only a final error says that it has not."""
     return isinstance(error, BerthError) and error.passing
+
+
+def _as_loss(error: Exception | None) -> BerthError | None:
+    """Return the error if it says that the place is gone for good, as when its Node was deleted."""
+    if isinstance(error, NotFoundError) and error.cause not in ("", *_RECOVERABLE):
+        return error
+    return None
 
 
 def _uid_of(item: pb.Item) -> str:
