@@ -1,21 +1,24 @@
 """Controllers that place their own Pods and gangs with the SDK's `hold`, beside the driver.
 
 RELY: a reservation binds, or its caller gets the real cause of the loss. TURN: a freed place goes to the caller that
-waits for it, and not to a lower priority.
+waits for it, and not to a lower priority. All calls have a token, and an error that passes may end a hold only at its
+deadline.
 """
 
 import asyncio
 import time
 from collections import Counter
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from itertools import count
 from random import Random
 from typing import Final
 
 import berth
-from berth.errors import DeadlineExceededError, NotFoundError, NotPlacedError, UnavailableError
+from berth.errors import NotFoundError, NotPlacedError, PermissionDeniedError, UnauthenticatedError
 from berth.items import ItemLike
 from testkit.churn import workloads
+from testkit.churn.accounts import Accounts
 from testkit.churn.checker.checking import Checker
 from testkit.churn.checker.preemption import LEASE_NAME
 from testkit.churn.checker.state import key_of, node_name, scheduling_reason, title
@@ -27,18 +30,28 @@ from testkit.cluster.berth import until
 
 _AT_ONCE: Final = 2
 _TERM: Final = 30
+_LONGEST_TERM: Final = 120
 _WAIT_SECONDS: Final = 10
+_DEADLINE: Final = 30
+_LAST_PAUSE: Final = 5
+"""The SDK gives up this long before a deadline at most, if no time is left for a pause and another try."""
+_THROUGH_OUTAGE: Final = "holds bound through a restart of the API server"
 _IN_TURN: Final = "callers served before a lower priority"
 _PASSED_ON: Final = "reservations passed on"
 _NO_ANSWER: Final = "no answer"
-_NOT_RESERVED: Final = (DeadlineExceededError, NotFoundError, NotPlacedError, UnavailableError)
 
 
 class Callers:
     """`told` counts the reservations by their end. The callers add their own milestones to those of the checker."""
 
-    def __init__(self, replicas: Replicas, checker: Checker, rng: Random, *, has_faults: bool) -> None:
-        self._replicas, self._checker, self._rng = replicas, checker, rng
+    def __init__(
+        self, replicas: Replicas, checker: Checker, accounts: Accounts, rng: Random, *, has_faults: bool
+    ) -> None:
+        self._replicas = replicas
+        self._checker = checker
+        self._accounts = accounts
+        self._rng = rng
+        self._client: Client | None = None
         self._has_faults = has_faults
         self._serials = count()
         self.told = Counter[str]()
@@ -47,8 +60,15 @@ class Callers:
     async def run(self, client: Client) -> None:
         """Place one workload after another, until `is_over`. None is left behind. One SDK client renews for all."""
         self._checker.counts.update({_IN_TURN: 0, _PASSED_ON: 0})
-        async with berth.Client(f"127.0.0.1:{self._replicas.service.port}", deadline=30) as sdk:
-            await asyncio.gather(self._contests(client, sdk), *(self._one_by_one(client, sdk) for _ in range(_AT_ONCE)))
+        self._client = client
+        async with await self._new_sdk(client, _DEADLINE) as sdk, asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._contests(client, sdk))
+            for _ in range(_AT_ONCE):
+                tasks.create_task(self._one_by_one(client, sdk))
+
+    async def _new_sdk(self, client: Client, deadline: float) -> berth.Client:
+        credentials = await self._accounts.new(client)
+        return berth.Client(f"localhost:{self._replicas.service.port}", credentials=credentials, deadline=deadline)
 
     def _leader(self) -> list[str]:
         leases = (lease for lease in self._checker.state.all("Lease") if lease["metadata"]["name"] == LEASE_NAME)
@@ -90,6 +110,7 @@ class Callers:
         # A stand-in is never bound, so its preemption would count as one in vain.
         wait = 0 if has_stand_in else self._rng.choice((0, _WAIT_SECONDS))
         hold = sdk.hold_group if workload.size > 1 else sdk.hold
+        began = time.monotonic()
         try:
             async with hold(_named(pods[0]), hold=_TERM, wait=wait) as held:
                 await asyncio.sleep(self._rng.uniform(0, 4))
@@ -99,13 +120,41 @@ class Callers:
                 for member in getattr(await held.bind(), "members", ()):
                     if member.HasField("failure"):
                         metadata = member.failure.metadata
-                        return _NO_ANSWER if "kept" in metadata else metadata.get("cause", "BindFailed")
+                        if "passing" in metadata:
+                            _check_was_repeated(member.failure.message, began)
+                            return _NO_ANSWER
+                        return metadata.get("cause", "BindFailed")
         except berth.BerthError as error:
+            _check_error(error, began)
             if held is None:
                 return ""
-            is_open = isinstance(error, UnavailableError | DeadlineExceededError) or "kept" in error.metadata
-            return error.cause or (_NO_ANSWER if is_open else f"no cause: {error.reason} {error}")
+            return error.cause or (_NO_ANSWER if error.passing else f"no cause: {error.reason} {error}")
         return "Bound"
+
+    @asynccontextmanager
+    async def bind_during(self) -> AsyncIterator[Callable[[], None]]:
+        """Hold a place, and yield a function that starts its bind. Whatever the block does, the bind must succeed.
+
+        The account is new, so its right to bind is in no cache, and needs an answer of the API server.
+        """
+        pod = workloads.through_outage(next(self._serials))
+        await self._client.create(pod)
+        await until(lambda: bool(self._now(pod)), f"{title(pod)} exists", patience=PATIENCE)
+        sdk = await self._new_sdk(self._client, PATIENCE)
+        binds = []
+        try:
+            async with sdk, sdk.hold(_named(pod), hold=_LONGEST_TERM, wait=PATIENCE) as held:
+                # The outage can cost the leader its Lease, and the next one knows only what is stored.
+                await until(lambda: scheduling_reason(self._now(pod)) == "Reserved", "it is stored", patience=PATIENCE)
+                yield lambda: binds.append(asyncio.create_task(held.bind()))
+                await asyncio.gather(*binds)
+        except berth.BerthError as error:
+            raise AssertionError(
+                f"RELY: an outage has ended the hold of {title(pod)}: {error.reason} {error}"
+            ) from None
+        await until(lambda: node_name(self._now(pod)) == held.candidate.name, "it is on its Node", patience=PATIENCE)
+        self._checker.counts[_THROUGH_OUTAGE] += 1
+        await self._client.delete(pod)
 
     # --- TURN -----------------------------------------------------------------------------------------------------
 
@@ -116,15 +165,19 @@ class Callers:
                 await client.create(pod)
             freeing = asyncio.create_task(self._free(client, running, waiter))
             leader = self._leader()
+            began = time.monotonic()
             try:
-                with suppress(*_NOT_RESERVED):
-                    async with sdk.hold(_named(waiter), wait=2 * _WAIT_SECONDS):
-                        # If the rival was bound, the waiter has evicted it since.
-                        is_in_turn = bool(self._now(rival)) and not node_name(self._now(rival))
-                        # A caller may need longer to leave a frozen leader than the next one keeps its turn.
-                        assert is_in_turn or self._leader() != leader, f"TURN: {title(waiter)} is overtaken"
-                        self._checker.counts[_IN_TURN] += is_in_turn
-                        await client.delete(rival)
+                async with sdk.hold(_named(waiter), wait=2 * _WAIT_SECONDS):
+                    # If the rival was bound, the waiter has evicted it since.
+                    is_in_turn = bool(self._now(rival)) and not node_name(self._now(rival))
+                    # A caller may need longer to leave a frozen leader than the next one keeps its turn.
+                    assert is_in_turn or self._leader() != leader, f"TURN: {title(waiter)} is overtaken"
+                    self._checker.counts[_IN_TURN] += is_in_turn
+                    await client.delete(rival)
+            except berth.BerthError as error:
+                _check_error(error, began)
+                if not (error.passing or isinstance(error, NotFoundError | NotPlacedError)):
+                    raise
             finally:
                 freeing.cancel()
             for pod in (rival, waiter, running):
@@ -137,6 +190,19 @@ class Callers:
 
         await until(is_in_line, "the caller is in line", patience=PATIENCE)
         await client.delete(running)
+
+
+def _check_error(error: berth.BerthError, began: float) -> None:
+    """Check an error of a hold that began at the monotonic time `began`."""
+    is_denial = isinstance(error, PermissionDeniedError | UnauthenticatedError)
+    assert not is_denial, f"RELY: a caller whose rights never changed was denied: {error}"
+    if error.passing:
+        _check_was_repeated(str(error), began)
+
+
+def _check_was_repeated(message: str, began: float) -> None:
+    seconds = time.monotonic() - began
+    assert seconds > _DEADLINE - _LAST_PAUSE, f"RELY: a passing error has ended a hold after {seconds:.0f} s: {message}"
 
 
 def _named(pod: JSON) -> ItemLike:

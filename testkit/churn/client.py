@@ -3,13 +3,15 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from http import HTTPStatus
-from typing import Final
+from typing import Final, TypeVar
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError, RefusedError
 from testkit.cluster.api import JSON
 from testkit.cluster.realistic.objects import Objects
 
+T = TypeVar("T")
 _INVALID: Final = (HTTPStatus.BAD_REQUEST, HTTPStatus.UNPROCESSABLE_ENTITY)
+_TOKEN_SECONDS: Final = 7 * 24 * 3600
 
 
 class Client:
@@ -28,8 +30,14 @@ class Client:
         """Delete with the object's own grace period. The garbage collector deletes what it owns."""
         await _repeat(lambda: self._objects.delete(raw, {"propagationPolicy": "Background"}), done=NotFoundError)
 
+    async def token_of(self, account: JSON) -> str:
+        """Ask for a ServiceAccount's token for Berth, which outlasts any run."""
+        request = {"spec": {"audiences": ["berth"], "expirationSeconds": _TOKEN_SECONDS}}
+        answer = await _repeat(lambda: self._objects.post(account, "/token", request))
+        return answer["status"]["token"]
 
-async def _repeat(write: Callable[[], Awaitable[None]], done: type[KubeError]) -> None:
+
+async def _repeat(write: Callable[[], Awaitable[T]], done: type[KubeError] | tuple[()] = ()) -> T | None:
     """`done` is the error which shows that an earlier try has been applied, or that nothing is left to do."""
     while True:
         try:

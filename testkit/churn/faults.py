@@ -7,13 +7,14 @@ import asyncio
 import signal
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractAsyncContextManager
 from random import Random
 from typing import Final
 
 from testkit.churn.checker.checking import Checker
 from testkit.churn.checker.state import is_deleted, node_name
 from testkit.churn.replicas import USER, Replica, Replicas
-from testkit.churn.workloads import CALLED
+from testkit.churn.workloads import CALLED, OUTAGE
 from testkit.cluster.api import JSON
 from testkit.cluster.berth import until
 from testkit.cluster.processes import Cluster
@@ -34,9 +35,20 @@ Fault = Callable[[], Awaitable[None]]
 
 
 class Faults:
-    """`counts` has the completed faults by name."""
+    """`counts` has the completed faults by name.
 
-    def __init__(self, cluster: Cluster, replicas: Replicas, checker: Checker, rng: Random) -> None:
+    `bind_during` is entered before the API server is killed, and yields a function that is called while it is away.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        replicas: Replicas,
+        checker: Checker,
+        rng: Random,
+        bind_during: Callable[[], AbstractAsyncContextManager[Callable[[], None]]],
+    ) -> None:
+        self._bind_during = bind_during
         self._cluster = cluster
         self._replicas = replicas
         self._checker = checker
@@ -64,6 +76,8 @@ class Faults:
     async def review(self, request: JSON) -> JSON:
         """Decide on a write of Berth, as the webhook."""
         response: JSON = {"allowed": True}
+        if request["name"].startswith(OUTAGE):
+            return response  # this Pod must be bound, which a 403 would prevent
         if self._disturb is not None and self._rng.random() >= 0.5:
             self._disturbed += 1
             response = await self._disturb()
@@ -133,9 +147,11 @@ class Faults:
         await until(lambda: leader.has_ended, "the thawed leader exits", patience=PATIENCE)
 
     async def _restart(self) -> None:
-        self._cluster.apiserver.kill()
-        self._cluster.apiserver.start()
-        await asyncio.to_thread(self._cluster.wait_ready)
+        async with self._bind_during() as start_bind:
+            self._cluster.apiserver.kill()
+            start_bind()
+            self._cluster.apiserver.start()
+            await asyncio.to_thread(self._cluster.wait_ready)
 
     async def _leader(self) -> Replica:
         await until(lambda: self._replicas.are_ready, "one replica leads and one stands by", patience=PATIENCE)

@@ -72,13 +72,14 @@ class Replica:
 class Replicas:
     """`problems` holds the tracebacks and unexpected exits of the replicas that have ended."""
 
-    def __init__(self, cluster: Cluster, settings: dict = CONFIG) -> None:
+    def __init__(self, cluster: Cluster, settings: dict, tls_flags: tuple[str, ...]) -> None:
         config = cluster.folder / "berth.json"
         config.write_text(json.dumps(settings))
         self._folder = cluster.folder
         self._flags = (
             *("--cluster", "kubernetes", "--kubeconfig", str(cluster.kubeconfig(USER)), "--config", str(config)),
             *("--listen", ANY_PORT, "--metrics-listen", "off", "--log-format", "json"),
+            *tls_flags,
         )
         self.service = TcpProxy(self._serving_port)
         """Stands in for a Service. With unix sockets, a caller's identity would depend on which replica leads."""

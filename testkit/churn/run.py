@@ -10,6 +10,7 @@ from random import Random
 from typing import Final
 
 from testkit.churn import site, workloads
+from testkit.churn.accounts import Accounts
 from testkit.churn.callers import Callers
 from testkit.churn.checker.checking import Checker
 from testkit.churn.checker.feed import changes
@@ -39,6 +40,7 @@ GATES: Final = ("--feature-gates=GenericWorkload=true",)
 """Without this gate, the controller manager makes no device claims for the members of a gang."""
 LEAST_BOUND: Final = 0.95
 """The share of preemptors and of reservations that must be bound, among those that no higher priority displaces."""
+_RBAC: Final = "rbac.authorization.k8s.io/v1"
 _QUIET_SECONDS: Final = 3
 """Nothing may fit for this long, so that the controllers have made the Pods and claims that were still to come."""
 
@@ -109,6 +111,8 @@ class Run:
     """Raises AssertionError for a violation, and for a wait in vain."""
 
     client_class = Client
+    edits: tuple[workloads.Step, ...] = ()
+    """Change each workload of the tenants."""
 
     def __init__(self, cluster: Cluster, seed: int, *, has_faults: bool, config: dict = CONFIG) -> None:
         self._cluster = cluster
@@ -117,9 +121,11 @@ class Run:
         self.checker = Checker()
         self.outcomes = Outcomes()
         self.partly_bound = PartlyBoundGangs()
-        self.replicas = Replicas(cluster, config)
-        self.callers = Callers(self.replicas, self.checker, Random(f"callers {seed}"), has_faults=has_faults)
-        self.faults = Faults(cluster, self.replicas, self.checker, Random(f"faults {seed}"))
+        self._accounts = Accounts(cluster.folder)
+        self.replicas = Replicas(cluster, config, self._accounts.server_flags)
+        rng = Random(f"callers {seed}")
+        self.callers = Callers(self.replicas, self.checker, self._accounts, rng, has_faults=has_faults)
+        self.faults = Faults(cluster, self.replicas, self.checker, Random(f"faults {seed}"), self.callers.bind_during)
 
     async def play(self, seconds: float) -> None:
         cluster = self._cluster
@@ -138,16 +144,18 @@ class Run:
 
             start(self._check())
             objects = Objects(api)
-            await objects.discover("scheduling.k8s.io/v1beta1", "admissionregistration.k8s.io/v1")
+            await objects.discover("scheduling.k8s.io/v1beta1", "admissionregistration.k8s.io/v1", _RBAC)
             client = self.client_class(objects)
             await client.create(configuration("churn", webhook, REVIEWED, OF_BERTH))
+            await self._accounts.grant(client)
             await self.build(client, kubelet)
             start(site.provision(client, self.checker.state))
             start(self.replicas.supervise())
             await until(lambda: self.replicas.are_ready, "the replicas have started", patience=PATIENCE)
 
-            tenants = workloads.Tenants(client, Random(f"workloads {self._seed}"))
-            churning, calling = start(tenants.churn()), start(self.callers.run(client))
+            tenants = workloads.Tenants(client, Random(f"workloads {self._seed}"), *self.edits)
+            churning = start(self.keep_busy(client, tenants))
+            calling = start(self.callers.run(client))
             end = time.monotonic() + seconds
             if self._has_faults:
                 await self.faults.play(is_over=lambda: time.monotonic() > end)
@@ -163,9 +171,14 @@ class Run:
             await self._see_pods_gone(await tenants.free_capacity())
             await self._settle()
             await self.faults.see_owed_events()
+            await until(lambda: not self.checker.state.guarded_nodes, "Berth's taints are gone", patience=PATIENCE)
 
     async def build(self, client: Client, kubelet: Kubelet) -> None:
         await site.build(client, kubelet)
+
+    async def keep_busy(self, client: Client, tenants: workloads.Tenants) -> None:
+        """Create and delete the workloads that Berth's driver places, until cancelled."""
+        await tenants.churn()
 
     def follow(self, revision: int, change: Change) -> None:
         """See a change before the checker applies it."""

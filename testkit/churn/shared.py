@@ -8,7 +8,6 @@ from collections import Counter
 from contextlib import AsyncExitStack, ExitStack, aclosing
 from pathlib import Path
 from random import Random
-from tempfile import TemporaryDirectory
 from typing import Final
 
 import yaml
@@ -47,8 +46,7 @@ async def churn_beside(binaries: Binaries, folder: Path, seconds: float, seed: i
         cluster = stack.enter_context(running(binaries, folder, folder / "none", flags=flags))
         stack.enter_context(controlling(cluster, *CONTROLLERS, *VOLUMES, *DEVICES, flags=GATES))
         berth_flags = _berth_flags(cluster, guard)
-        socket = Path(stack.enter_context(TemporaryDirectory())) / "berth"
-        berth = Replica(berth_flags, folder / "berth.log", socket)
+        berth = Replica(berth_flags, folder / "berth.log")
         stack.callback(lambda: report.problems.extend(berth.close()))
         await until(lambda: berth.read() or "serving" in berth.messages, "Berth serves", patience=PATIENCE)
         extenders = _printed_extenders(berth_flags) if guard == "extender" else []
@@ -95,7 +93,7 @@ async def _play(cluster: Cluster, outcomes: Outcomes, seconds: float, seed: int)
         client = Client(objects)
         await site.build(client, kubelet)
         stack.callback(tasks.create_task(site.provision(client, state)).cancel)
-        tenants = workloads.Tenants(client, Random(f"workloads {seed}"), is_shared=True)
+        tenants = workloads.Tenants(client, Random(f"workloads {seed}"), workloads.share)
         churning = tasks.create_task(tenants.churn())
         await asyncio.sleep(seconds)
         churning.cancel()
@@ -120,5 +118,4 @@ def _evaluate(report: Report, outcomes: Outcomes, state: State, guard: str) -> N
         report.problems.append("no preemptor was bound")
     if guard != "none" and outcomes.twice["Nodes by a preemption"]:
         report.problems.append("a preemption over-committed a Node")
-    taints = (taint for node in state.all("Node") for taint in node["spec"].get("taints", ()))
-    report.problems += [f"the taint {taint['key']} remains" for taint in taints if taint != site.TAINT]
+    report.problems += [f"Berth's taint remains on {node}" for node in sorted(state.guarded_nodes)]

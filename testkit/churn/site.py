@@ -45,6 +45,12 @@ async def build(client: Client, kubelet: Kubelet) -> None:
     await client.patch(manifest("Node", NODES[-1]), {"spec": {"taints": [TAINT]}})
 
 
+async def add_dedicated_node(client: Client, kubelet: Kubelet, node: str, key: str) -> None:
+    """Add a Node with the label and the taint `key`. No tenant's workload tolerates that taint."""
+    await kubelet.add_node(node, {"cpu": "4"}, labels={key: "", RACK: node, ZONE: node})
+    await client.patch(manifest("Node", node), {"spec": {"taints": [{"key": key, "effect": "NoSchedule"}]}})
+
+
 async def provision(client: Client, state: State) -> None:
     """Until cancelled: provision claims, delete released volumes, and keep a local volume on every other Node."""
     local: dict[str, str] = {}

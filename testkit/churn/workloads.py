@@ -9,11 +9,14 @@ from itertools import count
 from random import Random
 from typing import Final
 
+import msgspec
+
 from berth_server.objects.item import PLACED_BY
 from testkit.churn.client import Client
 from testkit.churn.site import NAMESPACES, NODES, PRIORITIES, RACK, TAINT
 from testkit.cluster.api import JSON
 from testkit.cluster.kubelet import Exit
+from testkit.cluster.realistic.devices import DRIVER
 from testkit.cluster.realistic.plan import manifest
 from testkit.cluster.realistic.worlds import WORKLOAD
 from testkit.declared_gangs import DISRUPTION_MODE, LABEL, MIN_COUNT, TOPOLOGY_KEY
@@ -23,9 +26,12 @@ from testkit.oracle.pods.world import HOST
 LIVE_WORKLOADS: Final = 14
 """Together they ask for somewhat more cpu than the cluster has."""
 CALLED: Final = "called-"
+OUTAGE: Final = "outage-"
 _STEP_SECONDS: Final = 1.0
 _RUN_SECONDS: Final = "example.com/run-seconds"
 _STOP_SECONDS: Final = "example.com/stop-seconds"
+_ODD_PARAMETERS: Final = (b'{"label":"\xff"}', b'{"\xc3(":["\xfe"]}', b'{"label":"\\ud800"}')
+"""JSON that Go accepts, and a strict decoder does not: bytes that are not UTF-8, and half of a surrogate pair."""
 
 
 @dataclass
@@ -205,6 +211,14 @@ def for_caller(rng: Random, serial: int) -> Workload:
     return workload
 
 
+def through_outage(serial: int) -> JSON:
+    """Return a caller's Pod that always fits and that nothing outranks, so that only a fault can end its hold."""
+    spec = {"schedulerName": "berth", "priorityClassName": "high", "containers": [{"name": "main", "image": "main"}]}
+    pod = bare_pod(f"{OUTAGE}{serial}", NAMESPACES[0], spec)
+    pod["metadata"]["labels"][PLACED_BY] = "churn"
+    return pod
+
+
 def contestants(rng: Random, serial: int) -> tuple[JSON, JSON, JSON]:
     """Return three Pods that need only the same port of one Node: its user, a rival, and a caller's."""
     workload, node = _make(rng, serial, (_toleration,)), rng.choice(NODES)
@@ -232,7 +246,25 @@ def endless_job(name: str, namespace: str, spec: JSON) -> JSON:
     return workload.objects[-1]
 
 
-def _share(rng: Random, workload: Workload) -> None:
+def deployment(name: str, namespace: str, replicas: int, spec: JSON) -> JSON:
+    workload = Workload(name, namespace, replicas, spec, {_STOP_SECONDS: "0.5"})
+    workload.add("Deployment", replicas=replicas, selector=workload.selector, template=workload.template)
+    return workload.objects[-1]
+
+
+def bare_pod(name: str, namespace: str, spec: JSON) -> JSON:
+    return _bare_pod(Workload(name, namespace, 1, spec, {_STOP_SECONDS: "0.5"}), "0")
+
+
+def add_odd_bytes(rng: Random, workload: Workload) -> None:
+    """Give two of three workloads with devices odd parameters, which the API server stores as they are."""
+    for raw in workload.objects:
+        if raw["kind"] == "ResourceClaimTemplate" and rng.random() < 2 / 3:
+            opaque = {"driver": DRIVER, "parameters": msgspec.Raw(rng.choice(_ODD_PARAMETERS))}
+            raw["spec"]["spec"]["devices"]["config"] = [{"opaque": opaque}]
+
+
+def share(rng: Random, workload: Workload) -> None:
     """Berth keeps the gangs, which are a quarter of all, and a third of the others. That leaves half."""
     if "schedulingGroup" not in workload.pod and rng.random() < 2 / 3:
         workload.pod["schedulerName"] = "default-scheduler"
@@ -250,12 +282,12 @@ def _arrivals(rng: Random, *more: Step) -> Iterator[Workload]:
 
 
 class Tenants:
-    """The users of the cluster. With `is_shared`, half of their workloads are for kube-scheduler."""
+    """The users of the cluster. Each of `edits` changes a workload before it is created."""
 
-    def __init__(self, client: Client, rng: Random, *, is_shared: bool = False) -> None:
+    def __init__(self, client: Client, rng: Random, *edits: Step) -> None:
         self._client = client
         self._rng = rng
-        self._arrivals = _arrivals(rng, _share) if is_shared else _arrivals(rng)
+        self._arrivals = _arrivals(rng, *edits)
         self._live: deque[Workload] = deque()
         # It stays for the whole run, so that its Pods come back to volumes that are bound already.
         self._database = _make(rng, 0, (_stateful_set,))

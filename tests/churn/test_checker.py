@@ -2,12 +2,13 @@
 
 import pytest
 
-from testkit.churn.checker.checking import Checker, invariants
+from testkit.churn.checker.checking import ROUTED_MILESTONES, Checker, invariants
 from testkit.churn.checker.gangs import START_SECONDS, PartlyBoundGangs
 from testkit.churn.checker.liveness import NO_PROVISIONER, SELECTED_NODE, waiting_in_vain
 from testkit.churn.checker.outcomes import Outcomes
+from testkit.churn.checker.placeholders import SPARE
 from testkit.churn.checker.preemption import LEASE_NAME
-from testkit.churn.checker.state import Change, State, key_of
+from testkit.churn.checker.state import GUARD_TAINT, Change, State, key_of
 from testkit.cluster.realistic.plan import manifest
 from testkit.cluster.realistic.storage import csi, pinned
 from testkit.oracle.pods.world import HOST
@@ -90,6 +91,19 @@ def device_claim(name, pool="", *, reserved=True):
     return thing("ResourceClaim", name, spec=spec, status=status if pool else {})
 
 
+def with_parameters(claim, asked, passed_on=None):
+    """Give a claim opaque parameters, and its allocation those that are `passed_on`, by default the same."""
+    claim["spec"]["devices"]["config"] = [{"opaque": {"parameters": {"label": asked}}}]
+    if claim["status"]:
+        claim["status"]["allocation"]["devices"]["config"] = [{"opaque": {"parameters": {"label": passed_on or asked}}}]
+    return claim
+
+
+def evicted(victim):
+    marked = with_status(victim, **VICTIM)
+    return [marked, terminating(marked)]
+
+
 def with_device(name):
     return pod(name, resourceClaims=[{"name": "gpu", "resourceClaimName": name}])
 
@@ -118,6 +132,10 @@ RESERVED = {"type": "PodScheduled", "status": "False", "reason": "Reserved"}
 NOMINATED = with_status(HIGH, nominatedNodeName="a1")
 ATTACHED = [volume("v", "a1"), volume_claim("p-data", "v"), *bound("a1", with_volume("p"))]
 FULL = [on(name, pod(f"filler-{name}", "2")) for name in ("a1", "a2", "b1")]
+ODD = b"\xff".decode(errors="surrogateescape")
+ROUTED = on("a1", pod("routed", nodeSelector={SPARE: ""}))
+PLACEHOLDER = thing("Pod", "spare", "kube-system", spec=ROUTED["spec"] | {"nodeName": ""}, status={})
+GUARDED = node("a1", taints=[{"key": GUARD_TAINT, "effect": "NoSchedule"}])
 
 
 def replay(history, deleted_by_berth=()):
@@ -149,6 +167,17 @@ VIOLATIONS = {
         "TooManyVolumes",
     ),
     "device in two claims": ([device_claim("p", "a1"), device_claim("q", "a1")], "device once", "ns/q got a1/0"),
+    "device of a claim with odd bytes": (
+        [with_parameters(device_claim("p", "a1"), ODD), device_claim("q", "a1")],
+        "device once",
+        "ns/q got a1/0",
+    ),
+    "other parameters": ([with_parameters(device_claim("p", "a1"), ODD, "?")], "parameters", "allocation has"),
+    "routed Pod before a placeholder": (
+        [ROUTED, on("a2", PLACEHOLDER), NOMINATED, *evicted(ROUTED)],
+        "placeholder first",
+        "although the placeholder kube-system/spare runs",
+    ),
     "volume taken": ([volume("v", "a1", "c"), volume("v", "a1", "d")], "volume once", "from claim c for d"),
     "volume in two claims": ([volume_claim("c", "v"), volume_claim("d", "v")], "volume once", "both bound"),
     "missing volume claim": (bound("a1", with_volume("p")), "claims ready", "before its volume claims"),
@@ -200,6 +229,13 @@ ALLOWED = {
     "place of a deleted Pod": [BIG, gone(BIG), *bound("a1", SMALL)],
     "place of a succeeded Pod": [BIG, with_status(BIG, phase="Succeeded"), *bound("a1", SMALL)],
     "tolerated taint": [node("t", taints=[TAINT]), *bound("t", pod("p", tolerations=[{"operator": "Exists"}]))],
+    "Berth's own taint": [GUARDED, *bound("a1", SMALL)],
+    "odd byte passed on": [with_parameters(device_claim("p", "a1"), ODD)],
+    "odd byte replaced as Go does": [with_parameters(device_claim("p", "a1"), ODD, "\ufffd")],
+    "routed Pod after a placeholder": [
+        *(ROUTED, on("a2", PLACEHOLDER), NOMINATED),
+        *(*evicted(on("a2", PLACEHOLDER)), *evicted(ROUTED)),
+    ],
     "ready volume": ATTACHED,
     "ready device": [device_claim("p", "a1"), *bound("a1", with_device("p"))],
     "device after its release": [device_claim("p", "a1"), device_claim("p"), device_claim("q", "a1")],
@@ -286,6 +322,31 @@ def test_milestones_count_only_what_happened():
     victim = with_status(LOW, **VICTIM)
     history = [LOW, NOMINATED, victim, terminating(victim), gone(victim), *ALLOWED["whole gang"]]
     assert +replay(history).counts == {"Pods bound": 2, "gangs that reached their minimum": 1, "victims evicted": 1}
+
+
+EVICTS_PLACEHOLDER, EVICTS_BESIDE_PENDING, BINDS_ODD, ALLOCATES_BESIDE_ODD = ROUTED_MILESTONES
+ROUTED_HISTORIES = {
+    "placeholder evicted": ([on("a2", PLACEHOLDER), *evicted(on("a2", PLACEHOLDER))], {EVICTS_PLACEHOLDER}),
+    "placeholder deleted": ([on("a2", PLACEHOLDER), terminating(on("a2", PLACEHOLDER))], set()),
+    "Pending placeholder": ([ROUTED, PLACEHOLDER, *evicted(ROUTED)], {EVICTS_BESIDE_PENDING}),
+    "no placeholder": ([ROUTED, *evicted(ROUTED)], set()),
+    "Node that the placeholder cannot use": ([LOW, PLACEHOLDER, *evicted(LOW)], set()),
+    "odd byte": ([with_parameters(device_claim("p", "a1"), ODD), *bound("a1", with_device("p"))], {BINDS_ODD}),
+    "half a pair": ([with_parameters(device_claim("p", "a1"), "\ud800"), *bound("a1", with_device("p"))], {BINDS_ODD}),
+    "valid Unicode": ([with_parameters(device_claim("p", "a1"), "é😀"), *bound("a1", with_device("p"))], set()),
+    "odd neighbour": ([with_parameters(device_claim("p", "a1"), ODD), device_claim("q", "a2")], {ALLOCATES_BESIDE_ODD}),
+    "odd neighbour without a device": ([with_parameters(device_claim("p"), ODD), device_claim("q", "a2")], set()),
+}
+
+
+@pytest.mark.parametrize(("history", "want"), ROUTED_HISTORIES.values(), ids=ROUTED_HISTORIES)
+def test_the_milestones_of_a_run_with_routing(history, want):
+    assert (+replay(history).counts).keys() & ROUTED_MILESTONES == want
+
+
+@pytest.mark.parametrize(("history", "want"), [([GUARDED], {"a1"}), ([GUARDED, node("a1")], set())], ids=["on", "off"])
+def test_the_nodes_with_the_taint_of_a_preemption_are_known(history, want):
+    assert replay(history).state.guarded_nodes == want
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from testkit.churn.checker import binds, claims, gangs, preemption
+from testkit.churn.checker import binds, claims, gangs, placeholders, preemption
 from testkit.churn.checker.state import Change, Invariant, State, minimum_of, node_name
 from testkit.oracle.pods.world import Json
 
@@ -23,6 +23,13 @@ MILESTONES: Final = (
     "budgets that allowed no disruption",
 )
 """Each must happen in every run."""
+ROUTED_MILESTONES: Final = (
+    placeholders.EVICTED,
+    placeholders.EVICTED_BESIDE_PENDING,
+    claims.ODD_BOUND,
+    claims.ALLOCATED_BESIDE_ODD,
+)
+"""Each must also happen in a run with routing."""
 
 
 def invariants() -> dict[str, Invariant]:
@@ -31,12 +38,14 @@ def invariants() -> dict[str, Invariant]:
         "capacity": binds.node_has_capacity,
         "filters": binds.filters_pass,
         "device once": claims.device_given_once,
+        "parameters": claims.parameters_reach_driver,
         "volume once": claims.volume_given_once,
         "claims ready": claims.claims_are_ready,
         "gang domain": gangs.gang_in_one_domain,
         "gang minimum": gangs.GangStartsWithMinimum(),
         "victim priority": preemption.VictimHasLowerPriority(),
         "victim nomination": preemption.VictimFollowsNomination(),
+        "placeholder first": placeholders.placeholder_goes_first,
     }
 
 
@@ -65,6 +74,8 @@ class Checker:
 
 
 def _milestones(state: State, change: Change) -> Iterator[str]:
+    yield from placeholders.milestones(state, change)
+    yield from claims.milestones_of_odd_claims(state, change)
     if change.is_bind:
         yield from _milestones_of_bind(state, change.after)
     elif preemption.is_eviction(change):

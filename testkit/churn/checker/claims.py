@@ -1,9 +1,18 @@
 """Invariants of volumes and devices. No workload shares a device."""
 
+import json
+import re
 from collections import Counter
 from collections.abc import Iterator
+from typing import Final
 
 from testkit.churn.checker.state import Change, State, allocated, is_bound, key_of, node_name, title
+from testkit.oracle.pods.world import Json
+
+ODD_BOUND: Final = "Pods bound with odd bytes in their claim"
+ALLOCATED_BESIDE_ODD: Final = "claims allocated while one with odd bytes had a device"
+_SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
+"""In decoded JSON: half of a surrogate pair, or a byte that is not UTF-8."""
 
 
 def device_given_once(state: State, change: Change) -> Iterator[str]:
@@ -15,6 +24,38 @@ def device_given_once(state: State, change: Change) -> Iterator[str]:
     for device in sorted(set(allocated(change.after))):
         if uses[device] > 1:
             yield f"claim {title(change.after)} got {device.pool}/{device.name}, which is allocated already"
+
+
+def parameters_reach_driver(state: State, change: Change) -> Iterator[str]:
+    """A new allocation has the claim's opaque parameters. The driver reads them there, and not in the spec.
+
+    They are compared as a driver in Go decodes them, which is with U+FFFD in place of invalid text.
+    """
+    if _is_allocation(change):
+        asked = _parameters(change.after["spec"])
+        passed_on = _parameters(change.after["status"]["allocation"])
+        if _SURROGATE.sub("\ufffd", passed_on) != _SURROGATE.sub("\ufffd", asked):
+            yield f"claim {title(change.after)} has the parameters {asked!a}, but its allocation has {passed_on!a}"
+
+
+def milestones_of_odd_claims(state: State, change: Change) -> Iterator[str]:
+    if change.is_bind and any(map(_is_odd, state.device_claims(change.after))):
+        yield ODD_BOUND
+    elif _is_allocation(change) and any(allocated(claim) and _is_odd(claim) for claim in state.all("ResourceClaim")):
+        yield ALLOCATED_BESIDE_ODD
+
+
+def _is_allocation(change: Change) -> bool:
+    return change.kind == "ResourceClaim" and bool(allocated(change.after)) and not allocated(change.before)
+
+
+def _is_odd(claim: Json) -> bool:
+    return bool(claim and _SURROGATE.search(_parameters(claim["spec"])))
+
+
+def _parameters(spec_or_allocation: Json) -> str:
+    configs = spec_or_allocation["devices"].get("config", ())
+    return json.dumps([config["opaque"]["parameters"] for config in configs], ensure_ascii=False, sort_keys=True)
 
 
 def volume_given_once(state: State, change: Change) -> Iterator[str]:

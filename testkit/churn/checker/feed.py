@@ -43,6 +43,6 @@ def _decode(value: str) -> Json:
     data = b64decode(value)
     if not data.startswith(b"{"):
         return {}
-    stored = json.loads(data)
+    stored = json.loads(data.decode(errors="surrogateescape"))  # opaque parameters need not be UTF-8
     stored["metadata"].pop("managedFields", None)  # most of an object's size
     return stored if "name" in stored["metadata"] else {}

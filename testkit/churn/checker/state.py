@@ -10,6 +10,8 @@ from testkit.oracle.pods.world import Json, World, labels, name
 Key = tuple[str, str]
 """A namespace and a name."""
 GANG_LABEL: Final = "berth.dev/pod-group-name"
+GUARD_TAINT: Final = "status-taint.cluster-autoscaler.kubernetes.io/berth-preempting"
+"""Keeps kube-scheduler's Pods from the Nodes of a preemption. Berth's own Pods ignore it."""
 
 
 class Device(NamedTuple):
@@ -32,23 +34,39 @@ class Change:
 
 
 class State:
-    """The current objects. Callers must not modify them."""
+    """The current objects. Callers must not modify them.
+
+    Nodes are stored without GUARD_TAINT, so that the filters never see a Node change. `guarded_nodes` has the names of
+    those that have it.
+    """
 
     def __init__(self) -> None:
         self._objects: defaultdict[str, dict[Key, Json]] = defaultdict(dict)
         # A bind that is in flight can outlast its PodGroup, so these are kept.
         self._groups: dict[Key, Json] = {}
         self._declared: dict[Key, Json] = {}
+        self.guarded_nodes: set[str] = set()
 
     def apply(self, change: Change) -> None:
         if not change.after:
             del self._objects[change.kind][key_of(change.before)]
             return
         self._objects[change.kind][key_of(change.after)] = change.after
-        if change.kind == "PodGroup":
+        if change.kind == "Node":
+            self._set_guard_aside(change.after)
+        elif change.kind == "PodGroup":
             self._groups[key_of(change.after)] = change.after
         elif change.kind == "Pod" and GANG_LABEL in labels(change.after):
             self._groups[group_key(change.after)] = self._declared[group_key(change.after)] = declared_by(change.after)
+
+    def _set_guard_aside(self, node: Json) -> None:
+        taints = node["spec"].get("taints", [])
+        lasting = [taint for taint in taints if taint["key"] != GUARD_TAINT]
+        if lasting == taints:
+            self.guarded_nodes.discard(name(node))
+            return
+        self.guarded_nodes.add(name(node))
+        self._objects["Node"][key_of(node)] = node | {"spec": node["spec"] | {"taints": lasting}}
 
     def get(self, kind: str, namespace: str, object_name: str) -> Json:
         """Return an object, or an empty one if it does not exist."""
