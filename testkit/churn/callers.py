@@ -37,6 +37,7 @@ _LAST_PAUSE: Final = 5
 """The SDK gives up this long before a deadline at most, if no time is left for a pause and another try."""
 _THROUGH_OUTAGE: Final = "holds bound through a restart of the API server"
 _IN_TURN: Final = "callers served before a lower priority"
+_OVERTAKEN: Final = "callers overtaken while the queue's allowance was spent"
 _PASSED_ON: Final = "reservations passed on"
 _NO_ANSWER: Final = "no answer"
 
@@ -77,6 +78,11 @@ class Callers:
     def _now(self, pod: JSON) -> JSON:
         return self._checker.state.get("Pod", *key_of(pod))
 
+    async def _uid_of(self, pod: JSON) -> str:
+        """Wait until the checker has seen a new Pod, and return its UID."""
+        await until(lambda: bool(self._now(pod)), f"{title(pod)} exists", patience=PATIENCE)
+        return self._now(pod)["metadata"]["uid"]
+
     # --- RELY -----------------------------------------------------------------------------------------------------
 
     async def _one_by_one(self, client: Client, sdk: berth.Client) -> None:
@@ -115,8 +121,10 @@ class Callers:
             async with hold(_named(pods[0]), hold=_TERM, wait=wait) as held:
                 await asyncio.sleep(self._rng.uniform(0, 4))
                 if has_stand_in:
+                    began = time.monotonic()
                     await held.transfer(_named(pods[1]))
                     self._checker.counts[_PASSED_ON] += 1
+                began = time.monotonic()
                 for member in getattr(await held.bind(), "members", ()):
                     if member.HasField("failure"):
                         metadata = member.failure.metadata
@@ -139,7 +147,7 @@ class Callers:
         """
         pod = workloads.through_outage(next(self._serials))
         await self._client.create(pod)
-        await until(lambda: bool(self._now(pod)), f"{title(pod)} exists", patience=PATIENCE)
+        await self._uid_of(pod)
         sdk = await self._new_sdk(self._client, PATIENCE)
         binds = []
         try:
@@ -163,26 +171,35 @@ class Callers:
             running, rival, waiter = workloads.contestants(self._rng, next(self._serials))
             for pod in (running, rival, waiter):
                 await client.create(pod)
+            rival_uid = await self._uid_of(rival)
             freeing = asyncio.create_task(self._free(client, running, waiter))
-            leader = self._leader()
             began = time.monotonic()
             try:
-                async with sdk.hold(_named(waiter), wait=2 * _WAIT_SECONDS):
-                    # If the rival was bound, the waiter has evicted it since.
-                    is_in_turn = bool(self._now(rival)) and not node_name(self._now(rival))
-                    # A caller may need longer to leave a frozen leader than the next one keeps its turn.
-                    assert is_in_turn or self._leader() != leader, f"TURN: {title(waiter)} is overtaken"
-                    self._checker.counts[_IN_TURN] += is_in_turn
-                    await client.delete(rival)
+                await self._contest(client, sdk, rival, rival_uid, waiter)
             except berth.BerthError as error:
                 _check_error(error, began)
-                if not (error.passing or isinstance(error, NotFoundError | NotPlacedError)):
+                if not (error.passing or error.cause or isinstance(error, NotFoundError | NotPlacedError)):
                     raise
             finally:
                 freeing.cancel()
             for pod in (rival, waiter, running):
                 await client.delete(pod)
             await asyncio.sleep(2)
+
+    async def _contest(self, client: Client, sdk: berth.Client, rival: JSON, rival_uid: str, waiter: JSON) -> None:
+        leader = self._leader()
+        async with sdk.hold(_named(waiter), wait=2 * _WAIT_SECONDS) as held:
+            if self._now(rival) and not node_name(self._now(rival)):
+                self._checker.counts[_IN_TURN] += 1
+                await client.delete(rival)
+                return
+            # The rival was bound, and the waiter has evicted it since.
+            if self._replicas.went_first_in_overload(rival_uid):
+                self._checker.counts[_OVERTAKEN] += 1
+            else:
+                # A caller may need longer to leave a frozen leader than the next one keeps its turn.
+                assert self._leader() != leader, f"TURN: {title(waiter)} is overtaken"
+            await held.bind()  # or else its preemption would count as one in vain
 
     async def _free(self, client: Client, running: JSON, waiter: JSON) -> None:
         def is_in_line() -> bool:
@@ -193,10 +210,10 @@ class Callers:
 
 
 def _check_error(error: berth.BerthError, began: float) -> None:
-    """Check an error of a hold that began at the monotonic time `began`."""
+    """Check an error of a call that began at the monotonic time `began`."""
     is_denial = isinstance(error, PermissionDeniedError | UnauthenticatedError)
     assert not is_denial, f"RELY: a caller whose rights never changed was denied: {error}"
-    if error.passing:
+    if error.passing and not error.cause:
         _check_was_repeated(str(error), began)
 
 

@@ -8,6 +8,7 @@ import asyncio
 import json
 import queue
 import signal
+import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -30,8 +31,8 @@ CONFIG: Final = {
 class Replica:
     """One life of a replica. `messages` are those that it has logged so far."""
 
-    def __init__(self, flags: tuple[str, ...], log: Path) -> None:
-        self.process = Process(*flags)
+    def __init__(self, flags: tuple[str, ...], log: Path, wrapper: tuple[str, ...] = ()) -> None:
+        self.process = Process(*flags, wrapper=wrapper)
         self.port = 0
         self.log = log
         self.messages: set[str] = set()
@@ -81,6 +82,9 @@ class Replicas:
             *("--listen", ANY_PORT, "--metrics-listen", "off", "--log-format", "json"),
             *tls_flags,
         )
+        self._overtakers = cluster.folder / "overtakers.txt"
+        self._overtakers.touch()
+        self._wrapper = (sys.executable, "-m", "testkit.churn.overtaking", str(self._overtakers))
         self.service = TcpProxy(self._serving_port)
         """Stands in for a Service. With unix sockets, a caller's identity would depend on which replica leads."""
         self.started = 0
@@ -97,6 +101,10 @@ class Replicas:
         """Whether one replica leads, and the other could take over."""
         return len(self._serving()) == 2 and len(self.leaders) == 1
 
+    def went_first_in_overload(self, uid: str) -> bool:
+        """Whether an item was tried before a higher priority, because the queue's allowance for retries was spent."""
+        return uid in self._overtakers.read_text()
+
     async def supervise(self) -> None:
         """Replace each replica that ends, until cancelled."""
         while True:
@@ -106,7 +114,8 @@ class Replicas:
                     self._remove(replica)
             while len(self.running) < 2:
                 self.started += 1
-                self.running.append(Replica(self._flags, self._folder / f"berth-{self.started}.log"))
+                log = self._folder / f"berth-{self.started}.log"
+                self.running.append(Replica(self._flags, log, self._wrapper))
             await asyncio.sleep(0.1)
 
     def _serving(self) -> list[Replica]:
