@@ -121,10 +121,8 @@ class Callers:
             async with hold(_named(pods[0]), hold=_TERM, wait=wait) as held:
                 await asyncio.sleep(self._rng.uniform(0, 4))
                 if has_stand_in:
-                    began = time.monotonic()
                     await held.transfer(_named(pods[1]))
                     self._checker.counts[_PASSED_ON] += 1
-                began = time.monotonic()
                 for member in getattr(await held.bind(), "members", ()):
                     if member.HasField("failure"):
                         metadata = member.failure.metadata
@@ -210,7 +208,7 @@ class Callers:
 
 
 def _check_error(error: berth.BerthError, began: float) -> None:
-    """Check an error of a call that began at the monotonic time `began`."""
+    """Check an error of a hold that began at the monotonic time `began`."""
     is_denial = isinstance(error, PermissionDeniedError | UnauthenticatedError)
     assert not is_denial, f"RELY: a caller whose rights never changed was denied: {error}"
     if error.passing and not error.cause:
