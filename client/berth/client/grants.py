@@ -217,13 +217,12 @@ class Grant(ABC, Generic[Bound]):
 
     async def release(self, *, has_ended: bool) -> None:
         """End all that the server keeps for this hold. `has_ended` says that the known reservations are gone."""
-        if self.is_bound:
-            return
-        if self.reservations and not has_ended:
-            await _answered(self._release)
-        if await self._follow_transfer():
-            await _answered(self._release)
-        if self._may_have_more:
+        if not self.is_bound:
+            if self.reservations and not has_ended:
+                await _answered(self._release)
+            if await self._follow_transfer():
+                await _answered(self._release)
+        if self._may_have_more:  # also after a bind: a new leader may have reserved the rest of a gang unanswered
             await self._give_up()
 
     @property

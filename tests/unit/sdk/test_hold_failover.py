@@ -1,5 +1,6 @@
 """A hold ends between two tries of BindGroup, such as when a new leader has not inherited it."""
 
+import grpc
 import pytest
 
 import berth
@@ -53,6 +54,30 @@ async def test_the_holder_gets_the_same_places_or_the_cause(fenced, is_free, wan
             answer = await held.bind()
     got = {one.item.name: one.bound.candidate.name or one.failure.metadata.get("cause") for one in answer.members}
     assert (got, answer.failed) == (want, list(want.values()).count("NewLeader"))
+
+
+async def test_the_rest_is_released_if_the_answer_of_the_new_leader_is_lost(monkeypatch):
+    bind = fence(monkeypatch, "b")
+
+    async def lose_the_answer(*args, **kwargs):
+        await berth.Client.reserve_group(client, *args, **kwargs)
+        raise berth.BerthError(grpc.StatusCode.UNAVAILABLE, "cut off")
+
+    async def change_the_leader(*_):
+        monkeypatch.setattr(EmbeddedStore, "bind", bind)
+        monkeypatch.setattr(Losses, "_ending", lambda *_: None)
+        cluster.client.release_group(pod)
+        client.reserve_group = lose_the_answer
+        return True
+
+    monkeypatch.setattr(groups, "pause_before_retry", change_the_leader)
+    with Cluster() as cluster:
+        cluster.add_node("n1")
+        pod = berth.ref([cluster.create(thing) for thing in (pod_group(), member_pod("b"), member_pod("a"))][-1])
+        async with berth.Client(cluster.target) as client, client.hold_group(pod) as held:
+            answer = await held.bind()
+        left = [one.item.name for one in cluster.client.list_reservations().reservations if one.HasField("held_until")]
+    assert (answer.failed, left) == (1, [])
 
 
 @pytest.mark.parametrize("fenced", "ab", ids=["the first member", "the last member"])
