@@ -188,7 +188,7 @@ class CurrentRollout:
             partition = await _lower_partition(rehearsal, owner)
         deleted = await _delete_outdated(rehearsal, owner)
         if not model.is_complete and not self._is_ordinal and (is_unchanged or is_edit):
-            max_unavailable = model.limits[1] + 1
+            max_unavailable = model.limits.max_unavailable + 1
             await _set_policy(rehearsal, owner, replace(model.policy, max_unavailable=IntOrPercent(max_unavailable)))
 
         nodes = [pod.node for pod in model.active if pod not in running]
@@ -233,7 +233,7 @@ class CurrentRollout:
         if self._stated:
             return replace(remedy, steps=[f"The rollout of this change needs {setting} or more{outage}."])
         # To its ReplicaSets, Recreate looks like a maxSurge of 0.
-        other = "" if self._model.limits[0] else ", or the strategy Recreate"
+        other = "" if self._model.limits.max_surge else ", or the strategy Recreate"
         step = f"The rollout of this change needs {setting} or more{outage}{other}. Berth cannot see that setting."
         return replace(remedy, steps=[step])
 

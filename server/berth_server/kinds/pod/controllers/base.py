@@ -52,6 +52,13 @@ class NextStep(NamedTuple):
     """Whether it may do more even if no Pod changes."""
 
 
+class RolloutLimits(NamedTuple):
+    """How far a rolling update may go above and below the wanted number of Pods."""
+
+    max_surge: int
+    max_unavailable: int
+
+
 class ControllerModel(ABC):
     """A controller that wants `wanted` Pods of the revision `target`."""
 
@@ -83,9 +90,9 @@ class ControllerModel(ABC):
         self.policy = replace(self.policy, is_parallel=True, is_paused=False, partition=self.policy.partition or 0)
 
     @property
-    def limits(self) -> tuple[int, int]:
+    def limits(self) -> RolloutLimits:
         """Its maxSurge and maxUnavailable as numbers of Pods. Both are 0 unless the update is a rolling one."""
-        return 0, 0
+        return RolloutLimits(max_surge=0, max_unavailable=0)
 
     @property
     def active(self) -> list[OwnedPod]:

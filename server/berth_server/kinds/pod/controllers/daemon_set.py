@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 from typing_extensions import override
 
-from berth_server.kinds.pod.controllers.base import NewPod, NextStep, OwnedPod, SlottedModel
+from berth_server.kinds.pod.controllers.base import NewPod, NextStep, OwnedPod, RolloutLimits, SlottedModel
 from berth_server.kinds.pod.controllers.chance import Chance
 from berth_server.objects.updates import Strategy
 
@@ -34,15 +34,15 @@ class DaemonSetModel(SlottedModel):
 
     @property
     @override
-    def limits(self) -> tuple[int, int]:
+    def limits(self) -> RolloutLimits:
         """Follows `updatedDesiredNodeCounts`."""
         if self.policy.strategy is not Strategy.ROLLING:
-            return 0, 0
+            return RolloutLimits(max_surge=0, max_unavailable=0)
         surge = self.policy.max_surge.of(self.wanted, round_up=True)
         unavailable = self.policy.max_unavailable.of(self.wanted, round_up=True)
         if not surge and not unavailable:
-            return 0, 1
-        return surge, unavailable
+            return RolloutLimits(max_surge=0, max_unavailable=1)
+        return RolloutLimits(surge, unavailable)
 
     @property
     @override
@@ -68,7 +68,7 @@ class DaemonSetModel(SlottedModel):
 
     def _manage(self, busy: _PodsByNode, chance: Chance) -> NextStep:
         """Create the missing Pods, and delete the superfluous ones. Follows `manage`."""
-        max_surge, _ = self.limits
+        max_surge = self.limits.max_surge
         empty = [slot for slot, pods in busy.items() if not pods]
         if not max_surge:  # a new Pod waits until the old one is gone
             empty = [slot for slot in empty if not self._by_slot[slot]]

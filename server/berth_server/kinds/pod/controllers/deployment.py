@@ -4,7 +4,7 @@ from collections import Counter
 
 from typing_extensions import override
 
-from berth_server.kinds.pod.controllers.base import ControllerModel, NewPod, NextStep, OwnedPod
+from berth_server.kinds.pod.controllers.base import ControllerModel, NewPod, NextStep, OwnedPod, RolloutLimits
 from berth_server.kinds.pod.controllers.chance import Chance
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.updates import Strategy, UpdatePolicy
@@ -27,14 +27,14 @@ class DeploymentModel(ControllerModel):
 
     @property
     @override
-    def limits(self) -> tuple[int, int]:
+    def limits(self) -> RolloutLimits:
         """Follows `ResolveFenceposts`."""
         if self.policy.strategy is not Strategy.ROLLING:
-            return 0, 0
+            return RolloutLimits(max_surge=0, max_unavailable=0)
         surge = self.policy.max_surge.of(self.wanted, round_up=True)
         # If both limits are rounded to 0, the controller allows one unavailable Pod.
         unavailable = self.policy.max_unavailable.of(self.wanted, round_up=False) or int(not surge)
-        return surge, min(unavailable, self.wanted)
+        return RolloutLimits(surge, min(unavailable, self.wanted))
 
     @override
     def lift_limits(self) -> None:
@@ -117,7 +117,7 @@ class DeploymentModel(ControllerModel):
             return
         available = Counter(pod.revision for pod in self.pods if pod.is_available)
         available &= Counter({revision: known.size for revision, known in self._sets.items()})
-        needed = self.wanted - self.limits[1]
+        needed = self.wanted - self.limits.max_unavailable
         # Old Pods that are not available go first, as long as enough are left that may become so.
         self._shrink_old(self._total - size + available[self.target] - needed, down_to=available)
         self._shrink_old(available.total() - needed, down_to=Counter())
@@ -149,4 +149,4 @@ class DeploymentModel(ControllerModel):
 
     @property
     def _allowed(self) -> int:
-        return self.wanted + self.limits[0]
+        return self.wanted + self.limits.max_surge

@@ -2,7 +2,7 @@
 
 from typing_extensions import override
 
-from berth_server.kinds.pod.controllers.base import NewPod, NextStep, OwnedPod, SlottedModel
+from berth_server.kinds.pod.controllers.base import NewPod, NextStep, OwnedPod, RolloutLimits, SlottedModel
 from berth_server.kinds.pod.controllers.chance import Chance
 from berth_server.objects.updates import Strategy, UpdatePolicy
 
@@ -26,12 +26,12 @@ class StatefulSetModel(SlottedModel):
 
     @property
     @override
-    def limits(self) -> tuple[int, int]:
+    def limits(self) -> RolloutLimits:
         """Follows `getStatefulSetMaxUnavailable`."""
         if self.policy.strategy is not Strategy.ROLLING:
-            return 0, 0
+            return RolloutLimits(max_surge=0, max_unavailable=0)
         unavailable = self.policy.max_unavailable.of(len(self._replaced), round_up=False)
-        return 0, 1 if self._is_serial else max(unavailable, 1)
+        return RolloutLimits(max_surge=0, max_unavailable=1 if self._is_serial else max(unavailable, 1))
 
     @override
     def keeps(self, pod: OwnedPod) -> bool:
@@ -98,7 +98,8 @@ class StatefulSetModel(SlottedModel):
         if self._is_serial:
             slots = sorted({*unavailable, *self._outdated})[-1:]
         else:
-            slots = unavailable + sorted(self._outdated, reverse=True)[: max(self.limits[1] - len(unavailable), 0)]
+            may_stop = max(self.limits.max_unavailable - len(unavailable), 0)
+            slots = unavailable + sorted(self._outdated, reverse=True)[:may_stop]
         pods = (pod for slot in slots for pod in self._by_slot[slot])
         return NextStep(delete=[pod for pod in pods if not pod.is_terminating and not self.keeps(pod)])
 
