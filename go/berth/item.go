@@ -117,8 +117,12 @@ func (s *itemSubject) transfer(ctx context.Context, h *Hold, to *berthv1.Item) e
 // If there is none, it returns the loss.
 func (s *itemSubject) followTransfer(ctx context.Context, h *Hold, loss *Error) error {
 	for _, successor := range s.successors {
-		if err := s.transfer(ctx, h, successor); err == nil || mayHaveWorked(ctx, err) {
+		err := s.transfer(ctx, h, successor)
+		if err == nil || mayHaveWorked(ctx, err) {
 			return err
+		}
+		if loss.Cause == "Transferred" && asError(err).hasEnded() {
+			loss = asError(err) // the new reservation has ended too, for example because its Node was deleted
 		}
 	}
 	return loss

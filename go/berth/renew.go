@@ -45,7 +45,7 @@ func (c *Client) currentHolds() []*Hold {
 
 // keepRenewing renews all holds together, so that the calls of a client do not grow with their number.
 func (c *Client) keepRenewing() {
-	// Rounds begin at a fixed rate. A pause after a lost call, which lasts until its timeout, could use up a short term.
+	// No round waits for the one before. A lost call lasts until its timeout, which could use up another hold's term.
 	ticks := time.Tick(renewEvery)
 	for {
 		select {
@@ -54,7 +54,7 @@ func (c *Client) keepRenewing() {
 		case <-ticks:
 		}
 		for holds := range slices.Chunk(c.currentHolds(), renewalsInCall) {
-			c.renew(holds)
+			go c.renew(holds)
 		}
 	}
 }
@@ -183,6 +183,9 @@ func (h *Hold) recover(ctx context.Context, ended *Error) error {
 	}
 	if err == nil || asError(err).Passing || ctx.Err() != nil {
 		return err
+	}
+	if ended.Cause == "Transferred" && asError(err).hasEnded() {
+		ended = asError(err)
 	}
 	h.isLost = true
 	h.end(ended)

@@ -85,8 +85,10 @@ class Grant(ABC, Generic[Bound]):
         while True:
             try:
                 self._accept(await _answered(lambda: self._wait_in_line(max(until - time.monotonic(), 0.0))))
-            except NotPlacedError:
-                if time.monotonic() >= until:
+            except BerthError as error:
+                # Without a line, each call has its own short deadline, which an outage of the server can outlast.
+                may_go_on = isinstance(error, NotPlacedError) or self.client._is_worth_repeating(error)  # noqa: SLF001
+                if not may_go_on or time.monotonic() >= until:
                     raise
                 await asyncio.sleep(min(_POLL_SECONDS, until - time.monotonic()))
             else:

@@ -11,7 +11,7 @@ import grpc
 import pytest
 
 import berth
-from berth.client import holding
+from berth.client import grants, holding
 from berth.errors import NotFoundError, NotPlacedError
 from berth.testing import Cluster
 from berth.v1.placement_service_pb2 import Failure, RenewReservationsResponse
@@ -155,6 +155,24 @@ async def test_a_name_is_enough(cluster, client, pod, method, wait):
     async with getattr(client, method)(name, wait=wait) as held:
         await held.bind()
     assert outcome(cluster) == ("n1", 0)
+
+
+async def test_a_wait_without_a_driver_outlasts_the_deadline_of_one_call(cluster, client, pod, method, monkeypatch):
+    name = "plan" if method == "hold" else "reserve_group"
+    reserve = getattr(client, name)
+    # Two errors, because a hold asks once more after a deadline.
+    errors = [berth.BerthError(grpc.StatusCode.DEADLINE_EXCEEDED, "the server is away")] * 2
+
+    async def away(*args, **kwargs):
+        if errors:
+            raise errors.pop()
+        return await reserve(*args, **kwargs)
+
+    monkeypatch.setattr(client, name, away)
+    monkeypatch.setattr(grants, "_POLL_SECONDS", 0.01)
+    async with getattr(client, method)(pod, wait=FOR_EVER) as held:
+        await held.bind()
+    assert (outcome(cluster), errors) == (("n1", 0), [])
 
 
 async def test_a_throttled_bind_is_repeated(cluster, client, pod, method, monkeypatch):
