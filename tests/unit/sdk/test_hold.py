@@ -160,8 +160,8 @@ async def test_a_name_is_enough(cluster, client, pod, method, wait):
 async def test_a_wait_without_a_driver_outlasts_the_deadline_of_one_call(cluster, client, pod, method, monkeypatch):
     name = "plan" if method == "hold" else "reserve_group"
     reserve = getattr(client, name)
-    # Two errors, because a hold asks once more after a deadline.
-    errors = [berth.BerthError(grpc.StatusCode.DEADLINE_EXCEEDED, "the server is away")] * 2
+    # A hold asks again after a deadline, so the outage must outlast several calls.
+    errors = [berth.BerthError(grpc.StatusCode.DEADLINE_EXCEEDED, "the server is away")] * 6
 
     async def away(*args, **kwargs):
         if errors:
