@@ -26,7 +26,7 @@ from berth_server.queue.hint_table import HintTable
 from berth_server.queue.key import KeyState, PendingRow, Popped, QueueKey
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NO_HINTS, Signature
-from berth_server.queue.wait import NOT_TRIED, REJECTED, Wait, WaitReason
+from berth_server.queue.wait import FAILED, IMMEDIATE, NOT_TRIED, REJECTED, Wait, WaitReason
 
 
 def _never() -> bool:
@@ -188,23 +188,57 @@ class PendingQueue:
         if entry is None:
             return False
         self._places.log.look(attempt)
+        self._places.decided.pop(attempt, None)
         self._places.precedence.discard(entry.key.uid)
         self._turns.refresh_signature(entry, now)
         return True
 
+    def decided(self, attempt: int, wait: Wait) -> None:
+        """Record that the attempt has placed nothing, and which wait its `done` will begin."""
+        if attempt in self._places.in_flight:
+            self._places.decided[attempt] = wait
+
     def is_outranked(self, attempt: int, now: float) -> bool:
-        """Whether the attempt must be postponed, because a woken key of higher priority was not popped before it."""
+        """Whether the attempt must be postponed, because a woken key of higher priority would be planned after it."""
         entry = self._places.in_flight.get(attempt)
-        uid = None if entry is None else self._places.precedence.above(entry.key, now)
+        if entry is None:
+            return False
+        if self._is_behind_a_late_done(entry.key, now):
+            return True
+        uid = self._places.precedence.above(entry.key, now)
         if uid is None:
             return False
         higher = self._places.entries[uid]
         return higher.state is not KeyState.IN_FLIGHT or higher.attempt > attempt
 
+    def _is_behind_a_late_done(self, key: QueueKey, now: float) -> bool:
+        """Whether a key of higher priority would be woken by now, if its Done had arrived.
+
+        For example, its Plan has found no Node, a Pod has ended since, and the driver's Done is still on its way.
+        """
+        if not self._places.decided or self._places.precedence.allowance(now) <= 0:
+            return False
+        pools = {key.pool, *key.others}
+        for attempt, wait in self._places.decided.items():
+            other = self._places.in_flight[attempt]
+            is_above = other.key.level > key.level and not pools.isdisjoint((other.key.pool, *other.key.others))
+            if is_above and self._is_woken_at_done(other, wait):
+                return True
+        return False
+
+    def _is_woken_at_done(self, entry: Entry, wait: Wait) -> bool:
+        if wait.reason is WaitReason.POSTPONED:
+            return entry.has_waited
+        if wait.reason in FAILED or wait.reason in IMMEDIATE:
+            return False  # these follow a bind, which may be slow and must not stop the queue
+        hints = self._hints.of(wait.reasons) if wait.reason in REJECTED else NO_HINTS
+        return entry.activated or self._places.log.cured(entry.attempt, entry.key, hints)
+
     def reserved(self, attempt: int, now: float) -> None:
         """Record that the attempt made a reservation, so that the next key of its class is tried."""
         entry = self._places.in_flight.get(attempt)
         if entry is not None:
+            self._places.decided.pop(attempt, None)
             self._turns.succeeded(entry, now)
 
     def done(self, attempt: int, wait: Wait | None, now: float) -> bool:

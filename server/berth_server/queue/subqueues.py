@@ -50,6 +50,7 @@ class SubQueues:
         "_notify",
         "_retry_delay",
         "_schedule_wakeup",
+        "decided",
         "entries",
         "in_flight",
         "log",
@@ -70,6 +71,8 @@ class SubQueues:
         self._active = ActiveQueue()
         self.waiting = UnschedulablePool()
         self.in_flight: dict[int, Entry] = {}
+        self.decided: dict[int, Wait] = {}
+        """The attempts in flight that have placed nothing and lack only their Done, with the wait that it will begin."""
         self.log = InFlightLog()
 
     def enter(self, entry: Entry, state: KeyState) -> None:
@@ -120,6 +123,7 @@ class SubQueues:
                 self.waiting.discard(uid)
             case KeyState.IN_FLIGHT:
                 del self.in_flight[entry.attempt]
+                self.decided.pop(entry.attempt, None)
                 self.log.end(entry.attempt)
 
     def take_next(self, now: float) -> Entry | None:

@@ -102,3 +102,47 @@ def test_a_batch_passes_none_of_several_woken_keys(is_group, batches):
                 planned.append(popped.key.uid)
                 queue.done(popped.attempt, None, NOW)
     assert planned == list("abcz")
+
+
+def freed(queue):
+    queue.happened(RELEASED, NOW)
+
+
+def changed(queue):
+    queue.activate("a", NOW)
+
+
+def quiet(_):
+    pass
+
+
+@pytest.mark.parametrize(
+    ("wait", "then", "other", "want"),
+    [
+        pytest.param(FULL, freed, key("b"), True, id="capacity is freed"),
+        pytest.param(FULL, changed, key("b"), True, id="the item changes"),
+        pytest.param(Wait(WaitReason.NOT_ELIGIBLE), changed, key("b"), True, id="its caller begins to wait"),
+        pytest.param(Wait(WaitReason.POSTPONED), quiet, key("b"), True, id="it was postponed itself"),
+        pytest.param(FULL, quiet, key("b"), False, id="nothing happens"),
+        pytest.param(failed(), changed, key("b"), False, id="it backs off after an error"),
+        pytest.param(FULL, freed, key("b", priority=5, arrival=9), False, id="equal priority"),
+        pytest.param(FULL, freed, key("b", pool="ns/js"), False, id="another pool"),
+    ],
+)
+def test_a_key_whose_done_is_late_still_goes_first(wait, then, other, want):
+    queue = woken(key("a", priority=5))
+    late = attempt(queue, NOW, "a")
+    queue.planned(late, NOW)
+    queue.decided(late, wait)
+    then(queue)
+    queue.add(other, NOW)
+    assert queue.is_outranked(attempt(queue, NOW, "b"), NOW) is want
+
+
+def test_a_done_that_never_comes_delays_others_only_within_the_budget():
+    queue = queue_of(key("a", priority=5), key("b"))
+    queue.decided(attempt(queue, NOW, "a"), FULL)
+    freed(queue)
+    later = NOW + 2 * BURST_SECONDS
+    queue.done(attempt(queue, NOW, "b"), Wait(WaitReason.POSTPONED), later)
+    assert not queue.is_outranked(attempt(queue, later, "b"), later)

@@ -74,7 +74,7 @@ class Attempts:
             attempt.trace = trace
             now = self._clock.monotonic()
             if attempt.result.code in _UNDECIDED and self._queue.is_outranked(attempt.number, now):
-                attempt.result = _POSTPONED
+                self.record(attempt_id, _POSTPONED)
                 raise _postponed()
             self._queue.planned(attempt.number, now)
         return attempt
@@ -87,6 +87,8 @@ class Attempts:
             if result.code is Done.RESERVED:
                 # Other keys with the same scheduling inputs may fit too.
                 self._queue.reserved(attempt.number, self._clock.monotonic())
+            elif isinstance(result.outcome, Wait) and attempt_id in self._attempts:
+                self._queue.decided(attempt.number, result.outcome)
         return result
 
     def start(self, number: int, uid: str, *, now: float, lease: float, is_group: bool = False) -> Attempt:
