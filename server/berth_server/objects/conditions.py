@@ -18,6 +18,12 @@ TRUE: Final = "True"
 FALSE: Final = "False"
 SCHEDULER_ERROR: Final = "SchedulerError"
 """The reason of a condition after an attempt that failed with an error."""
+NO_CALLER: Final = "; no caller waits in line"
+"""Ends the message of a rejected item that is left to a caller, while no caller has a turn for it.
+
+A new leader expects a caller for each such item that lacks these words. The absence is marked, and not the presence,
+because a leader of version 0.2.0 marks nothing, and its waiting callers must keep their turns in an upgrade.
+"""
 _COUNTS: Final = re.compile(r"[0-9]+")
 
 

@@ -72,7 +72,7 @@ class SubQueues:
         self.waiting = UnschedulablePool()
         self.in_flight: dict[int, Entry] = {}
         self.decided: dict[int, Wait] = {}
-        """The attempts in flight that have placed nothing and lack only their Done, with the wait that it will begin."""
+        """The attempts that have placed nothing and lack only their Done, with the wait that Done will begin."""
         self.log = InFlightLog()
 
     def enter(self, entry: Entry, state: KeyState) -> None:

@@ -76,6 +76,11 @@ class PodWrites(KindWrites):
         return EvictionWrites(StatusPatch({}, announced), Deletion(), StatusPatch({}, withdrawn))
 
 
+def shows_rejection(item: Item) -> bool:
+    """Whether the item's status says that no candidate fits. A Run has no reasons, so any message counts."""
+    return bool(item.message) and shows_reason(item, UNSCHEDULABLE)
+
+
 def shows_reason(item: Item, reason: str) -> bool:
     """Whether the item's status has this `reason` of `waiting`, for the current generation of its spec."""
     if item.kind != POD:

@@ -11,7 +11,7 @@ from typing_extensions import override
 from berth_server.framework.kind import KindWrites
 from berth_server.kinds.run.messages import MESSAGES, WAITING_SUFFIX
 from berth_server.objects.candidate import Candidate
-from berth_server.objects.conditions import OwnCondition
+from berth_server.objects.conditions import NO_CALLER, OwnCondition
 from berth_server.objects.writes import NOW, StatusPatch
 
 _MAX_MESSAGE_BYTES: Final = 1024
@@ -31,9 +31,12 @@ class RunWrites(KindWrites):
     @override
     def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
         """A Run has one reason for waiting, and no nomination."""
-        if _DIAGNOSIS.match(message):
-            message += WAITING_SUFFIX
-        return StatusPatch({"phase": "Pending", "message": _cut(message)})
+        # The next leader reads the end of the message, so a long message is cut before it.
+        ending = NO_CALLER if message.endswith(NO_CALLER) else ""
+        text = message.removesuffix(ending)
+        if _DIAGNOSIS.match(text):
+            ending += WAITING_SUFFIX
+        return StatusPatch({"phase": "Pending", "message": _cut(text, ending)})
 
     @override
     def end(self, reason: str, message: str) -> StatusPatch:
@@ -57,6 +60,6 @@ class RunWrites(KindWrites):
         return StatusPatch({"message": f"{unknown}: scheduling again"})
 
 
-def _cut(message: str) -> str:
-    data = message.encode()
-    return message if len(data) <= _MAX_MESSAGE_BYTES else data[:_MAX_MESSAGE_BYTES].decode(errors="ignore")
+def _cut(message: str, ending: str = "") -> str:
+    room = _MAX_MESSAGE_BYTES - len(ending.encode())
+    return message.encode()[:room].decode(errors="ignore") + ending

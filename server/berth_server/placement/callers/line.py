@@ -15,6 +15,8 @@ from berth_server.api.requests import ExistingItem, ReleaseGroupRequest, Release
 from berth_server.framework.eligibility import Ineligible, IneligibleReason, Member
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, fault_of, root_of
 from berth_server.groups.model.headcount import headcount
+from berth_server.kinds.pod.writes import shows_rejection
+from berth_server.objects.conditions import NO_CALLER
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.callers.turns import Turns
@@ -28,7 +30,6 @@ from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.groups.holds import GroupHolds, foreign_member, taken_by_other_run
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.queueing.work_queue import WorkQueue
-from berth_server.placement.status.reporter import IN_LINE
 from berth_server.queue.wait import WaitReason
 from berth_server.state.reservations import Reservation
 
@@ -241,8 +242,8 @@ class Line:
             return results.WaitResult(reason=reason, message=wait.message)
         # In a busy cluster, an event has often woken the key. Its status then has the result of the last attempt.
         for item in self._waiting_items(current, waiter.member):
-            if item.message.endswith(IN_LINE):
-                message = item.message.removesuffix(IN_LINE)
+            if shows_rejection(item):
+                message = item.message.removesuffix(NO_CALLER)
                 return results.WaitResult(reason=WaitReason.UNSCHEDULABLE.value, message=message)
         return results.WaitResult(reason="Queued", message=f"{subject.title} still waits for its next attempt")
 

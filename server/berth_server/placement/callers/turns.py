@@ -13,6 +13,8 @@ from collections.abc import Sequence
 from dataclasses import InitVar, dataclass
 
 from berth_server.groups.model.outcome import Placed
+from berth_server.kinds.pod.writes import shows_rejection
+from berth_server.objects.conditions import NO_CALLER
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.callers.inheritance import RETURN_SECONDS
 from berth_server.placement.context.ingest import Update
@@ -23,7 +25,7 @@ from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.parts import PreemptionParts
 from berth_server.placement.queueing.group_keys import GroupKeys
-from berth_server.placement.status.reporter import IN_LINE, Reporter
+from berth_server.placement.status.reporter import Reporter
 from berth_server.state.holds import Hold
 from berth_server.state.reservations import End, Reservation
 
@@ -48,16 +50,20 @@ class Turns:
 
     def begin(self, uid: str, waiter: Waiter) -> None:
         """Start a turn, or continue the one that the key has."""
+        is_new = uid not in self._waiters
         self._waiters.present[uid] = waiter
         self._waiters.expected.pop(uid, None)
         self._returns.cancel(uid)
         self.named(uid, waiter.member)
+        if is_new:
+            self._show_turn(uid)
         self._activate(uid)
 
     def served(self, uid: str) -> None:
         """End a turn whose caller has got its reservations."""
         del self._waiters.present[uid]
         self._free_capacity(uid, "it is reserved for its caller", "scheduled")
+        self._show_turn(uid)  # a gang may have more members than were reserved
 
     def interrupted(self, uid: str) -> None:
         """Expect a caller back whose call has ended unserved. A key that the driver may place does not wait for it."""
@@ -84,19 +90,27 @@ class Turns:
         self._reservations.drop_all(self._unclaimed(waiter), End.RELEASED)
         if self._is_labelled(uid):
             self._free_capacity(uid, "its caller no longer waits", "cancelled")
-        for item in self._waiting_items(uid):
-            self._reporter.correct_turn(item)
+        self._show_turn(uid)
         self._forget_name(uid)
         self._activate(uid)
 
     def expect_callers(self) -> None:
-        """Give the callers that waited at the previous leader time to find this one. Their items' status names them."""
+        """Give the callers that may have waited at the previous leader time to find this one."""
         waiting = filter(is_waiting, self._reader.state.items.values())
-        in_line = [item for item in waiting if item.message.endswith(IN_LINE)]
-        for uid in filter(self._is_labelled, dict.fromkeys(map(self._keys.key_of, in_line))):
-            if uid not in self._waiters:
+        rejected = filter(shows_rejection, waiting)
+        for uid in filter(self._is_labelled, dict.fromkeys(map(self._keys.key_of, rejected))):
+            if uid not in self._waiters and not self._shows_no_caller(uid):
                 self._expect(uid, Waiter())
-        for item in in_line:
+                self._show_turn(uid)
+
+    def _shows_no_caller(self, uid: str) -> bool:
+        """Whether all items of a key agree that it has no turn. A leader may have crashed halfway through a gang."""
+        labelled = filter(self._trees.is_labelled, self._waiting_items(uid))
+        marks = [item.message.endswith(NO_CALLER) for item in labelled if shows_rejection(item)]
+        return bool(marks) and all(marks)
+
+    def _show_turn(self, uid: str) -> None:
+        for item in self._waiting_items(uid):
             self._reporter.correct_turn(item)
 
     def named(self, uid: str, member: Item | None) -> None:
@@ -105,7 +119,7 @@ class Turns:
             self._waiters.named_by[uid] = member
 
     def updated(self, change: Update) -> None:
-        """Correct a status that was on its way when the turn ended. Subscribe this to `Ingest`."""
+        """Correct a status that was on its way when a turn began or ended. Subscribe this to `Ingest`."""
         if change.after is not None:
             self._reporter.correct_turn(change.after)
 

@@ -19,7 +19,7 @@ from berth_server.groups.model.assembly import (
 )
 from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.group import POD_GROUP, Group
-from berth_server.objects.item import Item, is_waiting
+from berth_server.objects.item import PLACED_BY, Item, is_waiting
 from berth_server.objects.workload import owner_of
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.inline_group import Draft, draft_of
@@ -182,6 +182,18 @@ class Trees:
         """Return the current root of a group's tree, or None if the tree is incomplete or invalid."""
         root = self._root_now(found)
         return root if isinstance(root, Group) else None
+
+    def is_labelled(self, item: Item) -> bool:
+        """Whether the item, or a group above it, has the label that leaves it to a caller."""
+        if PLACED_BY in item.labels:
+            return True
+        if not item.group or self.root_of_member(item) is None:
+            return False  # the parents of an invalid tree may form a cycle
+        groups = self._reader.state.groups
+        group = groups.named(POD_GROUP, item.namespace, item.group)
+        while group is not None and PLACED_BY not in group.labels:
+            group = groups.parent(group)
+        return group is not None
 
     def root_of_member(self, item: Item) -> Group | None:
         """Like `root`, for the tree that an item belongs to, if any."""

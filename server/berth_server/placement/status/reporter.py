@@ -20,8 +20,9 @@ from typing import Final
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.recheck import recheck
 from berth_server.kinds.pod.eligibility import why_declined
-from berth_server.kinds.pod.writes import RESERVED_BY_CALLER, shows_reason
-from berth_server.objects.conditions import SCHEDULER_ERROR, without_counts
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.writes import RESERVED_BY_CALLER, shows_reason, shows_rejection
+from berth_server.objects.conditions import NO_CALLER, SCHEDULER_ERROR, without_counts
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Stage, is_waiting
 from berth_server.placement.context.ingest import Ingest
@@ -39,8 +40,6 @@ from berth_server.state.trial import Trial
 
 _WHAT: Final = "a status message"
 WAITING_FOR_CLAIMS: Final = "WaitingForClaims"
-IN_LINE: Final = "; its caller waits in line"
-"""Ends the message of a rejected item while its caller has a turn. That tells a new leader whom to expect."""
 _WITHDRAWN: Final = Hold("", HoldCause.WITHDRAWN)
 NOTE_PAUSE_SECONDS: Final = 60.0
 _URGENT_PAUSE_SECONDS: Final = 1.0
@@ -73,6 +72,7 @@ class Reporter:
         members: Callable[[str], Iterable[Item]],
     ) -> None:
         self._reader = reader
+        self._trees = Trees(reader)
         self._ingest = ingest
         self._reservations = reservations
         self._queue = queue
@@ -152,28 +152,34 @@ class Reporter:
     def _is_urgent(self, item: Item, waiting: _Waiting) -> bool:
         is_first = bool(waiting.message) and not item.message
         has_new_reason = not shows_reason(item, waiting.reason)
-        has_new_turn = item.message.endswith(IN_LINE) != self._text(item, waiting).endswith(IN_LINE)
+        has_new_turn = item.message.endswith(NO_CALLER) != self._text(item, waiting).endswith(NO_CALLER)
         return is_first or has_new_reason or has_new_turn or waiting.is_owed or bool(item.nominated and waiting.reason)
 
     def _text(self, item: Item, waiting: _Waiting) -> str:
         """Return the message for the item's status."""
-        is_rejection = bool(waiting.message) and not waiting.reason
-        return waiting.message + IN_LINE if is_rejection and self._is_in_line(item) else waiting.message
+        will_show_rejection = bool(waiting.message) and (not waiting.reason or item.kind != POD)
+        return waiting.message + NO_CALLER if will_show_rejection and self._lacks_caller(item) else waiting.message
 
-    def _is_in_line(self, item: Item) -> bool:
-        waiters = self._reader.waiters
-        if not waiters:
+    def _lacks_caller(self, item: Item) -> bool:
+        """Whether the item is left to a caller, and no caller has a turn for it."""
+        if not self._trees.is_labelled(item):
             return False
-        root = Trees(self._reader).root_of_member(item) if item.group else None
-        return (root or item).uid in waiters
+        root = self._trees.root_of_member(item) if item.group else None
+        return (root or item).uid not in self._reader.waiters
 
     def correct_turn(self, item: Item) -> None:
-        """If the item's status says that its caller waits in line, and that is no longer true, remove those words."""
-        if item.message.endswith(IN_LINE) and self._reader.replica.leader and not self._is_in_line(item):
-            waiting = self._wanted.get(item.uid) or _Waiting(item.message.removesuffix(IN_LINE))
-            if is_waiting(item) and self._is_true(item, waiting):
-                self._wanted[item.uid] = waiting
-                self._schedule_write(item)
+        """Make the status of a rejected item say truly whether a caller has a turn for it. See `NO_CALLER`."""
+        reader = self._reader
+        if not item.message or item.message.endswith(NO_CALLER) == self._lacks_caller(item):
+            return
+        is_ours = reader.replica.leader and reader.kind(item).eligibility.is_ours(item)
+        if not is_ours or not shows_rejection(item) or reader.state.holds.is_preempting(item.uid):
+            return
+        waiting = self._wanted.get(item.uid) or _Waiting(item.message.removesuffix(NO_CALLER))
+        if is_waiting(item) and self._is_true(item, waiting):
+            # A copy, so that the answer to a write with the old words does not count as the answer to this one.
+            self._wanted[item.uid] = replace(waiting)
+            self._schedule_write(item)
 
     def _ends_nomination(self, item: Item, waiting: _Waiting) -> bool:
         if not item.nominated:

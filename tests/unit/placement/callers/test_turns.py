@@ -7,8 +7,8 @@ import pytest
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import PlanRequest, ReleaseRequest, WaitRequest
 from berth_server.config.queue import QueueConfig
+from berth_server.objects.conditions import NO_CALLER
 from berth_server.placement.callers.inheritance import RETURN_SECONDS
-from berth_server.placement.status.reporter import IN_LINE
 from berth_server.state.holds import RETRY_HOLD
 from testkit.holders import ME, MINE, OnePod, assert_served, error_of, full, holding, successor, waiting
 from testkit.pods import named, node_json, node_of, pod_json
@@ -222,17 +222,17 @@ async def test_a_new_leader_keeps_the_turn_of_a_caller_between_two_calls(caller)
     await returns(h, caller)
 
 
-async def test_the_status_shows_no_turn_after_a_brief_reservation(caller):
+async def test_a_new_leader_expects_nobody_after_a_brief_reservation(caller):
     h = await full(caller)
     call = await waiting(h)
-    assert h.condition("mine")["message"].endswith(IN_LINE)
+    assert NO_CALLER not in h.condition("mine")["message"]
     await h.run_for(2)
     await h.delete("Pod", "running")
     await h.drive()
     assert (await call).reservations
     await caller.give_up(h)
     await h.run_for(2)
-    assert not h.condition("mine")["message"].endswith(IN_LINE)
+    assert not (await successor(h)).service.reader.waiters
 
 
 async def test_ending_an_inherited_turn_needs_the_right_to_reserve():
