@@ -72,6 +72,40 @@ async def test_a_lower_priority_gets_only_what_it_could_have_won(things, want_re
     assert [one.item.name for one in h.reservations] == ["mine" if want_refused else "real"]
 
 
+async def call_breaks(h, call):
+    call.cancel()
+    await h.run_for(1)
+    return h
+
+
+async def leader_changes(h, call):
+    h = await successor(h)
+    call.cancel()
+    return h
+
+
+@pytest.mark.parametrize(
+    ("interrupt", "is_victim_gone"),
+    [
+        pytest.param(call_breaks, False, id="a broken call while the victim terminates"),
+        pytest.param(call_breaks, True, id="the victim goes between two calls"),
+        pytest.param(leader_changes, False, id="a new leader while the victim terminates"),
+    ],
+)
+async def test_an_eviction_counts_also_if_the_wait_was_interrupted(interrupt, is_victim_gone):
+    h = await Preempting(node_json(), *OnePod().objects(), running(3), real(3)).start()
+    await h.drive()
+    h = await interrupt(h, await waiting(h))
+    if is_victim_gone:
+        await h.terminate("running")
+    call = await waiting(h)
+    if not is_victim_gone:
+        await h.terminate("running")
+    await h.run_for(2)
+    held = call.result().reservations[0]
+    assert (await error_of(transfer(h, held.id))).metadata["why"] == "PriorityTooLow"
+
+
 async def test_a_chain_of_transfers_lends_nothing_either():
     h, held = await won_in_line(running(3), pod_json("between", cpu="2", **MINE | {"priority": 4}), real(0))
     held = await transfer(h, held.id, "between")
