@@ -10,8 +10,11 @@ from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.queue import QueueConfig
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.kind import pod_kind
+from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.steps import ShortSteps
+from berth_server.placement.standing.forecast import Forecast
+from berth_server.placement.standing.keeper import REVIEW_SECONDS
 from berth_server.queue.wait import WaitReason
 from testkit.builders import ago
 from testkit.devices import device_claim, uses
@@ -114,6 +117,27 @@ async def test_nothing_is_kept_for_a_pod_that_no_leader_has_tried():
     assert kept(harness) == {}
 
 
+@pytest.mark.parametrize(
+    ("things", "config"),
+    [
+        pytest.param(half_used("a"), ON, id="nothing waits"),
+        pytest.param([*half_used("a"), pod_json("large", cpu="4")], QueueConfig(), id="a Pod has not waited long"),
+        pytest.param(
+            [*half_used("a"), pod_json("karpenter", on="a", labels={"app": "karpenter"}), pod_json("large", cpu="4")],
+            ON,
+            id="an autoscaler counts every Node",
+        ),
+    ],
+)
+async def test_a_new_leader_makes_no_forecast_if_nothing_can_be_kept(things, config, monkeypatch):
+    """A forecast reads every running Pod, and callers wait meanwhile."""
+    old = await settled(await leader(*things, queue=config), config=config)
+    new = await successor(old, config)
+    monkeypatch.delattr(Forecast, "add")
+    await new.service.derive_standing_reservations()
+    assert kept(new) == {}
+
+
 async def test_callers_are_asked_to_come_back_while_the_reservations_are_derived(monkeypatch):
     old = await settled(await leader(*half_used("a"), pod_json("large", cpu="4")))
     old.put(pod_json("small"))
@@ -130,15 +154,28 @@ async def test_callers_are_asked_to_come_back_while_the_reservations_are_derived
 # --- what kept capacity blocks ----------------------------------------------------------------------------------------
 
 
+def agent(**more):
+    pod = pod_json("agent", **more)
+    pod["metadata"]["ownerReferences"] = [{"kind": "DaemonSet", "name": "agent", "controller": True}]
+    return pod
+
+
 async def test_kept_capacity_does_not_block_the_pod_of_a_daemon_set():
     """An equal Pod that is blocked goes first, and must not speak for it."""
     harness = await settled(await leader(*half_used("a", cpu="2"), pod_json("large", cpu="3")))
-    agent = pod_json("agent", cpu="100m")
-    agent["metadata"]["ownerReferences"] = [{"kind": "DaemonSet", "name": "agent", "controller": True}]
     await settled(harness, pod_json("equal", cpu="100m"))
-    await settled(harness, agent)
+    await settled(harness, agent(cpu="100m"))
     await harness.delete("Pod", "on-a")
     assert {"agent", "large"} <= placed(await settled(harness)).keys()
+
+
+async def test_a_reservation_moves_if_the_pod_of_a_daemon_set_leaves_it_too_little():
+    harness = await settled(await leader(*half_used("a", "b"), pod_json("large", cpu="4")))
+    assert kept(harness) == {"large": (False, ["a"])}
+    await settled(harness, agent(cpu="100m", nodeSelector={HOSTNAME: "a"}))
+    await harness.advance(REVIEW_SECONDS)
+    await settled(harness)
+    assert (placed(harness)["agent"], kept(harness)) == ("a", {"large": (False, ["b"])})
 
 
 @pytest.mark.parametrize(
@@ -186,6 +223,11 @@ WORKERS = [member_pod(f"worker{number}", cpu="3") for number in range(2)]
 ONCE = claim_json("c", "v") | {"spec": {"volumeName": "v", "accessModes": ["ReadWriteOncePod"]}}
 
 
+def named(node):
+    term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
+    return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}}
+
+
 def launcher(name="launcher", group="g", **spec):
     return member_pod(name, group, **spec or {"volumes": mounts("c")})
 
@@ -216,6 +258,21 @@ def reason_of(harness, name):
             "MemberBlocked",
             id="in another group of the tree",
         ),
+        pytest.param([pod_group("g", 3), launcher(affinity=named("gone"))], "MemberBlocked", id="its Node is gone"),
+        pytest.param(
+            [pod_group("g", 3), launcher(nodeSelector={HOSTNAME: "gone"})], "MemberBlocked", id="its host is gone"
+        ),
+        pytest.param(
+            [pod_group("g", 3), launcher(), claim_json("c", "v"), free_volume("v", on=["gone"])],
+            "MemberBlocked",
+            id="the Node of its local volume is gone",
+        ),
+        pytest.param([pod_group("g", 3), launcher(affinity=named("n"))], "Unschedulable", id="its Node exists"),
+        pytest.param(
+            [pod_group("g", 3), launcher(), claim_json("c", "v"), free_volume("v", on=["b"], key="zone")],
+            "Unschedulable",
+            id="a new Node may be in the zone of its volume",
+        ),
         pytest.param([pod_group("g", 2), launcher()], "Unschedulable", id="the gang can start without it"),
         pytest.param(
             [pod_group("g", 3), launcher(nodeSelector={"pool": "new"})], "Unschedulable", id="a new Node may match"
@@ -240,6 +297,28 @@ async def test_the_gang_asks_for_nodes_once_the_claim_exists(nodes):
     assert 'persistentvolumeclaim "c" not found' in harness.service.state.items["ns/worker0"].message
     await settled(harness, claim_json("c", "v"), free_volume("v"))
     assert reason_of(await settled(harness), "worker0") == "Unschedulable"
+
+
+@pytest.mark.parametrize(
+    "things",
+    [
+        pytest.param([launcher("z", affinity=named("back"))], id="a Node's name"),
+        pytest.param([launcher("z"), claim_json("c", "v"), free_volume("v", on=["back"])], id="a local volume"),
+    ],
+)
+async def test_the_gang_asks_for_nodes_once_the_node_of_its_member_is_back(things):
+    harness = await settled(await leader(node_json("n"), pod_group("g", 3), *WORKERS, *things))
+    assert reason_of(harness, "worker0") == "MemberBlocked"
+    await settled(harness, node_json("back"))
+    assert reason_of(await settled(harness), "worker0") == "Unschedulable"
+
+
+async def test_a_gang_that_no_node_could_start_steers_nobody():
+    """It would also use up a place of `maxReservations`, which a gang that can start needs."""
+    harness = await settled(await leader(node_json("n", cpu="4"), pod_group("g", 3), *WORKERS, launcher("z")))
+    assert kept(harness) == {}
+    await settled(harness, claim_json("c", "v"), free_volume("v"))
+    assert kept(harness) == {"g": (True, [])}
 
 
 # --- the order within one second --------------------------------------------------------------------------------------

@@ -20,13 +20,9 @@ from berth_server.queue.wait import Wait
 async def with_blocked_member(reader: Reader, tree: Tree, profile: str, wait: Wait, pause: Pause) -> Wait:
     """Return the wait of a rejected tree, with the reason MEMBER_BLOCKED if more capacity would not help."""
     members = [item for leaf in leaves(tree) for item in leaf.pending]
-    refused: dict[str, Refusal] = {}
-    for item in members:
-        await pause()
-        if refusal := _refusal(reader, item, profile):
-            refused[item.uid] = refusal
+    refused = await blocking_refusals(reader, tree, profile, pause)
     # If every member is refused, an autoscaler finds by itself that no Node would help.
-    if len(refused) in (0, len(members)) or _can_start_without(tree, refused):
+    if len(refused) in (0, len(members)):
         return wait
     first = next(item for item in members if item.uid in refused)
     message = wait.message
@@ -35,6 +31,17 @@ async def with_blocked_member(reader: Reader, tree: Tree, profile: str, wait: Wa
     # The members' own reasons select the events that wake the tree, such as the creation of the claim.
     reasons = dict.fromkeys((*wait.reasons, *(refusal.reason for refusal in refused.values()), MEMBER_BLOCKED))
     return replace(wait, message=message, reasons=tuple(reasons), shared=False)
+
+
+async def blocking_refusals(reader: Reader, tree: Tree, profile: str, pause: Pause) -> dict[str, Refusal]:
+    """Return why members are refused on every Node, by their UIDs. It is empty if the tree can start without them."""
+    refused: dict[str, Refusal] = {}
+    for leaf in leaves(tree):
+        for item in leaf.pending:
+            await pause()
+            if refusal := _refusal(reader, item, profile):
+                refused[item.uid] = refusal
+    return {} if _can_start_without(tree, refused) else refused
 
 
 def _refusal(reader: Reader, item: Item, profile: str) -> Refusal | None:

@@ -17,10 +17,12 @@ from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
 from berth_server.kinds.pod.model.neighbours import is_autoscaled, is_of_karpenter, runs_autoscaler
 from berth_server.kinds.pod.preemption import may_block
+from berth_server.objects.candidate import PoolKey
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.groups.blocked_member import blocking_refusals
 from berth_server.placement.standing.forecast import Blockers, Blocks, Forecast
 from berth_server.placement.standing.owners import Owner
 from berth_server.state.trial import Trial
@@ -88,7 +90,10 @@ class Planner:
 
         With `by_use`, return the one for which the least capacity has to be freed. Raises OutdatedError.
         """
-        await self._forecast.add({item.pool for item in owner.members}, self._reader.clock.wall(), self.pause)
+        pools = {item.pool for item in owner.members}
+        if not any(self._has_open_candidate(pool, closed) for pool in pools):
+            return None  # as under an autoscaler. A forecast would read every running item for nothing.
+        await self._forecast.add(pools, self._reader.clock.wall(), self.pause)
         forecast = self._forecast.by_use() if by_use else self._forecast
 
         async def placed_after(seconds: float, blockers: Blockers) -> list[tuple[Region, Placed]]:
@@ -141,8 +146,11 @@ class Planner:
         return Plan(plan.placed, blocks) if fits else None
 
     async def gathered(self, owner: Owner) -> Sequence[Placed]:
-        """Return a placement of as many members of a gang as fit right now. This needs no forecast."""
-        if not owner.is_gang:
+        """Return a placement of as many members of a gang as fit right now. This needs no forecast.
+
+        A gang that no Node could start, for example because its launcher's claim is missing, gathers nothing.
+        """
+        if not owner.is_gang or await blocking_refusals(self._reader, owner.tree, "", self.pause):
             return ()
         context = _OpenCandidates(self._reader, Trial(self._state), self.pause)
         tree = _any_part(owner.tree, _sizes(owner.members))
@@ -153,6 +161,10 @@ class Planner:
             tree = replace(tree, minimum=tree.minimum - 1 + most)
             outcome = await evaluate(context, tree, search=False, skip=True, steer=False)
         return outcome.placed
+
+    def _has_open_candidate(self, key: PoolKey, closed: frozenset[str]) -> bool:
+        pool = self._state.pools.get(key)
+        return pool is not None and not closed.issuperset(pool.columns().uids)
 
     async def _fits_in_the_end(self, plan: Plan, blockers: Blockers) -> bool:
         """Whether the members, placed in order, pass the filters where they are to go. Raises PluginError."""

@@ -5,7 +5,7 @@ and an empty term selects nothing. The plugins decide what a match means for pla
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Any, Final
 
@@ -70,6 +70,16 @@ class NodeTerm(Frozen):
         return all((name == wanted) is equal for wanted, equal in self.names) and all(
             requirement.holds(labels.get(requirement.key)) for requirement in self.requirements
         )
+
+
+def names_its_nodes(terms: Sequence[NodeTerm] | None, host_label: str) -> bool:
+    """Whether every term selects Nodes by their names. No Node that an autoscaler adds would then match."""
+
+    def is_by_name(term: NodeTerm) -> bool:
+        by_label = any(each.key == host_label and each.operator is NodeOperator.IN for each in term.requirements)
+        return by_label or any(is_equal for _, is_equal in term.names)
+
+    return terms is not None and all(map(is_by_name, terms))
 
 
 def integer(text: str | None) -> int | None:

@@ -6,10 +6,11 @@ from typing import Any, ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Configurable, Filter
+from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Configurable, Filter, Refusal
 from berth_server.framework.fast_paths import IncrementalScore
+from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.node_masks import Mask, any_term, term_rows
-from berth_server.kinds.pod.model.node_selectors import NodeTerm, compile_node_selector
+from berth_server.kinds.pod.model.node_selectors import NodeTerm, compile_node_selector, names_its_nodes
 from berth_server.kinds.pod.model.spec import needs_of, preferred_nodes
 from berth_server.kinds.pod.plugins.arguments import argument
 from berth_server.kinds.pod.plugins.flat import Flat
@@ -89,6 +90,17 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
         if self._required is not None:
             codes[~any_term(view, self._required)] = _ADDED  # kube-scheduler checks it first
         return _Prepared(codes, weights)
+
+    def refusal(self, item: Item, view: View) -> Refusal | None:
+        """Refuse a Pod that is tied by name to Nodes which do not exist. Implements `RefusingFilter`.
+
+        Any other selector may match a Node of a group that an autoscaler has scaled to zero.
+        """
+        needs = needs_of(item)
+        is_tied = HOSTNAME in dict(needs.selector) or names_its_nodes(needs.nodes, HOSTNAME)
+        if self._only_names or not is_tied or selected(view, needs).any():
+            return None
+        return Refusal("NodeAffinity", "no Node has the name and the labels that it selects")
 
     @override
     def class_key(self, item: Item) -> Hashable:

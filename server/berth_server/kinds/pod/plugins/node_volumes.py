@@ -11,7 +11,9 @@ import numpy as np
 from typing_extensions import override
 
 from berth_server.framework.contracts import Codes, Configurable, Filter, Lifted, Nearest, Refusal, WarmsUp
+from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.disks import BETA_REGION, BETA_ZONE, REGION, ZONE, InlineDisk
+from berth_server.kinds.pod.model.node_selectors import names_its_nodes
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.plugins.arguments import argument
@@ -143,6 +145,8 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
             is_everywhere = rows.any() and rows.all()
             if reason == "ClaimInUse" and is_everywhere and _CHECK_OF[reason] not in self.disabled_checks:
                 return Refusal(reason, _MESSAGES[reason])
+        if _CHECK_OF["VolumeNodeAffinity"] not in self.disabled_checks and (stranded := _stranded_claim(item, view)):
+            return Refusal("VolumeNodeAffinity", f"the Node that has the volume of claim {stranded.name} is gone")
         return None
 
     @override
@@ -198,6 +202,15 @@ def _reachable(view: View, volume: VolumeFacts) -> Mask:
         migrated = by_csi_node(view, _has_migrated, volume.plugin, default=0)
         return np.where(migrated, reaching(view, volume.migrated_nodes), fits)
     return fits
+
+
+def _stranded_claim(item: Item, view: View) -> ClaimUse | None:
+    """Return a claim whose volume is local to a Node that does not exist."""
+    for use in existing_claims(item):
+        volume = volume_of(view, claim_of(view, use))
+        if volume and names_its_nodes(volume.nodes, HOSTNAME) and not _reachable(view, volume).any():
+            return use
+    return None
 
 
 def _has_migrated(drivers: NodeDrivers, plugin: str) -> bool:
