@@ -72,6 +72,16 @@ class StandingReservations(Alike):
             short |= (kept[rows] > 0) & (np.maximum(free, 0) - kept[rows] < amount)
         return short.astype(np.uint8)
 
+    def filter_row(self, prepared: _Kept, view: View, row: int) -> int:
+        """Implements `RowFilter`. Without it, one reservation would take every class off the fast path for rows."""
+        for index, amount, kept in prepared.asked:
+            if kept.item(row) > 0:
+                free = view.columns.capacity.item(index, row) - view.used.item(index, row)
+                nominated = 0 if view.nominated is None else view.nominated.item(index, row)
+                if max(free - nominated, 0) - kept.item(row) < amount:
+                    return 1
+        return 0
+
     @override
     def detail(self, prepared: _Kept, view: View, row: int, code: int) -> str:
         """Name the owner, unless it is in another namespace, and the run time that backfill allows."""

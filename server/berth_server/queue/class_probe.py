@@ -50,10 +50,10 @@ class ClassProbe:
     def refresh_signature(self, entry: Entry, now: float) -> None:
         """Recompute the signature of a key that is not waiting as unschedulable. If it changed, end the key's turn.
 
-        Signatures are expensive to compute. If no unschedulable key has the same `pool` of candidates, the signature is
-        left unset until `found` needs it.
+        Signatures are expensive to compute. If the key has no class to join, as a Pod has none while only gangs wait,
+        the signature is left unset until `found` needs it.
         """
-        signature = self._signature(entry.key.uid) if self._places.waiting.has_pool(entry.key.pool) else None
+        signature = self._signature(entry.key.uid) if self._places.waiting.may_have_class_for(entry.key) else None
         if signature != entry.signature or entry.alone:
             self.step_aside(entry, now)
             entry.signature = signature

@@ -40,6 +40,8 @@ class KeyClass(Mutable, eq=False):
     id: ClassId
     pools: _Pools
     """The pools in which a matching event must happen."""
+    is_of_groups: bool
+    """Whether the members are trees of groups. An item never shares a class with a tree."""
     hints: frozenset[QueueingHint] = NO_HINTS
     wait: Wait = NOT_TRIED
     is_clear: bool = False
@@ -79,8 +81,8 @@ class UnschedulablePool:
     def __init__(self) -> None:
         self._classes: dict[ClassId, KeyClass] = {}
         self._class_of: dict[str, KeyClass] = {}
-        self._pools: Counter[PoolKey] = Counter()
-        """The number of waiting classes in each pool. Zero counts are removed."""
+        self._pools: Counter[tuple[PoolKey, bool]] = Counter()
+        """The number of waiting classes, by their pool and `is_of_groups`. Zero counts are removed."""
         self.deadlines: LazyHeap[KeyClass, tuple[float, int]] = LazyHeap()
         """When the wait of a class ends without an event. It outlasts the member that was tried."""
         self._serials = count()
@@ -95,8 +97,8 @@ class UnschedulablePool:
         """Add a key that is not yet here to its class. Its backoff ends at `not_before` (monotonic seconds)."""
         known = self._classes.get(class_id)
         if known is None:
-            known = self._classes[class_id] = KeyClass(class_id, (key.pool, *key.others))
-            self._pools[class_id[0]] += 1
+            known = self._classes[class_id] = KeyClass(class_id, (key.pool, *key.others), key.is_group)
+            self._pools[key.pool, key.is_group] += 1
             self._enlist(known)
         known.line.push(key.uid, key.order)
         known.backoffs.push(key.uid, not_before)
@@ -112,9 +114,10 @@ class UnschedulablePool:
             self._delist(known)
             self.deadlines.discard(known)
             del self._classes[known.id]
-            self._pools[known.id[0]] -= 1
-            if not self._pools[known.id[0]]:
-                del self._pools[known.id[0]]
+            counted_as = known.pools[0], known.is_of_groups
+            self._pools[counted_as] -= 1
+            if not self._pools[counted_as]:
+                del self._pools[counted_as]
 
     def judge(self, known: KeyClass, hints: frozenset[QueueingHint], wait: Wait) -> None:
         """Record a rejection, and block the class until an event matches `hints` or the wait ends.
@@ -131,9 +134,9 @@ class UnschedulablePool:
         if wait.until is not None:
             self.deadlines.push(known, (wait.until, next(self._serials)))
 
-    def has_pool(self, pool: PoolKey) -> bool:
-        """Whether any key of that pool waits."""
-        return pool in self._pools
+    def may_have_class_for(self, key: QueueKey) -> bool:
+        """Whether a key of the same pool waits that is also an item, or also a tree."""
+        return (key.pool, key.is_group) in self._pools
 
     def find(self, class_id: ClassId) -> KeyClass | None:
         """Return the class with this ID, or None if it has no members."""

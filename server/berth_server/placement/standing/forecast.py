@@ -98,13 +98,16 @@ class Forecast:
         gone: list[str] = []
         for key, ends in self._pools.items():
             await pause()
-            left = ends.used.T.copy()
+            left = ends.used.copy()
             ended = ends.seconds <= seconds
             if key in blockers:
                 gone += [ends.items[position].uid for position in blockers[key][ended[blockers[key]]].tolist()]
                 ended[blockers[key]] = False  # their removal frees their capacity
-            np.subtract.at(left, ends.rows[ended], ends.amounts[ended])
-            used[key] = ends.columns, np.maximum(left.T, 0)
+            rows = ends.rows[ended]
+            # One resource at a time, because `at` is several times faster in one dimension.
+            for of_resource, amounts in zip(left, ends.amounts.T, strict=True):
+                np.subtract.at(of_resource, rows, amounts[ended])
+            used[key] = ends.columns, np.maximum(left, 0)
         trial = _Later(self._state, used)
         for uid in gone:
             await pause()
