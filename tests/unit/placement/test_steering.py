@@ -9,8 +9,10 @@ from berth_server.api.requests import ExistingItem, ScoreRequest
 from berth_server.app.dump_records import RECORDS
 from berth_server.config.file import Config
 from berth_server.config.queue import QueueConfig
+from berth_server.framework.standing import StandingReservations
 from berth_server.inspection.replay import dump
 from berth_server.inspection.replay.restore import Restored
+from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.standing.keeper import PERIOD_SECONDS
 from testkit.builders import run, runtime_pod
@@ -253,6 +255,38 @@ async def test_soft_reservations_share_the_limit_and_make_room_for_a_hard_one():
     assert harness.metric("berth_standing_reservation_changes_total", change="created") == 1
 
 
+def running(name, count, parent=""):
+    members = (member_pod(f"{name}-on{number}", name, cpu="100m", on="old") for number in range(count))
+    return [pod_group(name, 2, parent=parent), *members]
+
+
+def large(name, count):
+    return [member_pod(f"{name}{number}", name, cpu="3") for number in range(count)]
+
+
+@pytest.mark.parametrize(
+    ("things", "want"),
+    [
+        pytest.param([*running("g", 2), *large("g", 3)], {}, id="it runs, and has more members than its minimum"),
+        pytest.param([*running("g", 1), *large("g", 1)], {}, id="it lacks one member"),
+        pytest.param([*running("g", 0), *large("g", 2)], {"g": "soft"}, id="it lacks two"),
+        pytest.param(
+            [composite(), *running("g", 2, "c"), *running("h", 2, "c"), *large("h", 3)], {}, id="a composite runs"
+        ),
+        pytest.param(
+            [composite(), *running("g", 1, "c"), *running("h", 1, "c"), *large("g", 1), *large("h", 1)],
+            {"c": "soft"},
+            id="two of its groups lack one member each",
+        ),
+    ],
+)
+async def test_only_a_gang_that_needs_several_more_members_steers(things, want):
+    """Elastic jobs that run are older than a gang that waits, and would use up `maxReservations`."""
+    harness = await waiting(*busy("old"), *SAME_SIZE, *(pod_json(f"more-{name}", on=f"a-{name}") for name in "abc"))
+    await arrive(harness, *things)
+    assert owners(await checked(harness)) == want
+
+
 async def test_a_gang_that_never_fits_leaves_its_turn_to_the_next():
     config = QueueConfig(max_reservations=1, give_up_after=20.0)
     harness = await waiting(empty("new"), *gang("g"), *gang("h", 2), config=config)
@@ -267,6 +301,33 @@ async def test_the_soft_form_becomes_hard_after_reserve_after():
     harness = await waiting(*SAME_SIZE, *gang(), config=config)
     assert owners(harness) == {"g": "soft"}
     assert owners(await checked(harness, config, seconds=40)) == {"g": "hard"}
+
+
+async def test_a_waiting_gang_costs_the_pods_that_fit_no_signature(monkeypatch):
+    """A Pod cannot join the class of a gang, and its signature would be a fifth of its cost."""
+    harness = await waiting(*busy("old"), empty("new"), *gang())
+    monkeypatch.delattr(Reader, "signature")
+    assert (await arrive(harness, pod_json("small")))["small"] == "old"
+
+
+async def test_kept_capacity_is_judged_alike_for_one_row_and_for_all():
+    nodes = [thing for used in range(1, 6) for thing in busy(f"n{used}", cpu=4, used=used)]
+    harness = await waiting(*nodes, *busy("wide", cpu=5), *gang(size=6, cpu="3"), config=SOON)
+    assert owners(harness) == {"g": "hard"}
+    verdicts = set()
+    for cpu in ("0", "100m", "1", "2", "9"):
+        harness.put(pod_json(f"asks-{cpu}", cpu=cpu))
+        harness.pump()
+        cycle = harness.service.reader.new_cycle(harness.service.state.items[f"ns/asks-{cpu}"])
+        view = cycle.view
+        plugin = next(each for each in cycle.profile.filters if isinstance(each, StandingReservations))
+        prepared = plugin.prepare(cycle.item, view)
+        for nominated in (None, view.used // 2):
+            view.nominated = nominated
+            want = plugin.filter(prepared, view, slice(None)).tolist()
+            assert [plugin.filter_row(prepared, view, row) for row in range(len(want))] == want
+            verdicts.update(want)
+    assert verdicts == {0, 1}
 
 
 async def test_a_dump_has_the_soft_form():

@@ -23,7 +23,10 @@ class Owner(Frozen):
 
     @property
     def is_gang(self) -> bool:
-        """Whether several members must start together, so that it can have a part of its capacity and still wait."""
+        """Whether several more members must start together, so that it can have a part of its capacity and still wait.
+
+        That is not so for an elastic job that runs with its minimum: each further member starts on its own.
+        """
         return _needs_several(self.tree)
 
 
@@ -73,4 +76,11 @@ class Owners:
 
 
 def _needs_several(tree: Tree) -> bool:
-    return tree.minimum > 1 or (isinstance(tree, Composite) and any(map(_needs_several, tree.children)))
+    return _fewest_needed(tree) > 1 or (isinstance(tree, Composite) and any(map(_needs_several, tree.children)))
+
+
+def _fewest_needed(tree: Tree) -> int:
+    """Return the fewest pending members with which the tree reaches its minimum."""
+    if isinstance(tree, Leaf):
+        return max(tree.needed, 0)
+    return sum(sorted(map(_fewest_needed, tree.children))[: tree.minimum])
