@@ -30,7 +30,7 @@ from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.standing.forecast import OutdatedError, prospect
 from berth_server.placement.standing.owners import Owner, Owners
 from berth_server.placement.standing.patience import Patience
-from berth_server.placement.standing.planner import Plan, Planner
+from berth_server.placement.standing.planner import Plan, StandingPlanner
 from berth_server.queue.key import QueueKey
 from berth_server.state.holds import Standing
 
@@ -90,7 +90,7 @@ class StandingKeeper:
             return
         self._forget_ended()
         self._forget_expired()
-        planner = Planner(self._reader, ShortSteps(self._clock))
+        planner = StandingPlanner(self._reader, ShortSteps(self._clock))
         given_up_priority = -inf
         try:
             # One without a history comes from a dump.
@@ -117,7 +117,7 @@ class StandingKeeper:
         if self._holds.standing(key.uid) is None and not self._has_room_for(key, is_soft=True):
             return
         owner = await self._owners.of_tree(key, ready.objects[key.uid], ready.tree, pause)
-        gathered = () if owner is None else await Planner(self._reader, pause).gathered(owner)
+        gathered = () if owner is None else await StandingPlanner(self._reader, pause).gathered(owner)
         if owner is None or not self._owners.still_waits(owner):
             return
         if standing := self._holds.standing(key.uid):
@@ -143,7 +143,7 @@ class StandingKeeper:
         keys = await pause.filtered(self._queue.all_keys(), lambda key: key.is_group or key.arrival <= due)
         keys.sort(key=lambda key: key.order)
         deadline = self._clock.monotonic() + PERIOD_SECONDS
-        planner = Planner(self._reader, pause)
+        planner = StandingPlanner(self._reader, pause)
         for is_soft in (False, True):
             hopeless: set[Hashable] = set()
             async for key in pause.each(keys):
@@ -163,7 +163,7 @@ class StandingKeeper:
                     hopeless.add(template)  # thousands of replicas may wait behind this one
         self._ingest.flush_events()
 
-    async def _inherit(self, owner: Owner, planner: Planner, *, is_soft: bool) -> bool:
+    async def _inherit(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> bool:
         """Like `_reserve`, but with a second try if a candidate comes or goes meanwhile."""
         for _ in range(2):
             with suppress(OutdatedError):
@@ -197,7 +197,7 @@ class StandingKeeper:
         self._hopeless = {key: until for key, until in self._hopeless.items() if until > now}
         self._given_up_at = {key: at for key, at in self._given_up_at.items() if key[0] in self._queue}
 
-    async def _maintain(self, uid: str, planner: Planner) -> float:
+    async def _maintain(self, uid: str, planner: StandingPlanner) -> float:
         """Update or end a reservation. Return its priority if it blocked others and was given up, or else -inf."""
         standing = self._holds.standing(uid)
         if standing is None:
@@ -242,7 +242,7 @@ class StandingKeeper:
             since = now
         return self._patience.spend(standing.kept, standing.priority, since, now)
 
-    async def _review(self, uid: str, progress: _Progress, planner: Planner) -> bool:
+    async def _review(self, uid: str, progress: _Progress, planner: StandingPlanner) -> bool:
         """Move a reservation if another place is better, or if it is no longer valid. Return False if it must end."""
         key = self._queue.key(uid)
         if key is None:
@@ -287,7 +287,7 @@ class StandingKeeper:
         keys = {key.uid: key for key in self._queue.short_of_capacity(look_behind=soft)}
         return list(keys.values())
 
-    async def _create(self, keys: Iterable[QueueKey], planner: Planner, *, is_soft: bool = False) -> None:
+    async def _create(self, keys: Iterable[QueueKey], planner: StandingPlanner, *, is_soft: bool = False) -> None:
         """Reserve for the first keys that could ever fit. A check makes only one reservation that blocks others."""
         wanting = (self._in_turn(key, is_soft=is_soft) for key in keys if self._may_have(key, is_soft=is_soft))
         line = sorted(wanting, key=lambda key: key.order)
@@ -303,7 +303,9 @@ class StandingKeeper:
             elif not is_soft and self._holds.is_owner(owner.members[0].uid):
                 return
 
-    async def _reserve(self, owner: Owner, planner: Planner, *, is_soft: bool, is_inherited: bool = False) -> bool:
+    async def _reserve(
+        self, owner: Owner, planner: StandingPlanner, *, is_soft: bool, is_inherited: bool = False
+    ) -> bool:
         """Plan a reservation, and make it if the owner still waits. Return False if the owner cannot have one."""
         is_entitled = owner.is_gang if is_soft else not self._seconds_until_due(owner)
         if not is_entitled:
@@ -382,7 +384,7 @@ class StandingKeeper:
         at = self._given_up_at.get((key.uid, is_soft))
         return key if at is None else replace(key, arrival=at)
 
-    async def _closed(self, owner: Owner, planner: Planner, *, is_soft: bool) -> frozenset[str]:
+    async def _closed(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> frozenset[str]:
         """Return the UIDs of the candidates that this form of reservation must leave out."""
         if is_soft:
             return frozenset()
@@ -393,12 +395,12 @@ class StandingKeeper:
         has_candidates = all(member.candidate in self._state.candidates for _, member in plan.placed)
         return has_candidates and self._owners.still_waits(owner)
 
-    async def _prospect(self, plan: Plan, planner: Planner) -> _Prospect:
+    async def _prospect(self, plan: Plan, planner: StandingPlanner) -> _Prospect:
         if not plan.placed:
             return inf, inf
         return await prospect(self._state, _kept(plan), self._clock.wall(), plan.blocks, planner.pause)
 
-    async def _is_better(self, new: Plan, old: Plan, planner: Planner) -> bool:
+    async def _is_better(self, new: Plan, old: Plan, planner: StandingPlanner) -> bool:
         """A declared start is given up only for an earlier one. Without one, less capacity in use is better."""
         new_wait, new_missing = await self._prospect(new, planner)
         old_wait, old_missing = await self._prospect(old, planner)

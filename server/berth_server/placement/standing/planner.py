@@ -56,7 +56,7 @@ class _OpenCandidates(PlacementContext):
         return np.delete(rows, [row_of[uid] for uid in self._closed if uid in row_of])
 
 
-class Planner:
+class StandingPlanner:
     """Plans for one round of the keeper. Reading all running items is costly, so the owners share the results.
 
     They also share one `pause`, because many short evaluations with a pause each would never yield.
