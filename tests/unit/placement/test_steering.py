@@ -4,6 +4,8 @@ import random
 
 import pytest
 
+from berth import whatif
+from berth.v1.simulation_pb2 import SimulateRequest
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import ExistingItem, ScoreRequest
 from berth_server.app.dump_records import RECORDS
@@ -15,11 +17,13 @@ from berth_server.inspection.replay.restore import Restored
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.standing.keeper import PERIOD_SECONDS
+from berth_server.rpc.codec.simulation import simulate_question
 from testkit.builders import run, runtime_pod
 from testkit.devices import device_claim, device_class, device_slice, uses
+from testkit.fakes.clock import no_pause
 from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
 from testkit.members import KINDS
-from testkit.pods import node_json, pod_json
+from testkit.pods import OURS, node_json, pod_json
 
 DEFAULTS, SOON = QueueConfig(), QueueConfig(reserve_after=1.0)
 RUNS, PODS = KINDS
@@ -244,6 +248,16 @@ async def test_score_and_explain_say_when_steering_has_decided():
         assert explained.notes == [f"new has the highest score, but is used last: {new.steered}."]
     member = await harness.inspector.explain(ExplainRequest(ExistingItem("Pod", "ns", "g0", "")))
     assert "PodGroup ns/g gathers capacity on new" in member.notes[0]
+
+
+@pytest.mark.parametrize(("scheduler", "want"), [(OURS, "old"), ("default-scheduler", "new")])
+async def test_the_forecast_of_a_drain_steers_only_the_pods_of_berth(scheduler, want):
+    replica = pod_json("replica", on="leaving", scheduler=scheduler)
+    replica["metadata"]["ownerReferences"] = [{"kind": "ReplicaSet", "name": "web", "controller": True}]
+    harness = await waiting(*busy("old"), empty("new"), node_json("leaving", cpu="1"), replica, *gang())
+    request = SimulateRequest(changes=[whatif.drain(whatif.node("leaving"))])
+    answer = await harness.inspector.simulate(await simulate_question(request, no_pause(), deadline=None))
+    assert dict(answer.evicted[0].placements) == {want: 1}
 
 
 async def test_soft_reservations_share_the_limit_and_make_room_for_a_hard_one():

@@ -36,6 +36,7 @@ class RehearsedScheduler:
         """Return where the item goes, or None if it does not fit."""
         evaluation = self._survey.placer.evaluation(item)
         cycle = evaluation.cycle
+        cycle.view.steers &= self._is_ours(item)  # another scheduler does not know what a gang has gathered
         if row is None:
             row = self._best(evaluation)
         elif row >= 0 and cycle.filter_one(row):
