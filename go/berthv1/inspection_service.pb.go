@@ -1917,8 +1917,10 @@ type QueuePlace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Item  *PendingItem           `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
 	// The number of entries in the item's state. `pool_of` counts those that are also in its pool.
-	Of            int32 `protobuf:"varint,2,opt,name=of,proto3" json:"of,omitempty"`
-	PoolOf        int32 `protobuf:"varint,3,opt,name=pool_of,json=poolOf,proto3" json:"pool_of,omitempty"`
+	Of     int32 `protobuf:"varint,2,opt,name=of,proto3" json:"of,omitempty"`
+	PoolOf int32 `protobuf:"varint,3,opt,name=pool_of,json=poolOf,proto3" json:"pool_of,omitempty"`
+	// What holds the entry back: the item's `message`, without the rejections with which that of a preemptor begins.
+	WaitDetail    string `protobuf:"bytes,4,opt,name=wait_detail,json=waitDetail,proto3" json:"wait_detail,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1972,6 +1974,13 @@ func (x *QueuePlace) GetPoolOf() int32 {
 		return x.PoolOf
 	}
 	return 0
+}
+
+func (x *QueuePlace) GetWaitDetail() string {
+	if x != nil {
+		return x.WaitDetail
+	}
+	return ""
 }
 
 // The plugins' results for one candidate.
@@ -3724,12 +3733,14 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemR\x04item\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\x12\x1f\n" +
 	"\vmatrix_rows\x18\x03 \x01(\x05R\n" +
-	"matrixRows\"`\n" +
+	"matrixRows\"\x81\x01\n" +
 	"\n" +
 	"QueuePlace\x12)\n" +
 	"\x04item\x18\x01 \x01(\v2\x15.berth.v1.PendingItemR\x04item\x12\x0e\n" +
 	"\x02of\x18\x02 \x01(\x05R\x02of\x12\x17\n" +
-	"\apool_of\x18\x03 \x01(\x05R\x06poolOf\"\xbb\x01\n" +
+	"\apool_of\x18\x03 \x01(\x05R\x06poolOf\x12\x1f\n" +
+	"\vwait_detail\x18\x04 \x01(\tR\n" +
+	"waitDetail\"\xbb\x01\n" +
 	"\tMatrixRow\x124\n" +
 	"\tcandidate\x18\x01 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x123\n" +
 	"\n" +

@@ -19,6 +19,7 @@ _WITHOUT_CANDIDATE: Final = (OTHER_SCHEDULER, "SchedulingGated", "SchedulerSilen
 _INCOMPLETE: Final = "The search for remedies reached its limit."
 _CANDIDATE: Final = {"Pod": "node"}
 _EXPLAINED: Final = ("", "Unschedulable", "NotJudged", "NotEligible", "ReservedForOther", "RetryDelay")
+_CONTESTED: Final = "PreemptionContested"
 _STALE_SECONDS: Final = 60
 """An idle watch is renewed about every 30 s, so a younger view is healthy."""
 
@@ -159,10 +160,11 @@ def _wait(answer: "inspection_pb.ExplainResponse", preemption: Sequence[str]) ->
     now = answer.now.seconds
     if item.wait_reason in (*_EXPLAINED, answer.reason) or item.message in answer.message:
         return
-    # The message of a preemptor begins with the rejections, which are shown already.
-    detail = item.message.rpartition("preemption: ")[2].removesuffix(".")
+    # A 0.2.0 server has only the whole message. That of a preemptor repeats the rejections, but loses nothing.
+    detail = (answer.queue.wait_detail or item.message).removesuffix(".")
     again = f" Next check within {span(max(item.wait_until.seconds - now, 1))}." if item.HasField("wait_until") else ""
-    is_shown = any(detail.rpartition(": ")[2] in line for line in preemption)
+    # A preview of preemption says the same as the queue about a place that another scheduler contests.
+    is_shown = any(item.wait_reason == _CONTESTED or detail in line for line in preemption)
     yield f"Waiting ({item.wait_reason}).{again}" if is_shown else f"Waiting ({item.wait_reason}): {detail}.{again}"
 
 

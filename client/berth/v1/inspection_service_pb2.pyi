@@ -1056,9 +1056,12 @@ class QueuePlace(_message.Message):
     ITEM_FIELD_NUMBER: _builtins.int
     OF_FIELD_NUMBER: _builtins.int
     POOL_OF_FIELD_NUMBER: _builtins.int
+    WAIT_DETAIL_FIELD_NUMBER: _builtins.int
     of: _builtins.int
     """The number of entries in the item's state. `pool_of` counts those that are also in its pool."""
     pool_of: _builtins.int
+    wait_detail: _builtins.str
+    """What holds the entry back: the item's `message`, without the rejections with which that of a preemptor begins."""
     @_builtins.property
     def item(self) -> Global___PendingItem: ...
     def __init__(
@@ -1067,10 +1070,11 @@ class QueuePlace(_message.Message):
         item: Global___PendingItem | None = ...,
         of: _builtins.int = ...,
         pool_of: _builtins.int = ...,
+        wait_detail: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["item", b"item"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["item", b"item", "of", b"of", "pool_of", b"pool_of"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["item", b"item", "of", b"of", "pool_of", b"pool_of", "wait_detail", b"wait_detail"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -69,6 +69,8 @@ class QueuePlace(Frozen):
     """The number of items in the same queue state."""
     pool_of: int
     """The number of items in the same queue state and pool."""
+    wait_detail: str = ""
+    """The item's message, without the rejections with which that of a preemptor begins."""
 
 
 class ExpectedStart(Frozen):

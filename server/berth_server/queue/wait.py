@@ -54,6 +54,9 @@ FAILED: Final = frozenset(
 IMMEDIATE: Final = frozenset({WaitReason.CONFLICT, WaitReason.POSTPONED, WaitReason.MORE_MEMBERS})
 """The key waits only for its turn, and keeps its position."""
 
+PREEMPTION_LEAD: Final = "preemption: "
+"""In the message of a preemptor, this stands between the rejections and what preemption has found."""
+
 
 class Wait(Frozen):
     """The one value for "this key waits". It ends at `until`, or when the key is activated."""

@@ -42,7 +42,7 @@ from berth_server.placement.cycle.nearest_miss import with_nearest_miss
 from berth_server.placement.cycle.rows import best_rows, candidate_at, rejection_at
 from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.queue.pending import PendingQueue
-from berth_server.queue.wait import Wait
+from berth_server.queue.wait import PREEMPTION_LEAD, Wait
 from berth_server.state.reservations import Reservations
 
 
@@ -194,7 +194,8 @@ class Explainer:
                 pool_of = pool_position
         if mine is None or item.uid not in self._reader.state.items or uid != self.queue_key(item):
             return None
-        return QueuePlace(shown_row(self._reader, self._queue.row(*mine)), of, pool_of)
+        row = shown_row(self._reader, self._queue.row(*mine))
+        return QueuePlace(row, of, pool_of, wait_detail=row.message.rpartition(PREEMPTION_LEAD)[2])
 
     def queue_key(self, item: Item) -> str:
         """Return the UID under which the item is queued. A waiting group member is queued under its tree's root."""

@@ -40,7 +40,7 @@ from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
-from berth_server.queue.wait import WaitReason
+from berth_server.queue.wait import PREEMPTION_LEAD, WaitReason
 
 MAX_VIEW_AGE_SECONDS: Final = 60.0
 """Nothing is evicted on an older view of the cluster. An idle watch is renewed about every 30 s."""
@@ -379,4 +379,5 @@ def _while(ongoing: Ongoing, text: str) -> _Ending:
 
 
 def _suffix(request: PostFilterRequest, text: str) -> str:
-    return (". preemption: " if isinstance(request.preemptor, Item) else ", pod group preemption: ") + text
+    separator = ". " if isinstance(request.preemptor, Item) else ", pod group "
+    return f"{separator}{PREEMPTION_LEAD}{text}"
