@@ -14,13 +14,14 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 import click
 
 from berth.cli.failures import CliError, ServerError, failure_of
+from berth.cli.scope import WHOLE_CLUSTER, Scope
 from berth.cli.settings import Settings
 from berth.cli.table import printable
 from berth.cli.terminal import Progress
 from berth.embedded import EmbeddedError, snapshot
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+    from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 
     from berth.client import Client
     from berth.v1 import resources_pb2 as pb
@@ -41,7 +42,7 @@ class Kubernetes:
         context: The kubeconfig context; empty for the current one.
         everywhere: The command covers all namespaces, so permissions in one namespace are not enough.
         is_fallback: The cluster is read because the kubectl plugin found no server, not because the user chose it.
-        subjects: What the command will query. See `berth.embedded.snapshot`.
+        scope: What the command will query.
         warn: Called with each warning about data that could not be read; None prints it on standard error.
         as_user: The user to impersonate; empty for the kubeconfig's.
         as_groups: The groups to impersonate.
@@ -52,7 +53,7 @@ class Kubernetes:
     context: str = ""
     everywhere: bool = False
     is_fallback: bool = False
-    subjects: tuple[str, ...] = ()
+    scope: Scope = WHOLE_CLUSTER
     warn: "Callable[[str], None] | None" = None
     as_user: str = ""
     as_groups: tuple[str, ...] = ()
@@ -83,14 +84,15 @@ class Session:
     scheduler_config: str = ""
     is_quiet: bool = False
 
-    def about(self, *subjects: str) -> Self:
+    def about(self, *subjects: str, names: "Sequence[tuple[str, str]]" = (), needs_nodes: bool = True) -> Self:
         """Return a session that knows what the command will query, and so which permissions a direct read needs.
 
-        See `berth.embedded.snapshot` for the possible `subjects`.
+        `Scope` describes the arguments.
         """
         if self.kubernetes is None:
             return self
-        return replace(self, kubernetes=replace(self.kubernetes, subjects=subjects))
+        scope = Scope(subjects, tuple(names), needs_nodes)
+        return replace(self, kubernetes=replace(self.kubernetes, scope=scope))
 
     def without_fallback(self) -> Self:
         """Return a session that calls a server even if the kubectl plugin found none. An explicit --cluster is kept.
@@ -226,7 +228,7 @@ class Session:
             source.kubeconfig,
             source.context,
             namespace="" if source.everywhere else self.settings.namespace,
-            subjects=source.subjects,
+            subjects=source.scope.as_words(),
             seconds=self.timeout,
             progress=progress.show,
             config=self.config,

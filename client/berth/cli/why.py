@@ -11,6 +11,7 @@ from berth.cli import inputs, options, subjects
 from berth.cli.failures import CliError, ServerError
 from berth.cli.manifests import needs_simulation, single_items, subjects_of, tree_of
 from berth.cli.printing import fields_of, print_data, print_lines
+from berth.cli.scope import ANY
 from berth.cli.session import Session
 
 if TYPE_CHECKING:
@@ -92,10 +93,10 @@ class _Question:
         """Explain what is named, or else all that is Pending. Of several names, each unknown one gives an error."""
         asked = dict.fromkeys(chain.from_iterable(map(self._subjects, named)))
         needs_nodes = self.needs_verdict or any(map(options.is_group, named))
-        only = [f"{kind or '*'}/{name}" for kind, name in named] or ["*/*"]
+        names = [(kind or ANY, name) for kind, name in named] or [(ANY, ANY)]
         if any(kind == "Run" or options.is_group((kind, name)) for kind, name in named):
-            only = []
-        session = self.session.about(*asked, *only, *(() if needs_nodes else ("causes",)))
+            names = []  # only for Pods and workloads can a part of the cluster be enough
+        session = self.session.about(*asked, names=names, needs_nodes=needs_nodes)
         if len(named) > 1:
             return session.call(lambda client: self._several(client, named))
         return session.call(lambda client: self._one(client, named[0] if named else None)), []
