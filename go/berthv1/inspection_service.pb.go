@@ -194,6 +194,8 @@ const (
 	ReportMeaning_REPORT_MEANING_NODE_EXISTS ReportMeaning = 6
 	// Kueue has not admitted the workload, or has evicted it.
 	ReportMeaning_REPORT_MEANING_NOT_ADMITTED ReportMeaning = 7
+	// The Nodes that an autoscaler asked for have come, and the Pod still waits.
+	ReportMeaning_REPORT_MEANING_NODE_ARRIVED ReportMeaning = 8
 )
 
 // Enum value maps for ReportMeaning.
@@ -207,6 +209,7 @@ var (
 		5: "REPORT_MEANING_NODE_REFUSED",
 		6: "REPORT_MEANING_NODE_EXISTS",
 		7: "REPORT_MEANING_NOT_ADMITTED",
+		8: "REPORT_MEANING_NODE_ARRIVED",
 	}
 	ReportMeaning_value = map[string]int32{
 		"REPORT_MEANING_UNSPECIFIED":  0,
@@ -217,6 +220,7 @@ var (
 		"REPORT_MEANING_NODE_REFUSED": 5,
 		"REPORT_MEANING_NODE_EXISTS":  6,
 		"REPORT_MEANING_NOT_ADMITTED": 7,
+		"REPORT_MEANING_NODE_ARRIVED": 8,
 	}
 )
 
@@ -2867,7 +2871,12 @@ type ExplainPendingResponse struct {
 	// The number of those Pods, including those of the causes that are left out.
 	Unready int32 `protobuf:"varint,33,opt,name=unready,proto3" json:"unready,omitempty"`
 	// The state of the request's `workload`. Unset if Berth cannot read it.
-	Workload      *WorkloadState `protobuf:"bytes,34,opt,name=workload,proto3" json:"workload,omitempty"`
+	Workload *WorkloadState `protobuf:"bytes,34,opt,name=workload,proto3" json:"workload,omitempty"`
+	// At most 50 causes of the Pods that are ready, but whose containers have restarted. Without a `workload` in the
+	// request, only the restarts of the last hour count. They do not affect `verdict`.
+	RestartedCauses []*PendingCause `protobuf:"bytes,35,rep,name=restarted_causes,json=restartedCauses,proto3" json:"restarted_causes,omitempty"`
+	// The number of those Pods, including those of the causes that are left out.
+	Restarted     int32 `protobuf:"varint,36,opt,name=restarted,proto3" json:"restarted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2984,6 +2993,20 @@ func (x *ExplainPendingResponse) GetWorkload() *WorkloadState {
 		return x.Workload
 	}
 	return nil
+}
+
+func (x *ExplainPendingResponse) GetRestartedCauses() []*PendingCause {
+	if x != nil {
+		return x.RestartedCauses
+	}
+	return nil
+}
+
+func (x *ExplainPendingResponse) GetRestarted() int32 {
+	if x != nil {
+		return x.Restarted
+	}
+	return 0
 }
 
 // What a workload's own spec and status say.
@@ -3813,7 +3836,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05cause\x18\x04 \x01(\v2\x0f.berth.v1.CauseR\x05cause\x12\x18\n" +
 	"\amissing\x18\x05 \x01(\x05R\amissing\x12\x16\n" +
 	"\x06wanted\x18\x06 \x01(\x05R\x06wanted\x12*\n" +
-	"\areports\x18\a \x03(\v2\x10.berth.v1.ReportR\areports\"\xd7\x03\n" +
+	"\areports\x18\a \x03(\v2\x10.berth.v1.ReportR\areports\"\xb8\x04\n" +
 	"\x16ExplainPendingResponse\x12.\n" +
 	"\x06causes\x18\x01 \x03(\v2\x16.berth.v1.PendingCauseR\x06causes\x12\x18\n" +
 	"\apending\x18\x02 \x01(\x05R\apending\x12\x1a\n" +
@@ -3828,7 +3851,9 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\rstalled_count\x18\x1f \x01(\x05R\fstalledCount\x12=\n" +
 	"\x0eunready_causes\x18  \x03(\v2\x16.berth.v1.PendingCauseR\runreadyCauses\x12\x18\n" +
 	"\aunready\x18! \x01(\x05R\aunready\x123\n" +
-	"\bworkload\x18\" \x01(\v2\x17.berth.v1.WorkloadStateR\bworkload\"W\n" +
+	"\bworkload\x18\" \x01(\v2\x17.berth.v1.WorkloadStateR\bworkload\x12A\n" +
+	"\x10restarted_causes\x18# \x03(\v2\x16.berth.v1.PendingCauseR\x0frestartedCauses\x12\x1c\n" +
+	"\trestarted\x18$ \x01(\x05R\trestarted\"W\n" +
 	"\rWorkloadState\x12\x16\n" +
 	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x18\n" +
 	"\asummary\x18\x02 \x01(\tR\asummary\x12\x14\n" +
@@ -3905,7 +3930,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x17PENDING_STATE_IN_FLIGHT\x10\x04\x12\x1d\n" +
 	"\x19PENDING_STATE_RETRY_DELAY\x10\x05\x12!\n" +
 	"\x1dPENDING_STATE_OTHER_SCHEDULER\x10\x06\x12\x1c\n" +
-	"\x18PENDING_STATE_NOT_QUEUED\x10\a*\x8b\x02\n" +
+	"\x18PENDING_STATE_NOT_QUEUED\x10\a*\xac\x02\n" +
 	"\rReportMeaning\x12\x1e\n" +
 	"\x1aREPORT_MEANING_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16REPORT_MEANING_WARNING\x10\x01\x12\x1b\n" +
@@ -3914,7 +3939,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x1bREPORT_MEANING_NODE_OVERDUE\x10\x04\x12\x1f\n" +
 	"\x1bREPORT_MEANING_NODE_REFUSED\x10\x05\x12\x1e\n" +
 	"\x1aREPORT_MEANING_NODE_EXISTS\x10\x06\x12\x1f\n" +
-	"\x1bREPORT_MEANING_NOT_ADMITTED\x10\a2\xf6\a\n" +
+	"\x1bREPORT_MEANING_NOT_ADMITTED\x10\a\x12\x1f\n" +
+	"\x1bREPORT_MEANING_NODE_ARRIVED\x10\b2\xf6\a\n" +
 	"\x11InspectionService\x12A\n" +
 	"\bListRuns\x12\x19.berth.v1.ListRunsRequest\x1a\x1a.berth.v1.ListRunsResponse\x12A\n" +
 	"\bListPods\x12\x19.berth.v1.ListPodsRequest\x1a\x1a.berth.v1.ListPodsResponse\x12G\n" +
@@ -4076,48 +4102,49 @@ var file_berth_v1_inspection_service_proto_depIdxs = []int32{
 	31, // 56: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
 	30, // 57: berth.v1.ExplainPendingResponse.unready_causes:type_name -> berth.v1.PendingCause
 	33, // 58: berth.v1.ExplainPendingResponse.workload:type_name -> berth.v1.WorkloadState
-	49, // 59: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
-	49, // 60: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
-	45, // 61: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
-	36, // 62: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
-	50, // 63: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
-	38, // 64: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
-	37, // 65: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
-	46, // 66: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
-	49, // 67: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
-	40, // 68: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
-	13, // 69: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	3,  // 70: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
-	6,  // 71: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
-	9,  // 72: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
-	12, // 73: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
-	16, // 74: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
-	18, // 75: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
-	21, // 76: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
-	28, // 77: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
-	61, // 78: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
-	62, // 79: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
-	35, // 80: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
-	63, // 81: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
-	64, // 82: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
-	5,  // 83: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
-	8,  // 84: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
-	11, // 85: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
-	15, // 86: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
-	17, // 87: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
-	20, // 88: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
-	25, // 89: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
-	32, // 90: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
-	65, // 91: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
-	66, // 92: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
-	39, // 93: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
-	67, // 94: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
-	68, // 95: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
-	83, // [83:96] is the sub-list for method output_type
-	70, // [70:83] is the sub-list for method input_type
-	70, // [70:70] is the sub-list for extension type_name
-	70, // [70:70] is the sub-list for extension extendee
-	0,  // [0:70] is the sub-list for field type_name
+	30, // 59: berth.v1.ExplainPendingResponse.restarted_causes:type_name -> berth.v1.PendingCause
+	49, // 60: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
+	49, // 61: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
+	45, // 62: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
+	36, // 63: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
+	50, // 64: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
+	38, // 65: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
+	37, // 66: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
+	46, // 67: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
+	49, // 68: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
+	40, // 69: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
+	13, // 70: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	3,  // 71: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
+	6,  // 72: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
+	9,  // 73: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
+	12, // 74: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
+	16, // 75: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
+	18, // 76: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
+	21, // 77: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
+	28, // 78: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
+	61, // 79: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
+	62, // 80: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
+	35, // 81: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
+	63, // 82: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
+	64, // 83: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
+	5,  // 84: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
+	8,  // 85: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
+	11, // 86: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
+	15, // 87: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
+	17, // 88: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
+	20, // 89: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
+	25, // 90: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
+	32, // 91: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
+	65, // 92: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
+	66, // 93: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
+	39, // 94: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
+	67, // 95: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
+	68, // 96: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
+	84, // [84:97] is the sub-list for method output_type
+	71, // [71:84] is the sub-list for method input_type
+	71, // [71:71] is the sub-list for extension type_name
+	71, // [71:71] is the sub-list for extension extendee
+	0,  // [0:71] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_inspection_service_proto_init() }

@@ -19,6 +19,7 @@ from testkit.group_objects import member_pod, member_run, pod_group, stage
 from testkit.pods import class_json, node_json, pod_json
 from testkit.property.verdict_worlds import random_world
 from testkit.sampling import sampled
+from testkit.troubles import disk_json, owned_by, revision_with_disk
 from testkit.volumes import mounts, waiting_claim
 from tests.unit.cli.asking import berth
 from tests.unit.cli.test_why_stuck import LOST, SET, daemon_set
@@ -143,6 +144,17 @@ def test_one_namespace_is_enough_unless_a_pod_in_question_has_no_node(ask, name,
 def test_some_answers_need_all_nodes_but_no_other_namespace(ask, name):
     cluster = cluster_with(PODS["unknown-phase"][0], daemon_set(nodeSelector={"a": "b"}))
     assert ask(cluster, name, among=set(cluster.kinds.followed)) == {"Node"}
+
+
+@pytest.mark.parametrize(("old_node", "want"), [("n1", {"PersistentVolume"}), ("n2", set())], ids=["held", "same-node"])
+def test_the_volumes_are_read_if_a_pod_on_another_node_may_hold_one(ask, old_node, want):
+    pods = [*revision_with_disk(1, [old_node]), *revision_with_disk(2, ["n2"], phase="Pending")]
+    cluster = asyncio.run(stage(node_json("n1"), node_json("n2"), *disk_json(), *pods))
+    assert ask(cluster, "pod/v2-0", among={"PersistentVolume"}) == want
+
+
+def test_a_custom_resource_gets_the_cluster_for_a_pod_that_does_not_name_it(ask):
+    assert ask(cluster_with(owned_by(pod_json("a", cpu="3"), "RayCluster/x-b7k2q")), "rayjob/x") == OPTIONAL
 
 
 async def thinned(rng):

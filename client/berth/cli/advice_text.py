@@ -19,7 +19,12 @@ def cause(lead: str, why: "pb.Cause") -> Iterator[str]:
 
 
 def remedies(
-    proven: Sequence["pb.Remedy"], namespace: str = "", subject: str = "", *, names_workload: bool = False
+    proven: Sequence["pb.Remedy"],
+    namespace: str = "",
+    subject: str = "",
+    *,
+    names_workload: bool = False,
+    verb: str = "fit",
 ) -> Iterator[str]:
     """Yield a sentence for each remedy. Pods of `namespace` are named without it. `subject` replaces the count."""
     for number, remedy in enumerate(proven):
@@ -28,7 +33,7 @@ def remedies(
             kind, _, name = remedy.workload.partition("/")
             pods = f"The {remedy.items} Pods of {kind.lower()}/{name}"
         place = f" on {remedy.candidate}" if remedy.candidate not in ("", *remedy.nodes) else ""
-        lead = f"Or{place}" if number else f"{pods} would fit{place}"
+        lead = f"Or{place}" if number else f"{pods} would {verb}{place}"
         if remedy.awaited:  # the caller may see none of them, and then the message only counts them
             yield Line(f"{lead} once {_awaited(remedy, namespace)} gone.", "remedy")
         elif remedy.snippet:

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from berth.cli import advice_text, group_text, groups, item_text, pending_text, preemption_text, previews
 from berth.cli.failures import ServerError, is_not_watched, optional
-from berth.cli.lines import as_line
+from berth.cli.lines import as_line, indented
 from berth.cli.lookup import first_kind, listed_kinds
 from berth.cli.options import ANY_GROUP
 from berth.cli.printing import fields_of
@@ -238,7 +238,8 @@ async def _of_plan(
         member = await client.explain(item, profile=profile)
         data |= {name: value for name, value in fields_of(member).items() if name in _ADVICE}
         if member.cause.reason == _MEMBER_OF_GROUP:
-            member.ClearField("cause")  # the group's own lines start with it
+            lines += indented(member.cause.facts)
+            member.ClearField("cause")  # the group's own lines start with its message
         return Explanation(_framed(lines, _summary(preview), member, item), data, verdict_of(plan), preview=preview)
     if isinstance(what, tuple):
         reports, advice = await _reports_of_member(client, session, what[1])

@@ -96,9 +96,14 @@ def reports(answer: "inspection_pb.ExplainResponse", name: str) -> Iterator[str]
 
 def advice(answer: "inspection_pb.ExplainResponse", namespace: str, subject: str = "") -> Iterator[str]:
     """Yield the remedies of a Pod, and say so if there may be others."""
-    yield from advice_text.remedies(answer.remedies, namespace, subject)
+    yield from advice_text.remedies(answer.remedies, namespace, subject, verb=remedy_verb(answer))
     if answer.remedies_incomplete and not answer.remedies:
         yield _INCOMPLETE
+
+
+def remedy_verb(answer: "inspection_pb.ExplainResponse") -> str:
+    """Return what a remedy would let the Pod do. One that has a Node fits already."""
+    return "start" if answer.reason == "Assigned" else "fit"
 
 
 def nearest(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:

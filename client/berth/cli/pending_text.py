@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from berth.cli import advice_text, report_text
 from berth.cli.all_clear import all_clear
 from berth.cli.group_text import counted
-from berth.cli.item_text import caveat, nearest, paragraph, remedies
+from berth.cli.item_text import caveat, nearest, paragraph, remedies, remedy_verb
 from berth.cli.lines import Line, as_line, indented
 from berth.cli.table import printable, some
 from berth.cli.terminal import coloured
@@ -31,13 +31,17 @@ def of_workload(
         yield Line(f"{title.lower()}: {_counts(answer)}")
     yield from indented(answer.workload.facts)
     yield from stalled(answer, namespaces=namespaces)
-    for cause, preemption in zip_longest([*answer.causes, *answer.unready_causes], preemptions):
+    for cause, preemption in zip_longest(_all_causes(answer), preemptions):
         example = cause.items[0]
         yield from ("", f"In namespace {example.namespace}:") if namespaces else ("",)
         yield from map(as_line, paragraph(cause.example, preemption or (), example.name, example.namespace))
         if cause.count > 1:
             yield f"{counted(cause.count, cause.kind)} have this cause."
     yield from _footnotes(answer)
+
+
+def _all_causes(answer: "pb.ExplainPendingResponse") -> list["pb.PendingCause"]:
+    return [*answer.causes, *answer.unready_causes, *answer.restarted_causes]
 
 
 def _counts(answer: "pb.ExplainPendingResponse") -> str:
@@ -50,6 +54,8 @@ def _counts(answer: "pb.ExplainPendingResponse") -> str:
         )
     if answer.unready:  # the workload's own counts do not show a surge Pod that crashes
         counts.append(f"{counted(answer.unready, 'Pod')} not ready")
+    if answer.restarted:
+        counts.append(f"{counted(answer.restarted, 'Pod')} ready after a restart")
     return "; ".join(filter(None, counts))
 
 
@@ -60,13 +66,16 @@ def not_found(answer: "pb.ExplainPendingResponse", title: str, namespace: str) -
     if answer.HasField("workload"):
         return " ".join([f"there is no {title.replace('/', ' ')}{where}.", *notes])
     hint = f"If it exists, `kubectl describe {title.lower()}` shows why."
+    kind, _, name = title.partition("/")
+    if kind.islower():  # no kind that Berth knows, so the user may have written NAMESPACE/NAME
+        hint += f" If {kind} is a namespace, write `{name} -n {kind}`."
     return " ".join([f"there are no Pods of {title}{where}.", *notes, hint])
 
 
 def overview(
     answer: "pb.ExplainPendingResponse", preemptions: Sequence[Sequence[str]], namespace: str, selector: str
 ) -> Iterator[str]:
-    """Yield the Pending items by cause, the workloads that lack Pods, and the other Pods that are not ready."""
+    """Yield the Pending items by cause, the workloads that lack Pods, and the Pods that are unready or restart."""
     where = printable(f" in namespace {namespace}") if namespace else ""
     sections = []
     if answer.pending:
@@ -77,6 +86,10 @@ def overview(
     if answer.unready:
         head = f"{counted(answer.unready, 'Pod')} not ready{where}, {counted(len(answer.unready_causes), 'cause')}"
         sections.append([head, *_paragraphs(answer.unready_causes, (), namespaces=not namespace)])
+    if answer.restarted:
+        count = counted(len(answer.restarted_causes), "cause")
+        head = f"{counted(answer.restarted, 'Pod')} restarted in the last hour{where}, {count}"
+        sections.append([head, *_paragraphs(answer.restarted_causes, (), namespaces=not namespace)])
     lines = [line for section in sections for line in ("", *section)][1:]
     yield from lines or [printable(all_clear(answer, namespace, selector))]
     yield from _footnotes(answer)
@@ -103,8 +116,8 @@ def _paragraphs(
 
 
 def _footnotes(answer: "pb.ExplainPendingResponse") -> Iterator[str]:
-    shown = sum(cause.count for cause in (*answer.causes, *answer.unready_causes))
-    if left_out := answer.pending + answer.unready - shown:
+    shown = sum(cause.count for cause in _all_causes(answer))
+    if left_out := answer.pending + answer.unready + answer.restarted - shown:
         yield from ("", f"{left_out} more have other causes. Select fewer with -n or -l.")
     if answer.notes:
         yield from ("", *map(printable, answer.notes))
@@ -188,6 +201,7 @@ def _of_pod(cause: "pb.PendingCause") -> Iterator[str]:
     # The heading counts the Pods of the cause, and a remedy those of one workload.
     differs = len(cause.workloads) > 1 or any(remedy.items != cause.count for remedy in example.remedies[:1])
     subject = "Its group" if is_member else ""
-    yield from advice_text.remedies(example.remedies, key.namespace, subject, names_workload=differs)
+    verb = remedy_verb(example)
+    yield from advice_text.remedies(example.remedies, key.namespace, subject, names_workload=differs, verb=verb)
     if example.remedies_incomplete and not example.remedies:
         yield f"For remedies, see `berth why pod/{key.name} -n {key.namespace}`."

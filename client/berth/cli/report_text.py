@@ -37,6 +37,7 @@ def _predicate(report: "Report") -> str:
     return {
         pb.REPORT_MEANING_WARNING: "warns",
         pb.REPORT_MEANING_NODE_COMING: "is adding a Node",
+        pb.REPORT_MEANING_NODE_ARRIVED: "has added the Nodes that it asked for, which has not helped",
         pb.REPORT_MEANING_NODE_OVERDUE: "asked for a Node, which has not helped",
         pb.REPORT_MEANING_NODE_REFUSED: "will add no Node",
         pb.REPORT_MEANING_NODE_EXISTS: "will add no Node, because it counts on an existing one",

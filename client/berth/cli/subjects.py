@@ -3,13 +3,23 @@
 from collections.abc import Sequence
 from typing import Final
 
+import click
+
 from berth.cli import options
 from berth.cli.options import ANY_KIND
 
 _WORKLOADS: Final = (
     *("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "CronJob"),
-    *("JobSet", "LeaderWorkerSet", "RayCluster", "PyTorchJob", "TFJob", "MPIJob"),
+    *("JobSet", "LeaderWorkerSet", "RayCluster", "RayJob", "RayService", "TrainJob", "SparkApplication"),
+    *("PyTorchJob", "TFJob", "MPIJob", "XGBoostJob", "PaddleJob", "JAXJob", "AppWrapper", "InferenceService"),
 )
+"""The kinds that may also be written as a word of their own. Any other kind needs the form KIND/NAME."""
+_WITHOUT_PODS: Final = {
+    *("node", "no", "namespace", "ns", "service", "svc", "ingress", "ing", "configmap", "cm", "secret"),
+    *("persistentvolumeclaim", "pvc", "persistentvolume", "pv", "storageclass", "sc", "resourceclaim"),
+    *("horizontalpodautoscaler", "hpa", "poddisruptionbudget", "pdb", "resourcequota", "quota"),
+}
+"""Built-in kinds that are no workloads. "It has no Pods" would be a misleading answer about one of them."""
 _KINDS: Final = {
     **{f"{kind.lower()}{plural}": kind for kind in _WORKLOADS for plural in ("", "s")},
     "deploy": "Deployment",
@@ -33,17 +43,17 @@ def _is_kind(word: str) -> bool:
 
 
 def _subject(value: str) -> tuple[str, str]:
-    """Parse `NAME` or `KIND/NAME` into kind and name. Raises BadParameter.
-
-    An unknown kind needs a capital letter or its API group, so that `NAMESPACE/NAME` is not mistaken for a workload.
-    """
+    """Parse `NAME` or `KIND/NAME` into kind and name. An unknown kind may own Pods. Raises BadParameter."""
     prefix, slash, name = value.partition("/")
     if not slash and value:
         return ANY_KIND, value
-    kind, dot, _ = prefix.partition(".")
+    kind, _, group = prefix.partition(".")
     if kind.lower() in options.KINDS or kind.lower() in options.GROUP_KINDS:
         return options.item_or_group(f"{kind}/{name}")
-    if name and "/" not in name and (kind.lower() in _KINDS or (kind and dot) or kind[:1].isupper()):
+    # With a capital letter or an API group, it may be a custom resource, such as Knative's Service.
+    if not group and not _WITHOUT_PODS.isdisjoint((kind, kind.removesuffix("s"), kind.removesuffix("es"))):
+        raise click.BadParameter(f"{value!r} is no workload; ask about a Pod, a workload, a Run or a group")
+    if kind and name and "/" not in name:
         return _KINDS.get(kind.lower(), kind), name
     return options.item_or_group(value)
 

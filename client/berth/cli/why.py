@@ -57,8 +57,8 @@ def why(
 ) -> None:
     """Show why a Run, Pod or group is pending, what would help, and its position in the queue.
 
-    Without a name, group all Pending Pods and Runs of any scheduler by cause. KIND is run, pod, group, or a workload
-    such as deployment, statefulset or job. If evictions would help, the answer names the victims.
+    Without a name, group all Pending Pods and Runs of any scheduler by cause. KIND is run, pod, group, or any kind
+    that owns Pods, such as deployment, job or rayjob. If evictions would help, the answer names the victims.
     """
     if (everywhere or selector) and (files or not all(map(subjects.is_workload, item))):
         raise click.UsageError("-A and -l cannot be used with -f or the name of one Run, Pod or group")

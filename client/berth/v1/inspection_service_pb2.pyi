@@ -136,6 +136,8 @@ class _ReportMeaningEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ReportM
     """Karpenter expects the Pod to fit on an existing Node, and so adds none."""
     REPORT_MEANING_NOT_ADMITTED: _ReportMeaning.ValueType  # 7
     """Kueue has not admitted the workload, or has evicted it."""
+    REPORT_MEANING_NODE_ARRIVED: _ReportMeaning.ValueType  # 8
+    """The Nodes that an autoscaler asked for have come, and the Pod still waits."""
 
 class ReportMeaning(_ReportMeaning, metaclass=_ReportMeaningEnumTypeWrapper):
     """What a report means for the wait."""
@@ -155,6 +157,8 @@ REPORT_MEANING_NODE_EXISTS: ReportMeaning.ValueType  # 6
 """Karpenter expects the Pod to fit on an existing Node, and so adds none."""
 REPORT_MEANING_NOT_ADMITTED: ReportMeaning.ValueType  # 7
 """Kueue has not admitted the workload, or has evicted it."""
+REPORT_MEANING_NODE_ARRIVED: ReportMeaning.ValueType  # 8
+"""The Nodes that an autoscaler asked for have come, and the Pod still waits."""
 Global___ReportMeaning: _TypeAlias = ReportMeaning  # noqa: Y015
 
 @_typing.final
@@ -1548,6 +1552,8 @@ class ExplainPendingResponse(_message.Message):
     UNREADY_CAUSES_FIELD_NUMBER: _builtins.int
     UNREADY_FIELD_NUMBER: _builtins.int
     WORKLOAD_FIELD_NUMBER: _builtins.int
+    RESTARTED_CAUSES_FIELD_NUMBER: _builtins.int
+    RESTARTED_FIELD_NUMBER: _builtins.int
     pending: _builtins.int
     """The number of Pending items, including those of the causes that are left out."""
     selected: _builtins.int
@@ -1556,6 +1562,8 @@ class ExplainPendingResponse(_message.Message):
     """Whether `pending` may be too low, because Pods were not looked at or the namespace does not exist. `notes` says why."""
     stalled_count: _builtins.int
     unready: _builtins.int
+    """The number of those Pods, including those of the causes that are left out."""
+    restarted: _builtins.int
     """The number of those Pods, including those of the causes that are left out."""
     @_builtins.property
     def causes(self) -> _containers.RepeatedCompositeFieldContainer[Global___PendingCause]:
@@ -1589,6 +1597,12 @@ class ExplainPendingResponse(_message.Message):
     def workload(self) -> Global___WorkloadState:
         """The state of the request's `workload`. Unset if Berth cannot read it."""
 
+    @_builtins.property
+    def restarted_causes(self) -> _containers.RepeatedCompositeFieldContainer[Global___PendingCause]:
+        """At most 50 causes of the Pods that are ready, but whose containers have restarted. Without a `workload` in the
+        request, only the restarts of the last hour count. They do not affect `verdict`.
+        """
+
     def __init__(
         self,
         *,
@@ -1604,10 +1618,12 @@ class ExplainPendingResponse(_message.Message):
         unready_causes: _abc.Iterable[Global___PendingCause] | None = ...,
         unready: _builtins.int = ...,
         workload: Global___WorkloadState | None = ...,
+        restarted_causes: _abc.Iterable[Global___PendingCause] | None = ...,
+        restarted: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["verdict", b"verdict", "workload", b"workload"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "incomplete", b"incomplete", "kinds", b"kinds", "notes", b"notes", "pending", b"pending", "selected", b"selected", "stalled", b"stalled", "stalled_count", b"stalled_count", "unready", b"unready", "unready_causes", b"unready_causes", "verdict", b"verdict", "workload", b"workload"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "incomplete", b"incomplete", "kinds", b"kinds", "notes", b"notes", "pending", b"pending", "restarted", b"restarted", "restarted_causes", b"restarted_causes", "selected", b"selected", "stalled", b"stalled", "stalled_count", b"stalled_count", "unready", b"unready", "unready_causes", b"unready_causes", "verdict", b"verdict", "workload", b"workload"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

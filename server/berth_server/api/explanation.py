@@ -44,6 +44,7 @@ class ReportMeaning(Enum):
     NODE_REFUSED = "NodeRefused"
     NODE_EXISTS = "NodeExists"
     NOT_ADMITTED = "NotAdmitted"
+    NODE_ARRIVED = "NodeArrived"
 
 
 @read_only
@@ -209,3 +210,5 @@ class ExplainPendingResult(Frozen):
     unready_causes: Sequence[PendingCause] = ()
     unready: int = 0
     workload: WorkloadState | None = None
+    restarted_causes: Sequence[PendingCause] = ()
+    restarted: int = 0

@@ -225,7 +225,8 @@ class AuthorizingInspection(Inspection):
         answer = await self._inspection.explain_pending(replace(request, may_list=self._may_list_itself))
         causes = [await self._of_pending(pending) for pending in answer.causes]
         unready = [await self._of_pending(pending) for pending in answer.unready_causes]
-        return replace(answer, causes=causes, unready_causes=unready)
+        restarted = [await self._of_pending(pending) for pending in answer.restarted_causes]
+        return replace(answer, causes=causes, unready_causes=unready, restarted_causes=restarted)
 
     @override
     async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:

@@ -49,6 +49,7 @@ class _Meta(_Part, frozen=True):
     generation: int | None = None
     creation_timestamp: str | None = None
     deletion_timestamp: str | None = None
+    finalizers: tuple[str, ...] | None = None
     owner_references: tuple[Reference, ...] | None = None
 
 

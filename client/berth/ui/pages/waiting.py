@@ -73,7 +73,8 @@ async def _read(source: Source, namespace: str, selector: str, only: str) -> Wai
     )
     # Pods come first in each section, as in `berth why -A`.
     pending = sorted(answer.causes, key=lambda cause: (not cause.unschedulable, cause.kind != "Pod"))
-    causes = [cause for cause in (*pending, *answer.unready_causes) if only in ("", _key(cause))]
+    every = (*pending, *answer.unready_causes, *answer.restarted_causes)
+    causes = [cause for cause in every if only in ("", _key(cause))]
     notes = list(answer.notes)
     ages = await _ages(source, namespace, causes)
     queue: dict[str, pb.PendingItem] = {}
@@ -91,11 +92,17 @@ async def _read(source: Source, namespace: str, selector: str, only: str) -> Wai
         is_shared = has_queue and "MemberOfGroup" in cause.reasons and cause.example.HasField("queue")
         shared = cause.example.queue.item if is_shared else None
         items = [Row(key.namespace, key.name, ages.get(key.uid, ""), queue.get(key.uid, shared)) for key in cause.items]
-        section = "Does not fit" if cause.unschedulable else "Waits for another reason"
-        if cause in answer.unready_causes:
-            section = "Not ready"
+        section = _section(cause, answer)
         shown.append(Cause(_key(cause), cause, outline(pending_text.advice(cause, ())), items, section))
     return Waiting(answer, shown, notes)
+
+
+def _section(cause: pb.PendingCause, answer: pb.ExplainPendingResponse) -> str:
+    if cause in answer.unready_causes:
+        return "Not ready"
+    if cause in answer.restarted_causes:
+        return "Restarted in the last hour"
+    return "Does not fit" if cause.unschedulable else "Waits for another reason"
 
 
 async def _ages(source: Source, namespace: str, causes: list[pb.PendingCause]) -> dict[str, str]:

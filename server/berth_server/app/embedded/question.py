@@ -9,6 +9,8 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final, Self
 
+from berth_server.inspection.reports.owners import is_custom
+from berth_server.kinds.pod.advice.held_volumes import may_wait_for_volume, volumes_of
 from berth_server.kinds.pod.advice.unready import has_trouble
 from berth_server.kinds.pod.devices.resources import device_resources
 from berth_server.kinds.pod.model.controllers import JOBS
@@ -81,6 +83,8 @@ class Question(Frozen):
                 kinds.update(_CONTROLLERS.values(), [RUN])
             elif kind in _CONTROLLERS:
                 kinds.add(_CONTROLLERS[kind])
+        if self._may_wait_for_held_volume(state):
+            kinds.update(_VOLUMES)
         lowest = min((item.priority for item in state.items.values()), default=0)
         for item in filter(is_waiting, asked):
             kinds.update(_claimed(item) if item.kind == POD else _RUNS)
@@ -100,7 +104,7 @@ class Question(Frozen):
             return False
         namespaced = [kind for kind, followed in service.kinds.followed.items() if followed.api.namespaced]
         await _relist(store, service, namespaced, ListScope(self.namespace))
-        if self.needs_cluster(store, state):
+        if self.needs_cluster(store, state) or self._may_wait_for_held_volume(state):
             return False
         # These two show whether the namespace exists.
         await _relist(store, service, [Namespace.kind], ListScope(names={self.namespace, "kube-system"}))
@@ -125,7 +129,23 @@ class Question(Frozen):
 
     def _asked(self, state: ClusterState) -> list[Item]:
         local = (item for item in state.items.values() if item.namespace == self.namespace)
+        if any(kind != _ANY and is_custom(kind) for kind, _ in self.names):
+            # The Pods of a RayJob name only its RayCluster, so any Pod with an owner may be meant.
+            return [item for item in local if item.owners or self._is_named(f"{item.kind}/{item.name}")]
         return [item for item in local if any(map(self._is_named, (f"{item.kind}/{item.name}", *item.owners)))]
+
+    def _may_wait_for_held_volume(self, state: ClusterState) -> bool:
+        """Whether a Pod in question has not started, and shares a volume with a Pod on another Node.
+
+        Only the PersistentVolume shows whether that is allowed, and the remedy is rehearsed on all Nodes.
+        """
+        waiting = list(filter(may_wait_for_volume, self._asked(state)))
+        nodes: dict[object, set[str]] = {use: set() for pod in waiting for use in volumes_of(pod)}
+        for item in state.items.values() if waiting else ():
+            if item.kind == POD and item.namespace == self.namespace and item.stage is Stage.ACTIVE:
+                for use in volumes_of(item) & nodes.keys():
+                    nodes[use].add(item.assigned_name)
+        return any(len(names) > 1 for names in nodes.values())
 
     def _is_named(self, title: str) -> bool:
         kind, _, name = title.lower().partition("/")

@@ -9,14 +9,25 @@ from berth_server.api.explanation import ExplainResult
 from berth_server.api.requests import ItemRef
 from berth_server.api.verdict import VerdictCode
 from berth_server.inspection.explain.causes import CauseFinder, WaitCause
+from berth_server.inspection.explain.reason import FitReason
 from berth_server.inspection.remedies.pending import Goal, RemedyFinder
-from berth_server.kinds.pod.controllers.census import is_left_outdated
-from berth_server.objects.advice import Cause
+from berth_server.inspection.remedies.search import Remedies
+from berth_server.kinds.pod.advice import held_volumes, unready, wording
+from berth_server.kinds.pod.controllers.census import OwnerKey, is_left_outdated
+from berth_server.kinds.pod.controllers.kubelet import VolumeUse
+from berth_server.objects.advice import Cause, RemedyKind
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.timestamps import format_time, instant
+from berth_server.objects.workload import revision_name
 from berth_server.placement.context.reader import Reader
 
 _WAITING: Final = "WaitingForTermination"
+_OF_MISSING_NODES: Final = (FitReason.MEMBER_OF_GROUP.value, wording.INSUFFICIENT, wording.TOO_SMALL)
+"""With these causes, the owner of a group may be waiting for an autoscaler."""
+_BLOCKS_ITSELF: Final = (
+    "The rollout blocks itself: the Deployment keeps the old Pod until the new one is ready."
+    " The strategy Recreate stops the old Pods first, with an outage."
+)
 
 
 class Advisor:
@@ -29,10 +40,16 @@ class Advisor:
 
     async def cause(self, item: Item, ref: ItemRef) -> WaitCause:
         """Return why an item of the cluster waits, in enough detail to group it with others."""
-        return await self._root_cause(item, ref, await self.causes.of(item))
+        wait = await self.causes.of(item)
+        if held := self._held_volume(item, wait):
+            return _held_by(item, held, wait)
+        return await self._root_cause(item, ref, wait)
 
     async def advised(self, answer: ExplainResult, item: Item, ref: ItemRef, wait: WaitCause) -> ExplainResult:
         """Add the cause and the remedies to the item's explanation."""
+        if held := self._held_volume(item, wait):
+            return await self._advised_of_volume(answer, Goal(item, ref), held[0], _held_by(item, held, wait))
+        wait = wait.with_facts(*_last_restart(item, answer.now))
         if wait.cause and item.gone_by:
             wait = wait.with_facts(_deadline(instant(item.gone_by), answer.now))
         elif wait.cause and item.stage is Stage.ACTIVE:
@@ -45,13 +62,33 @@ class Advisor:
             remedies = await self._remedies.waiting(goal)
         else:
             remedies = await self._remedies.changes(goal)
-        return replace(
-            answer,
-            cause=wait.with_facts(*await self._remedies.facts_of_controller(item)).cause,
-            remedies=remedies.proven,
-            remedies_incomplete=remedies.incomplete,
-            would_fit_if=[remedy.phrase for remedy in remedies.proven],
-        )
+            if wait.cause and wait.cause.reason in _OF_MISSING_NODES:
+                wait = wait.with_facts(*await self._remedies.facts_of_autoscalers(goal))
+        wait = wait.with_facts(*await self._remedies.facts_of_controller(item))
+        return _with_remedies(answer, wait, remedies)
+
+    def _held_volume(self, item: Item, wait: WaitCause) -> tuple[Item, VolumeUse] | None:
+        """Return the Pod that has a volume of this one, and the volume. Trouble with the item's own Node goes first."""
+        is_node_fine = wait.cause is not None and wait.cause.public is None and wait.cause.reason != unready.NODE_GONE
+        return held_volumes.holder_of(item, self._reader.state) if is_node_fine else None
+
+    async def _advised_of_volume(
+        self, answer: ExplainResult, goal: Goal, holder: Item, wait: WaitCause
+    ) -> ExplainResult:
+        """Say what would free the volume that `holder` has."""
+        item = goal.item
+        if holder.terminating:
+            return _with_remedies(answer, wait, Remedies())
+        key = OwnerKey.of_item(item)
+        is_of_deployment = key.kind == "Deployment" and key == OwnerKey.of_item(holder)
+        remedies = Remedies()
+        if is_of_deployment and revision_name(holder) != revision_name(item):
+            remedies = await self._remedies.of_rollout_alone(goal)
+            if not any(remedy.kind is RemedyKind.WAIT for remedy in remedies.proven):
+                wait = wait.with_facts(_BLOCKS_ITSELF)
+        if not remedies.proven:
+            wait = wait.with_facts(held_volumes.SHARING_ADVICE)
+        return _with_remedies(answer, wait, remedies)
 
     async def _facts_of_template(self, item: Item) -> list[str]:
         census = await self._remedies.census_of(item)
@@ -85,6 +122,32 @@ class Advisor:
     def _needs_remedy(self, item: Item, wait: WaitCause) -> bool:
         is_rejected = wait.unschedulable and wait.verdict.code is VerdictCode.UNSCHEDULABLE
         return is_rejected and wait.cause is not None and self._reader.kind(item).advice.proposes
+
+
+def _with_remedies(answer: ExplainResult, wait: WaitCause, remedies: Remedies) -> ExplainResult:
+    return replace(
+        answer,
+        cause=wait.cause,
+        remedies=remedies.proven,
+        remedies_incomplete=remedies.incomplete,
+        would_fit_if=[remedy.phrase for remedy in remedies.proven],
+    )
+
+
+def _held_by(pod: Item, held: tuple[Item, VolumeUse], wait: WaitCause) -> WaitCause:
+    cause = held_volumes.cause(pod, *held)
+    return replace(wait, summary=cause.summary, cause=cause)
+
+
+def _last_restart(item: Item, now: datetime) -> list[str]:
+    """Say when a Pod has last restarted. That tells a crash loop from a reboot of last month."""
+    restarts = unready.restarts_of(item)
+    if not restarts or not restarts[0].restarted_at:
+        return []
+    ended = instant(restarts[0].restarted_at)
+    age = int((now - ended).total_seconds())
+    when = f"{span(age)} ago" if age > 0 else f"at {format_time(ended)}"
+    return [f"Its container {restarts[0].container} last exited {when}."]
 
 
 def _deadline(deadline: datetime, now: datetime) -> str:

@@ -25,10 +25,12 @@ from berth_server.inspection.explain.stalled import stalled
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.pending import RemedyFinder
 from berth_server.inspection.reports.kueue import ADMISSION_GATE
+from berth_server.inspection.reports.owners import owned_by
 from berth_server.inspection.reports.step import ReportStep
 from berth_server.inspection.simulate.simulator import Simulator
 from berth_server.kinds.pod.advice import stalls, unready
 from berth_server.kinds.pod.model.objects import POD
+from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.objects.steps import ShortSteps
@@ -36,6 +38,8 @@ from berth_server.objects.workload import controller_name, revision_name
 from berth_server.placement.service import PlacementService
 
 MAX_CAUSES: Final = 50
+_RECENT_RESTART: Final = 3600 * SECOND
+"""As for Events. A Node's reboot restarts all its containers, which must not fill the overview for months."""
 _Found = list[tuple[Item, WaitCause]]
 
 
@@ -60,27 +64,32 @@ class PendingExplainer:
         """Group the pending items of every scheduler by cause, and then the other Pods that are not ready."""
         self._reader.engines_of(request.read.profile)
         await self._reader.require_view(request.read)
-        workload = request.workload.lower()
+        workload = request.workload
+        owned = await owned_by(self._reader.state, self._reports.reading(request), request.namespace, workload)
 
         def is_of_workload(item: Item) -> bool:
-            return workload in map(str.lower, item.owners)
+            return not owned.titles.isdisjoint(map(str.lower, item.owners))
 
         selected = await self._items(request.namespace, request.selector, is_of_workload if workload else None)
         work = search.FOR_ONE_REQUEST if workload else search.for_overview(len(self._reader.state.candidates))
         advisor = self._advisor(request, work)
         pending = await self._causes(selected, _is_pending, lambda item: advisor.cause(item, _ref(item)))
         not_ready = await self._causes(selected, _is_unready, advisor.causes.of)
-        others = await stalled(self._reader, request, selected)
+        since = 0 if workload else self._explainer.now() - _RECENT_RESTART
+        restarted = await self._causes(selected, partial(_has_restarted, since), advisor.causes.of)
+        others = await stalled(self._reader, request, selected, owned.titles)
         return ExplainPendingResult(
             causes=await self._grouped(pending, request, advisor),
             pending=len(pending),
             selected=len(selected),
             verdict=worst([*(cause.verdict for _, cause in pending), *others.verdicts]),
-            notes=others.notes,
+            notes=[*owned.notes, *others.notes],
             stalled=others.shown,
             stalled_count=others.total,
             unready_causes=await self._grouped(not_ready, request, advisor),
             unready=len(not_ready),
+            restarted_causes=await self._grouped(restarted, request, advisor),
+            restarted=len(restarted),
         )
 
     async def _grouped(
@@ -220,6 +229,16 @@ def _is_pending(item: Item) -> bool:
 
 def _is_unready(item: Item) -> bool:
     return unready.has_trouble(item) and bool(item.phase or item.terminating) and not _is_pending(item)
+
+
+def _has_restarted(since: int, item: Item) -> bool:
+    """Whether it is a Pod that is ready now, and has restarted at or after the wall time `since`."""
+    restarts = unready.restarts_of(item)
+    if not restarts or unready.has_trouble(item):
+        return False
+    latest = restarts[0]
+    has_no_time = bool(latest.last_exit) and not latest.restarted_at  # as in a handwritten file
+    return latest.restarted_at >= since or has_no_time
 
 
 def _most_urgent_first(alike: _Found) -> tuple[bool, bool, int]:

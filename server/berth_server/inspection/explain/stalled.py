@@ -30,12 +30,16 @@ class AllStalled(NamedTuple):
     notes: Sequence[str]
 
 
-async def stalled(reader: Reader, request: ExplainPendingRequest, selected: Sequence[Item]) -> AllStalled:
-    """Return what the request selects. `selected` has its items."""
+async def stalled(
+    reader: Reader, request: ExplainPendingRequest, selected: Sequence[Item], workloads: frozenset[str]
+) -> AllStalled:
+    """Return what the request selects. `selected` has its items, and `workloads` the titles of their owners."""
     pause = ShortSteps(reader.clock)
     state = reader.state
     lacking = [related for related in state.related.values() if related.missing_replicas is not None]
-    controllers = [controller async for controller in pause.each(lacking) if _is_selected(controller, request)]
+    controllers = [
+        controller async for controller in pause.each(lacking) if _is_selected(controller, request, workloads)
+    ]
     # A refusal does not pass by itself, while a queue of suspended Jobs may be long and in order.
     controllers.sort(key=lambda related: (_missing(related).reason != REFUSED, related.namespace, related.name))
     shown: list[Stalled] = []
@@ -83,9 +87,9 @@ def _missing(controller: Related) -> MissingReplicas:
     return controller.missing_replicas
 
 
-def _is_selected(controller: Related, request: ExplainPendingRequest) -> bool:
+def _is_selected(controller: Related, request: ExplainPendingRequest, workloads: frozenset[str]) -> bool:
     missing = _missing(controller)
-    is_of_workload = not request.workload or request.workload.lower() in map(str.lower, missing.owners)
+    is_of_workload = not request.workload or not workloads.isdisjoint(map(str.lower, missing.owners))
     return (
         is_of_workload and request.namespace in ("", controller.namespace) and request.selector.matches(missing.labels)
     )

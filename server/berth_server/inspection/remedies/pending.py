@@ -6,8 +6,8 @@ controller would act on the change, `rollouts` has the last word.
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Callable, Hashable, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from math import inf
@@ -26,13 +26,16 @@ from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.inspection.remedies import search
-from berth_server.inspection.remedies.rollouts import CurrentRollout, may_create_more, with_steps
+from berth_server.inspection.remedies.rollouts import NO_CHANGE, CurrentRollout, may_create_more, with_steps
 from berth_server.inspection.remedies.simulated import additions, apply
 from berth_server.inspection.reports.reading import Reading
 from berth_server.inspection.reports.workloads import policy_of
 from berth_server.inspection.simulate.limits import LimitReachedError
 from berth_server.inspection.simulate.simulator import Simulation, Simulator
+from berth_server.kinds.pod.advice import autoscaling
 from berth_server.kinds.pod.controllers.census import Census, OwnerKey, take_census
+from berth_server.kinds.pod.model.neighbours import runs_autoscaler
+from berth_server.kinds.pod.model.objects import NODE
 from berth_server.objects.advice import Remedy
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Stage
@@ -110,6 +113,7 @@ class RemedyFinder:
         self._without_terminating: Trial | None = None
         self._replicas: defaultdict[Hashable, list[Item]] = defaultdict(list)
         self._workloads: dict[OwnerKey, Census] = {}
+        self._is_autoscaled: bool | None = None
         self._waits: dict[Hashable, search.Remedies] = {}
 
     async def waiting(self, goal: Goal) -> search.Remedies:
@@ -127,10 +131,7 @@ class RemedyFinder:
         """Return the changes with which an item that does not fit would."""
         await self._scanned()
         census = await self._rollout_census(goal.item)
-        started = asyncio.get_running_loop().time()  # the clock of a snapshot is stopped
-        policy = await policy_of(self._begin_reading(self._waited), census.key) if census else None
-        self._waited += asyncio.get_running_loop().time() - started
-        rollout = CurrentRollout.of(census, self._reader.state, policy)
+        rollout = await self._with_stated_policy(census)
         searched = partial(self._searched, goal, self._effort, partial(self._proposals, goal.domain))
         found = await searched(rollout)
         if rollout is None:
@@ -139,6 +140,52 @@ class RemedyFinder:
             return found
         # The cluster or the workload is too large to rehearse.
         return replace(_unrehearsed(await searched()), incomplete=True)
+
+    async def of_rollout_alone(self, goal: Goal) -> search.Remedies:
+        """Return the change of its Deployment's strategy with which a bound Pod would get what an old Pod holds."""
+        rollout = await self._with_stated_policy(await self._rollout_census(goal.item))
+        if rollout is None:
+            return search.Remedies()
+
+        def propose(request: _Request) -> tuple[Cycle, list[Ladder]]:
+            return self._reader.new_cycle(request.item, self._read.profile), list(rollout.ladders())
+
+        return await self._searched(goal, self._effort, propose, rollout)
+
+    async def _with_stated_policy(self, census: Census | None) -> CurrentRollout | None:
+        started = asyncio.get_running_loop().time()  # the clock of a snapshot is stopped
+        policy = await policy_of(self._begin_reading(self._waited), census.key) if census else None
+        self._waited += asyncio.get_running_loop().time() - started
+        return CurrentRollout.of(census, self._reader.state, policy)
+
+    async def facts_of_autoscalers(self, goal: Goal) -> list[str]:
+        """Return sentences about what an autoscaler will do for a member whose group has a topology key."""
+        if not goal.item.group or goal.is_surplus or not await self._has_autoscaler():
+            return []
+        with suppress(PlacementError, CustomPluginError):  # it was deleted meanwhile, or no Node would help
+            request = await self._request(goal, None)
+            if request and (key := next(_topology_keys(request.tree), "")):
+                fits = await self._fits_without_keys(request)
+                return autoscaling.of_topology_key(key, request.members, fits_without_key=fits)
+        return []
+
+    async def _fits_without_keys(self, request: _Request) -> bool:
+        """Ask what an autoscaler asks: does each pending member have a place? False if that takes too long."""
+        members = request.members
+        try:
+            self._effort_for_waiting.spend(len(self._reader.state.candidates) * len(members))
+        except search.OutOfEffortError:
+            return False
+        apart = replace(request, tree=Leaf("", len(members), tuple(members)), needs_all=True)
+        return await self._placed(self._reader, apart, NO_CHANGE) is not None
+
+    async def _has_autoscaler(self) -> bool:
+        if self._is_autoscaled is None:
+            state = self._reader.state
+            running = await self._pause.filtered(list(state.items.values()), runs_autoscaler)
+            nodes = [candidate for candidate in state.candidates.values() if candidate.kind == NODE]
+            self._is_autoscaled = autoscaling.may_be_autoscaled(nodes, runs_autoscaler=bool(running))
+        return self._is_autoscaled
 
     async def facts_of_controller(self, item: Item) -> list[str]:
         """Return sentences about what the item's controller has to do with its wait."""
@@ -337,6 +384,13 @@ class RemedyFinder:
             return None
         candidates = [reader.state.candidates.get(placed.candidate) for placed in outcome.placed]
         return None if None in candidates else [candidate.name for candidate in candidates if candidate]
+
+
+def _topology_keys(tree: Tree) -> Iterator[str]:
+    if tree.key:
+        yield tree.key
+    for child in () if isinstance(tree, Leaf) else tree.children:
+        yield from _topology_keys(child)
 
 
 def _unrehearsed(found: search.Remedies) -> search.Remedies:

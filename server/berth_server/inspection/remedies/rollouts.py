@@ -32,7 +32,7 @@ _MAX_REHEARSED_PODS: Final = 48
 _KEEPS_OLD_PODS: Final = (
     "Only its Deployment's old Pods are in the way. The rollout keeps them, as maxUnavailable says."
 )
-_NO_CHANGE: Final = Proposal(Remedy(RemedyKind.WAIT, "no change, as the rollout goes on"))
+NO_CHANGE: Final = Proposal(Remedy(RemedyKind.WAIT, "no change, as the rollout goes on"))
 
 
 class _Outcome(NamedTuple):
@@ -134,7 +134,7 @@ class CurrentRollout:
     def ladders(self) -> Iterator[Ladder]:
         """Propose to change neither the cluster nor the template. The steps that this takes are then the remedy."""
         if self.is_updating and not self._model.policy.is_paused:
-            yield Ladder([_NO_CHANGE], lambda _: _NO_CHANGE)
+            yield Ladder([NO_CHANGE], lambda _: NO_CHANGE)
 
     def acts_on(self, proposal: Proposal) -> bool:
         """Whether the controller would create or delete Pods after the change, so the pending ones prove little."""

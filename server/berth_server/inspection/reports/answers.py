@@ -16,7 +16,6 @@ from berth_server.kinds.pod.model.controllers import NOT_CREATED, SUSPENDED
 from berth_server.kinds.pod.model.objects import POD, PersistentVolumeClaim
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.objects.advice import REFUSED, Cause
-from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.reports import CORE_EVENTS, Event
 from berth_server.state.cluster import ClusterState
@@ -44,9 +43,9 @@ class NamespaceReports:
         return max(self._clock_time, self._reading.newest) if self._is_stopped else self._clock_time
 
     async def of_pod(self, ref: ExistingItem, answer: ExplainResult) -> ExplainResult:
-        """Complete the answer for an item. Nothing is read unless it is a Pod that is Pending or in trouble."""
+        """Complete the answer for an item. Nothing is read unless it is a Pod that is in trouble or has restarted."""
         pod = self._state.items.get(ref.uid or self._state.item_uids.get((ref.kind, ref.namespace, ref.name), ""))
-        if pod is None or not unready.has_trouble(pod):
+        if pod is None or not (unready.has_trouble(pod) or unready.restarts_of(pod)):
             return answer
         around = subjects.around(self._state, pod)
         listed = await self._reading.events(around)
@@ -122,11 +121,9 @@ class NamespaceReports:
         others = sorted(subjects.itself(member) for member in members if member.kind == POD and is_waiting(member))
         listed = [own, *await self._reading.events(self._reading.affordable(others, _MAX_MEMBERS))]
 
-        def node_named(name: str) -> Candidate | None:
-            return self._state.view(pod).candidate_named(name)
-
+        nodes = autoscalers.NodeArrivals(self._state.view(pod), pod)
         each = self._reading.call.pause.each(listed)
-        return autoscalers.of_group([autoscalers.decisions(of_one, self._now, node_named) async for of_one in each])
+        return autoscalers.of_group([autoscalers.decisions(of_one, self._now, nodes) async for of_one in each])
 
     def _bounded(self, reports: Sequence[Report]) -> Sequence[Report]:
         if len(reports) > MAX_REPORTS:
@@ -190,7 +187,7 @@ def _with_coming_nodes(answer: ExplainResult, pod: Item, reports: list[Report]) 
     """Lead with a Node that an autoscaler is adding for the Pod, or drop that report if the Pod needs no new Node."""
     others = [report for report in reports if report.meaning is not ReportMeaning.NODE_COMING]
     if not _needs_node(answer, pod):
-        return answer, others
+        return answer, [report for report in others if report.meaning is not ReportMeaning.NODE_ARRIVED]
     if answer.cause and others != reports:
         answer = autoscalers.led_by_coming_node(answer, answer.cause, "its group" if pod.group else "it")
     return answer, reports

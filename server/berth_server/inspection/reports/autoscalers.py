@@ -1,27 +1,69 @@
 """Reads from a Pod's Events whether Karpenter or Cluster Autoscaler adds a Node for it."""
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
+from functools import cached_property
 from typing import Final
 
 from berth_server.api.explanation import ExplainResult, Report, ReportMeaning
 from berth_server.inspection.reports.events import FAILED_SCHEDULING, is_recent, report_of
-from berth_server.kinds.pod.model.neighbours import is_being_set_up
+from berth_server.kinds.pod.model.neighbours import is_being_set_up, node_group_of
+from berth_server.kinds.pod.model.node import facts_of
+from berth_server.kinds.pod.model.reports import STARTS_WITHIN
 from berth_server.objects.advice import Cause, RemedyKind
 from berth_server.objects.candidate import Candidate
-from berth_server.objects.clock import SECOND
+from berth_server.objects.item import Item
 from berth_server.objects.reports import Event
+from berth_server.state.view import View
 
 NODE_COMING: Final = "NodeComing"
-_ARRIVES_WITHIN: Final = 15 * 60 * SECOND
-"""By default, both autoscalers give up on a Node that has not registered after this time."""
 _TRIGGERED: Final = "TriggeredScaleUp"
 _FAILED: Final = "FailedScaleUp"
 _NOMINATED: Final = "Nominated"
 _NODE: Final = re.compile(r" node/([^\s,]+)")
 _NEEDLESS: Final = (RemedyKind.REQUESTS, RemedyKind.SELECTOR, RemedyKind.TOLERATION, RemedyKind.ADD)
-NodeNamed = Callable[[str], Candidate | None]
+_GROWTH: Final = re.compile(r" ([0-9]{1,6})->([0-9]{1,6})")
+"""The old and the new size of a node group, as in `[{general 0->4 (max: 12)}]`."""
+
+
+class NodeArrivals:
+    """Compares what an autoscaler has announced for a Pod with the Nodes that exist."""
+
+    def __init__(self, view: View, pod: Item) -> None:
+        self._view = view
+        self._extended = [resource for resource, _ in pod.requests if "/" in resource]
+
+    def is_starting(self, name: str) -> bool:
+        """Whether the Node with this name exists, and cannot take Pods yet."""
+        node = self._view.candidate_named(name)
+        return node is not None and (is_being_set_up(node) or facts_of(node).is_starting)
+
+    def have_come(self, request: Event) -> bool:
+        """Whether as many Nodes as the Event asks for have registered since, and none of them is still starting.
+
+        Cluster Autoscaler writes no further Event when its Nodes are there, so only the Nodes show that.
+        """
+        wanted = sum(int(after) - int(before) for before, after in _GROWTH.findall(request.text)) or 1
+        nodes = self._view.pool.candidates()
+        new = [node for node in nodes if facts_of(node).created > request.last_seen > 0]
+        # A cloud's name for a group contains the name in the label of its Nodes, as `eks-gpu-4c2f` does `gpu`.
+        if named := {group for group in self._groups if group in request.text}:
+            new = [node for node in new if node_group_of(node) in named]
+        return len(new) >= wanted and all(map(self._has_started, new))
+
+    @cached_property
+    def _groups(self) -> set[str]:
+        return set(map(node_group_of, self._view.pool.candidates())) - {""}
+
+    def _has_started(self, node: Candidate) -> bool:
+        """A Node gets ready before its agents remove their startup taints, and before it offers its GPUs."""
+        facts = facts_of(node)
+        if facts.conditions:
+            return not facts.is_starting  # otherwise it has come, and is broken
+        has_startup_taint = any(taint.is_defect for taint in facts.taints)
+        has_devices = all((node.capacity or {}).get(resource) for resource in self._extended)
+        return has_devices and not (has_startup_taint or is_being_set_up(node))
 
 
 def is_of_autoscaler(event: Event) -> bool:
@@ -31,20 +73,22 @@ def is_of_autoscaler(event: Event) -> bool:
     return event.reason in (_TRIGGERED, _FAILED, "NotTriggerScaleUp")
 
 
-def decisions(events: Sequence[Event], now: int, node_named: NodeNamed) -> list[Report]:
+def decisions(events: Sequence[Event], now: int, nodes: NodeArrivals) -> list[Report]:
     """Return each autoscaler's last decision about one Pod, and its last failure. `events` has the oldest first."""
     last: dict[tuple[str, bool], Report] = {}
     overdue: dict[str, Report] = {}
     for event in events:
         if not (is_of_autoscaler(event) and is_recent(event, now)):
             continue
-        report = report_of(event, now, _meaning(event, now, node_named))
+        report = report_of(event, now, _meaning(event, now, nodes))
         if report.meaning is ReportMeaning.NODE_OVERDUE:
             overdue.setdefault(event.program, report)
         elif report.meaning is ReportMeaning.NODE_COMING and event.program in overdue:
             # An autoscaler retries for ever, so a new request promises no more than the one that has not helped.
             last.setdefault((event.program, True), overdue[event.program])
             report = replace(report, meaning=ReportMeaning.PROGRESS)
+        elif report.meaning is ReportMeaning.NODE_COMING and not _NODE.search(event.text) and nodes.have_come(event):
+            report = replace(report, meaning=ReportMeaning.NODE_ARRIVED)
         # Only a failure has the cloud's reason. It stays beside the retry or the backoff that follows it.
         is_failure = event.reason == _FAILED
         last.pop((event.program, False), None)
@@ -52,16 +96,16 @@ def decisions(events: Sequence[Event], now: int, node_named: NodeNamed) -> list[
     return list(last.values())
 
 
-def _meaning(event: Event, now: int, node_named: NodeNamed) -> ReportMeaning:
+def _meaning(event: Event, now: int, nodes: NodeArrivals) -> ReportMeaning:
     if event.reason == _FAILED:
         return ReportMeaning.WARNING
     if event.reason not in (_TRIGGERED, _NOMINATED):
         return ReportMeaning.NODE_REFUSED
     # Karpenter names a new Node as soon as it has registered, which may be minutes before it takes Pods.
     named = _NODE.search(event.text)
-    if named and not ((node := node_named(named[1])) and is_being_set_up(node)):
+    if named and not nodes.is_starting(named[1]):
         return ReportMeaning.NODE_EXISTS
-    is_overdue = event.first_seen and now - event.first_seen > _ARRIVES_WITHIN
+    is_overdue = event.first_seen and now - event.first_seen > STARTS_WITHIN
     return ReportMeaning.NODE_OVERDUE if is_overdue else ReportMeaning.NODE_COMING
 
 
@@ -72,7 +116,7 @@ def of_group(members: Sequence[Sequence[Report]]) -> Sequence[Report]:
         meanings = {report.meaning for report in reports}
         if ReportMeaning.NODE_COMING in meanings:
             return 2
-        return 3 if meanings - {ReportMeaning.NODE_EXISTS} else len(meanings)
+        return 3 if meanings - {ReportMeaning.NODE_EXISTS, ReportMeaning.NODE_ARRIVED} else len(meanings)
 
     return max(members, key=rank)
 

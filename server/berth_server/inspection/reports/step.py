@@ -64,7 +64,7 @@ class ReportStep:
         return replace(answer, notes=[*answer.notes, *reading.notes])
 
     async def _completed(self, reading: Reading, answer: ExplainPendingResult) -> ExplainPendingResult:
-        causes = [*answer.causes, *answer.unready_causes]
+        causes = [*answer.causes, *answer.unready_causes, *answer.restarted_causes]
         stalled = list(answer.stalled)
 
         async def complete(namespace: str) -> None:
@@ -81,10 +81,15 @@ class ReportStep:
         await asyncio.gather(*map(complete, dict.fromkeys(namespaces)))
         shown = {(entry.namespace, report) for entry in stalled for report in entry.reports}
         causes = [_without_reports(cause, shown) for cause in causes]
-        pending = causes[: len(answer.causes)]
-        unready = causes[len(answer.causes) :]
+        first_unready = len(answer.causes)
+        first_restarted = first_unready + len(answer.unready_causes)
         return replace(
-            answer, causes=pending, unready_causes=unready, stalled=stalled, verdict=_corrected(answer, stalled)
+            answer,
+            causes=causes[:first_unready],
+            unready_causes=causes[first_unready:first_restarted],
+            restarted_causes=causes[first_restarted:],
+            stalled=stalled,
+            verdict=_corrected(answer, stalled),
         )
 
     async def _with_own_state(

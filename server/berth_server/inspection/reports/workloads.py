@@ -77,7 +77,9 @@ class NamedWorkload:
         stored = self._stored
         policy = self.policy
         if stored.metadata.deletion_timestamp:
-            yield "It is being deleted."
+            finalizers = ", ".join(stored.metadata.finalizers or ())
+            held = f", and stays until these finalizers are removed: {finalizers}" if finalizers else ""
+            yield f"It is being deleted{held}."
         if self._is_unseen():
             controller = stored.spec.get("managedBy") or "kube-controller-manager"
             yield f"Its controller has not yet seen its current spec. If that lasts, check {controller}."

@@ -71,8 +71,9 @@ def _sieves(rejections: NodeRejections) -> Iterator[_Sieve]:
     for resource, amount in rejections.counted:
         yield _Sieve(wording.TOO_SMALL, rejections.below(resource, amount), resource)
     yield _Sieve(TAINT, rejections.tainted(TaintRole.DEDICATED))
-    yield _Sieve(wording.UNHEALTHY, rejections.tainted(TaintRole.CONDITION))
+    yield _Sieve(wording.UNHEALTHY, rejections.unhealthy)
     yield _Sieve(CORDON, rejections.of([CORDON]) | rejections.tainted(TaintRole.CORDON))
+    yield _Sieve(wording.STARTING, rejections.starting)
     yield _Sieve(wording.IN_TRANSITION, rejections.tainted(TaintRole.TRANSITION))
     # Capacity comes last. It changes all the time, and more of it helps only where every other rule holds.
     for code, mask in rejections.by_code.items():

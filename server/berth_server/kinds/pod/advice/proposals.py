@@ -51,7 +51,8 @@ def _recoveries(rejections: NodeRejections) -> Iterator[Ladder]:
     # Spreading may reject a Node only for now, until other Pods of the request are placed.
     is_otherwise_fine = ~rejections.besides([CORDON, TAINT, "TopologySpread"])
     is_otherwise_fine &= ~rejections.tainted(*LASTING, TaintRole.TRANSITION)
-    unhealthy = rejections.tainted(TaintRole.CONDITION)
+    is_otherwise_fine &= ~rejections.starting
+    unhealthy = rejections.unhealthy
     cordoned = rejections.of([CORDON]) | rejections.tainted(TaintRole.CORDON)
     nodes = rejections.view.pool.candidates()
     for kind, mask in ((RemedyKind.UNCORDON, cordoned & ~unhealthy), (RemedyKind.REPAIR, unhealthy)):

@@ -8,6 +8,7 @@ import numpy as np
 
 from berth_server.framework.contracts import Codes, Lack
 from berth_server.framework.cycle import Cycle
+from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.pod import tolerations_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import Taint, TaintRole, tolerated
@@ -94,6 +95,20 @@ class NodeRejections:
     def tainted(self, *roles: TaintRole) -> Mask:
         """Return the Nodes that reject the Pod for a taint with one of these roles."""
         return self.tainted_by(lambda taint: taint.role in roles)
+
+    @cached_property
+    def starting(self) -> Mask:
+        """The Nodes that reject the Pod because they are not ready, but that are only new and need no repair."""
+        starting = self.tainted(TaintRole.CONDITION).copy()
+        nodes = self.view.pool.candidates()
+        for row in np.flatnonzero(starting).tolist():
+            starting[row] = facts_of(nodes[row]).is_starting
+        return starting
+
+    @cached_property
+    def unhealthy(self) -> Mask:
+        """The other Nodes that reject the Pod for the taint of a condition."""
+        return self.tainted(TaintRole.CONDITION) & ~self.starting
 
     def by_defect(self) -> list[Mask]:
         """Return, for each taint that reports a defect and keeps the Pod away, the Nodes that have it."""

@@ -13,21 +13,29 @@ from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.reports import Stall
 from berth_server.objects.advice import Cause
 from berth_server.objects.item import Item
+from berth_server.objects.plural import counted
 from berth_server.objects.workload import revision_name
 from berth_server.state.view import View
 
+NODE_GONE: Final = "NodeGone"
 _STATES: Final = {
     readiness.INIT_RUNNING: "has not finished",
     readiness.NOT_READY: "has not passed its startup or readiness probe",
     readiness.STILL_RUNNING: "still runs, although another has completed",
     readiness.COMPLETED: "has completed",
 }
+_RUNS_AGAIN: Final = (readiness.NOT_READY, readiness.INIT_RUNNING, readiness.STILL_RUNNING, readiness.RESTARTED)
 
 
 def has_trouble(item: Item) -> bool:
     """Whether it is a Pod that is neither Ready nor Succeeded, or is being deleted."""
     is_fine = item.phase == "Succeeded" or (item.phase == "Running" and not item.unready)
     return item.kind == POD and (item.terminating or not is_fine)
+
+
+def restarts_of(item: Item) -> tuple[Stall, ...]:
+    """Return the containers of a running Pod that have restarted, the latest first."""
+    return routing_of(item).restarts if item.kind == POD else ()
 
 
 def resize_of(item: Item) -> Cause | None:
@@ -41,7 +49,7 @@ def resize_of(item: Item) -> Cause | None:
 def cause_of(pod: Item, view: View) -> Cause | None:
     """Return what is wrong with a Pod, with the state of its containers and of its Node."""
     if not has_trouble(pod):
-        return resize_of(pod)
+        return _cause_of_ready(pod)
     name = pod.assigned_name
     own = _own_cause(pod)
     if resize := resize_of(pod):
@@ -49,7 +57,7 @@ def cause_of(pod: Item, view: View) -> Cause | None:
     node = view.candidate_named(name)
     is_live = not (pod.terminating or pod.phase == "Failed")
     if node is None and is_live and len(view.columns):
-        return Cause("NodeGone", f"it is bound to {name}, which does not exist", summary="bound to a Node that is gone")
+        return Cause(NODE_GONE, f"it is bound to {name}, which does not exist", summary="bound to a Node that is gone")
     if node is None or not (conditions := conditions_of(node)):
         return own
     cause = replace(own, facts=[*conditions, *own.facts], public=own.message, private_facts=conditions)
@@ -58,7 +66,9 @@ def cause_of(pod: Item, view: View) -> Cause | None:
     if pod.terminating:
         advice = f"Bring {name} back or, only if its machine is shut down, run {_kubectl('delete', 'node', name)}."
         state = "terminating on"
-        facts = [*cause.facts, advice]
+        # The message no longer names the finalizers, which keep the Pod even after its Node is deleted.
+        finalizers = own.as_facts("Besides")[:1] if routing_of(pod).deletion else []
+        facts = [*conditions, *finalizers, *own.facts, advice]
         cause = replace(cause, private_facts=[*conditions, advice])
     elif is_live:
         # What its kubelet has last reported may no longer be true, so it is not the cause.
@@ -70,20 +80,34 @@ def cause_of(pod: Item, view: View) -> Cause | None:
     return replace(cause, message=clause, facts=facts, summary=f"{state} an unreachable Node")
 
 
+def _cause_of_ready(pod: Item) -> Cause | None:
+    """A Pod that is ready now may still wait for a resize, or crash every few minutes."""
+    restarts = restarts_of(pod)
+    resize = resize_of(pod)
+    if not restarts:
+        return resize
+    latest = restarts[0]
+    facts = list(_facts(pod, restarts))
+    summary = "ready, but a container has restarted"
+    if latest.last_exit:
+        summary += f" after exit code {latest.last_exit}"
+    if resize:
+        return replace(resize, facts=[*resize.facts, *facts], summary=summary)
+    clause = f"it is ready on {pod.assigned_name}, but its {_state(latest)}"
+    return Cause(readiness.RESTARTED, clause, facts[1:], summary=summary)
+
+
 def _own_cause(pod: Item) -> Cause:
     stall = routing_of(pod).stall
     obstacles = routing_of(pod).obstacles
     if stall and not obstacles and pod.phase == "Pending":
         obstacles = (stall,)  # from the dump of an earlier version
     where = f"on {pod.assigned_name}" if pod.assigned else "without a Node"
-    facts = list(_facts(pod, obstacles))
+    described = {obstacle.container for obstacle in obstacles}
+    restarts = [restart for restart in restarts_of(pod) if restart.container not in described]
+    facts = list(_facts(pod, [*obstacles, *restarts]))
     if pod.terminating:
-        if pod.phase == "Failed" and stall:
-            facts.insert(0, ": ".join(filter(None, [f"It ended with {stall.reason}", stall.message])))
-        facts.append("It stays until its containers have stopped and its metadata.finalizers are empty.")
-        if revision_name(pod).startswith("StatefulSet/"):
-            facts.append("Its StatefulSet creates no replacement until then.")
-        return Cause("Terminating", f"it is terminating {where}", facts, summary="terminating")
+        return _terminating(pod, where, facts)
     if pod.phase == "Failed" and stall:
         clause = ": ".join(filter(None, [f"it ended {where} with {stall.reason}", stall.message]))
         return Cause(stall.reason, clause, facts, summary=f"failed with {stall.reason}")
@@ -97,14 +121,39 @@ def _own_cause(pod: Item) -> Cause:
     if pod.phase in ("", "Pending"):
         clause = f"it is bound to {pod.assigned_name}, whose kubelet has not started it"
         return Cause("NotStarted", clause, summary="bound, but not started by the kubelet")
-    return Cause("NotReady", f"it is {where}, and is not ready", summary="not ready, though no container reports why")
+    summary = "not ready, though no container reports why"
+    return Cause("NotReady", f"it is {where}, and is not ready", facts, summary=summary)
+
+
+def _terminating(pod: Item, where: str, of_containers: Sequence[str]) -> Cause:
+    """A Pod that is being deleted stays until its containers have stopped and it has no finalizers."""
+    stall = routing_of(pod).stall
+    deletion = routing_of(pod).deletion
+    clause = f"it is terminating {where}"
+    summary = "terminating"
+    facts = list(of_containers)
+    if pod.phase == "Failed" and stall:
+        facts.insert(0, ": ".join(filter(None, [f"It ended with {stall.reason}", stall.message])))
+    if pod.assigned and pod.phase not in ("Succeeded", "Failed"):
+        facts.append("It stays until its kubelet reports that its containers have stopped.")
+    if deletion:
+        held = f"held by the {'finalizers' if ', ' in deletion.message else 'finalizer'} {deletion.message}"
+        clause += f", and is {held}"
+        summary += f", and {held}"
+        facts.append("The controller that added a finalizer has to remove it: check that this controller runs.")
+    if revision_name(pod).startswith("StatefulSet/"):
+        facts.append("Its StatefulSet creates no replacement until the Pod is gone.")
+    return Cause("Terminating", clause, facts, summary=summary)
 
 
 def _state(stall: Stall) -> str:
     if stall.reason == readiness.READINESS_GATES:
         return "readiness gate is not met"
     noun = "init container" if stall.is_init or stall.reason == readiness.INIT_RUNNING else "container"
-    return " ".join(filter(None, [noun, stall.container, _STATES.get(stall.reason, f"is in {stall.reason}")]))
+    state = _STATES.get(stall.reason, f"is in {stall.reason}")
+    if stall.reason == readiness.RESTARTED:
+        state = f"has restarted {counted(stall.restarts, 'time')}"
+    return " ".join(filter(None, [noun, stall.container, state]))
 
 
 def _facts(pod: Item, obstacles: Sequence[Stall]) -> Iterator[str]:
@@ -118,11 +167,12 @@ def _facts(pod: Item, obstacles: Sequence[Stall]) -> Iterator[str]:
         if stall.message:
             yield stall.message
         if stall.last_exit:
-            restarts = f" Its restart count is {stall.restarts}." if stall.restarts else ""
+            has_count = stall.restarts and stall.reason != readiness.RESTARTED  # that state has the count already
+            restarts = f" Its restart count is {stall.restarts}." if has_count else ""
             yield f"Its last exit code was {stall.last_exit}.{restarts}"
         if stall.container and (stall.last_exit or stall.reason in _STATES):
             # Until it runs again, kubectl shows the log of the container that has ended.
-            is_rerun = stall.last_exit and stall.reason in (readiness.NOT_READY, readiness.INIT_RUNNING)
+            is_rerun = stall.last_exit and stall.reason in _RUNS_AGAIN
             previous = ", and with --previous the run before" if is_rerun else ""
             yield f"See {_kubectl('logs', pod.name, '-c', stall.container, '-n', pod.namespace)}{previous}."
 

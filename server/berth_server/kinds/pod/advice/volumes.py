@@ -1,12 +1,24 @@
-"""Names the PersistentVolume that seems to be meant for an unbound claim, and why the claim cannot have it."""
+"""Says where a Pod's volumes are, and why an unbound claim cannot have the volume that seems to be meant for it."""
 
 from collections.abc import Iterable, Iterator
 
 from berth.amounts import needed, rounded
+from berth_server.kinds.pod.model.affinity import HOSTNAME
+from berth_server.kinds.pod.model.node_masks import any_term
+from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeTerm
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.plugins.culprits import listed, term_text
-from berth_server.kinds.pod.volumes.facts import NO_PROVISIONER, VOLUME, ClaimFacts, VolumeFacts, claim_of, class_of
+from berth_server.kinds.pod.simulation.changes import NAME_LABELS
+from berth_server.kinds.pod.volumes.facts import (
+    NO_PROVISIONER,
+    VOLUME,
+    ClaimFacts,
+    VolumeFacts,
+    claim_of,
+    class_of,
+    volume_of,
+)
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.state.view import View
@@ -33,7 +45,56 @@ def unusable_volumes(item: Item, view: View, related: Iterable[Related]) -> Iter
             yield f"PersistentVolume {name} {', and '.join(misses[name])}."
         elif terms := volumes[name].nodes:
             site = listed(map(term_text, terms), " or ")
-            yield f"PersistentVolume {name} matches claim {use.name}, but needs a Node with {site}."
+            absent = "" if any_term(view, terms).any() else ", which no Node has"
+            yield f"PersistentVolume {name} matches claim {use.name}, but needs a Node with {site}{absent}."
+
+
+def sites(item: Item, view: View) -> Iterator[str]:
+    """Yield a clause for each claim of the Pod whose volume only some Nodes can reach, or none that exists."""
+    for use in needs_of(item).claims:
+        if (volume := volume_of(view, claim_of(view, use))) is None:
+            continue
+        if node := _lost_node(volume, view):
+            yield f"claim {use.name} is bound to Node {node}, which no longer exists"
+            continue
+        zones = [f"{key}={listed(sorted(values), ' or ')}" for key, values in volume.zones]
+        if site := listed(map(term_text, volume.nodes or ()), " or ") or listed(zones, " and "):
+            yield f"claim {use.name} is bound to {site}{'' if _has_nodes(volume, view) else ', which no Node has'}"
+
+
+def of_lost_nodes(item: Item, view: View) -> Iterator[str]:
+    """Yield what can be done about each claim whose volume is on a Node that is gone. No new Node would help."""
+    for use in needs_of(item).claims:
+        volume = volume_of(view, claim_of(view, use))
+        if volume and (node := _lost_node(volume, view)):
+            yield (
+                f"Bring Node {node} back with its disk. Or give up the data: delete claim {use.name} and the Pod,"
+                " and have both created again."
+            )
+
+
+def _lost_node(volume: VolumeFacts, view: View) -> str:
+    """Return the name of the one Node that a local volume is on, if the cluster no longer has that Node."""
+    terms = volume.nodes or ()
+    if len(terms) != 1 or any_term(view, terms).any():
+        return ""
+    for rule in terms[0].requirements:
+        if rule.key.endswith(NAME_LABELS) and rule.operator is NodeOperator.IN and len(rule.values) == 1:
+            (name,) = rule.values
+            # A Node that is there may only lack the label, as while its CSI driver is down.
+            is_there = view.candidate_named(name) or any_term(view, [NodeTerm((rule,))]).any()
+            is_labelled = rule.key == HOSTNAME or view.domains(rule.key).present.all()
+            return name if is_labelled and not is_there else ""
+    return ""
+
+
+def _has_nodes(volume: VolumeFacts, view: View) -> bool:
+    """Whether some Node may have the labels that a volume asks for."""
+    if volume.nodes:
+        return bool(any_term(view, volume.nodes).any())
+    # The scheduler also accepts Nodes without any zone label, and the stable label in place of a beta one.
+    labelled = [(view.domains(key), values) for key, values in volume.zones]
+    return all(not nodes.present.all() or any(value in nodes.values for value in values) for nodes, values in labelled)
 
 
 def _may_be_meant(view: View, name: str, volume: VolumeFacts, use: ClaimUse, claim: ClaimFacts) -> bool:

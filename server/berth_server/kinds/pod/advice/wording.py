@@ -9,6 +9,7 @@ from berth.amounts import needed, rounded
 from berth_server.framework import standing
 from berth_server.framework.contracts import Nearest
 from berth_server.framework.cycle import Cycle
+from berth_server.kinds.pod.advice import volumes
 from berth_server.kinds.pod.advice.rejections import (
     ARCHITECTURE,
     CAPACITY,
@@ -26,9 +27,9 @@ from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import PODS
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import TaintRole
-from berth_server.kinds.pod.plugins.culprits import culprit, listed, term_text
+from berth_server.kinds.pod.plugins.culprits import culprit, listed
 from berth_server.kinds.pod.plugins.pod_topology_spread import domain_counts
-from berth_server.kinds.pod.volumes.facts import claim_of, volume_of
+from berth_server.kinds.pod.volumes.facts import claim_of
 from berth_server.kinds.pod.volumes.templates import existing_claims
 from berth_server.objects.advice import Cause
 from berth_server.objects.candidate import Candidate
@@ -40,6 +41,7 @@ CONTROL_PLANE: Final = "ControlPlaneOnly"
 OTHER_PLATFORM: Final = "OtherPlatform"
 TOO_SMALL: Final = "NodeTooSmall"
 UNHEALTHY: Final = "NodeUnhealthy"
+STARTING: Final = "NodeStarting"
 IN_TRANSITION: Final = "NodeInTransition"
 INSUFFICIENT: Final = "InsufficientCapacity"
 
@@ -112,6 +114,11 @@ _WORDS: Final = {
         "{have} a taint that it does not tolerate",
     ),
     UNHEALTHY: _Words("{nodes} {are} unhealthy: {what}", "the suitable Nodes are unhealthy: {what}", "{are} unhealthy"),
+    STARTING: _Words(
+        "{nodes} {are} new, and {have} not been ready yet",
+        "the suitable Nodes are new, and have not been ready yet",
+        "{are} new, and {have} not been ready yet",
+    ),
     CORDON: _Words("{nodes} {are} cordoned", "the suitable Nodes are cordoned", "{are} cordoned"),
     IN_TRANSITION: _Words(
         "{nodes} {are} temporarily tainted",
@@ -259,7 +266,7 @@ def _what(rejections: NodeRejections, ruled: RuledOut, row: int) -> str:
     if reason == "ClaimNotFound":
         return listed(use.name for use in existing_claims(rejections.item) if claim_of(view, use) is None)
     if reason in VOLUME_REACH:
-        return listed(_volume_sites(rejections), "; ")
+        return listed(volumes.sites(rejections.item, view), "; ")
     if reason == "MissingTopologyLabel":
         return listed(rule.topology_key for rule in needs.spreads if not view.domains(rule.topology_key).present[row])
     if reason == "MissingFeature":
@@ -277,6 +284,10 @@ def _nearest_miss_note(rejections: NodeRejections, row: int, reason: str) -> str
 def _facts(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[str]:
     reason = last.reason
     yield from _about_nearest_node(rejections, last, row)
+    if reason == STARTING:
+        yield "A new Node usually gets ready within minutes, so wait before you change anything."
+    if reason in VOLUME_REACH:
+        yield from volumes.of_lost_nodes(rejections.item, rejections.view)
     if reason == "TopologySpread" or (reason == INSUFFICIENT and rejections.of(["TopologySpread"]).any()):
         yield from _spread_counts(rejections)
     if further := listed(_further(rejections, last, row), "; "):
@@ -293,7 +304,7 @@ def _about_nearest_node(rejections: NodeRejections, last: RuledOut, row: int) ->
         yield f"{node.name} has {free and f'{free} free, and '}the taint {listed(map(str, rejections.taints(row)))}."
     elif reason == OTHER_PLATFORM:
         yield f"{node.name} runs {_platform_of(node)}. A Pod that is built for it must select it."
-    elif reason == UNHEALTHY:
+    elif reason in (UNHEALTHY, STARTING):
         yield from conditions_of(node) or [f"{node.name} has the taint {listed(map(str, rejections.taints(row)))}."]
     elif reason == TOO_SMALL:
         yield f"{node.name} is the largest, with {_available(last.resource, (node.capacity or {})[last.resource])}."
@@ -317,7 +328,7 @@ def _further(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[s
                 yield f"only {' and '.join(_free(rejections, row))}"
         elif reason == TAINT:
             taints = [str(taint) for taint in rejections.taints(row) if taint.role is not TaintRole.CORDON]
-            if taints and last.reason not in (TAINT, UNHEALTHY, IN_TRANSITION):
+            if taints and last.reason not in (TAINT, UNHEALTHY, STARTING, IN_TRANSITION):
                 yield f"the taint {listed(taints)}"
         elif reason != last.reason:
             what = _what(rejections, RuledOut(reason, 1), row)
@@ -340,16 +351,6 @@ def _free_extended(rejections: NodeRejections, row: int) -> Iterator[str]:
         index = view.columns.resources.get(resource)
         if "/" in resource and index is not None and (free := view.free().item(index, row)) >= amount:
             yield _available(resource, free)
-
-
-def _volume_sites(rejections: NodeRejections) -> Iterator[str]:
-    view = rejections.view
-    for use in rejections.needs.claims:
-        if (volume := volume_of(view, claim_of(view, use))) is None:
-            continue
-        zones = [f"{key}={listed(sorted(values), ' or ')}" for key, values in volume.zones]
-        if site := listed(map(term_text, volume.nodes or ()), " or ") or listed(zones, " and "):
-            yield f"claim {use.name} is bound to {site}"
 
 
 def _spread_counts(rejections: NodeRejections) -> Iterator[str]:

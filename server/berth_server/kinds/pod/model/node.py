@@ -8,7 +8,7 @@ from sys import intern
 from typing import Final
 
 from berth_server.kinds.pod.model.objects import NODE, POD, Node, NodeSpec, NodeStatus
-from berth_server.kinds.pod.model.reports import unhealthy_conditions
+from berth_server.kinds.pod.model.reports import is_starting, time_of, unhealthy_conditions
 from berth_server.kinds.pod.model.requests import TALLIED, amounts, is_counted
 from berth_server.kinds.pod.model.taints import Taint, parse_taints
 from berth_server.objects.candidate import Candidate, PoolKey
@@ -46,6 +46,10 @@ class NodeFacts:
     """False if a controller, such as an autoscaler that can grow the Node, has disabled preemption for resizes."""
     conditions: tuple[str, ...] = field(default=(), metadata=OMITTED)
     """The conditions that are not healthy, for explanations. Only their taints affect placement."""
+    is_starting: bool = field(default=False, metadata=OMITTED)
+    """For explanations: whether the Node has `conditions` only because it is new, and has not been ready yet."""
+    created: int = field(default=0, compare=False, metadata=OMITTED)
+    """For explanations: when the Node has registered, in wall microseconds. 0 if that is not known."""
 
     @property
     def traits(self) -> "NodeFacts":
@@ -75,7 +79,10 @@ def candidate_of(node: Node) -> Candidate:
     allocatable = amounts(status.allocatable, "status.allocatable", faults)
     taints = parse_taints(spec.taints, faults)
     fault = faults.first()
-    unhealthy = unhealthy_conditions(status.conditions or ())
+    conditions = status.conditions or ()
+    unhealthy = unhealthy_conditions(conditions)
+    created = time_of(metadata.creation_timestamp)
+    is_new = bool(unhealthy) and is_starting(conditions, created)
     images: dict[str, int] = {}
     for image in status.images or ():
         size = min(max(image.size_bytes or 0, 0), _MAX_IMAGE)
@@ -88,6 +95,8 @@ def candidate_of(node: Node) -> Candidate:
         frozenset(map(intern, status.declared_features or ())),
         resize_preemption=not (spec.pod_preemption_policy or {}).get("disableResizePreemption"),
         conditions=unhealthy,
+        is_starting=is_new,
+        created=created,
     )
     return Candidate(
         uid=metadata.uid,

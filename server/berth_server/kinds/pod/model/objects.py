@@ -11,7 +11,7 @@ import msgspec
 from typing_extensions import override
 
 from berth_server.kinds.pod.model.pod_selectors import WORKLOADS, PodMeta
-from berth_server.kinds.pod.model.reports import ContainerState, NodeCondition
+from berth_server.kinds.pod.model.reports import ContainerState, EarlierState, NodeCondition
 from berth_server.objects import resources
 from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.resources import Resource
@@ -143,7 +143,7 @@ class ContainerStatus(msgspec.Struct, frozen=True, gc=False, rename="camel", omi
     allocated_resources: Any = None
     resources: Any = None
     state: ContainerState | None = None
-    last_state: ContainerState | None = None
+    last_state: EarlierState | None = None
     ready: Any = None
     restart_count: Any = None
 
@@ -197,13 +197,21 @@ class PodStatus(resources.BasePodStatus, frozen=True, rename="camel", omit_defau
         ]
         status = PodStatus(
             conditions=resizing or None,
-            container_statuses=self.container_statuses,
-            init_container_statuses=self.init_container_statuses,
+            container_statuses=_without_history(self.container_statuses),
+            init_container_statuses=_without_history(self.init_container_statuses),
             resources=self.resources,
             allocated_resources=self.allocated_resources,
             extra_node_allocatable_resources=self.extra_node_allocatable_resources,
         )
         return None if status == _NO_RESOURCES else status
+
+
+def _without_history(containers: list[ContainerStatus] | None) -> list[ContainerStatus] | None:
+    """Leave out the restarts, whose time differs from Pod to Pod."""
+    for container in containers or ():
+        if container.restart_count:
+            return [msgspec.structs.replace(each, last_state=None, restart_count=0) for each in containers or ()]
+    return containers
 
 
 RESIZE_PENDING: Final = "PodResizePending"

@@ -22,7 +22,7 @@ from berth_server.kinds.pod.model.objects import (
 )
 from berth_server.kinds.pod.model.owners import owner_uid_of, owners_of
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
-from berth_server.kinds.pod.model.readiness import obstacles_of
+from berth_server.kinds.pod.model.readiness import obstacles_of, restarts_of
 from berth_server.kinds.pod.model.reports import Stall, shortened
 from berth_server.kinds.pod.model.requests import INFEASIBLE
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of, parse_pod
@@ -30,7 +30,6 @@ from berth_server.kinds.pod.model.taints import IGNORES_PREEMPTING, Toleration
 from berth_server.objects.conditions import TRUE
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Requests, Stage
-from berth_server.objects.resources import ObjectMeta
 from berth_server.objects.timestamps import micros
 
 GROUP_EVICTION: Final = "berth.dev/GroupEviction"
@@ -74,6 +73,10 @@ class Routing(Frozen):
     """For explanations: the resources of a Pending Pod whose request a LimitRange has set."""
     obstacles: tuple[Stall, ...] = ()
     """For explanations: all that keeps a bound Pod from being ready."""
+    restarts: tuple[Stall, ...] = ()
+    """For explanations: the containers of a running Pod that have restarted, the latest first."""
+    deletion: Stall | None = None
+    """For explanations: set if finalizers keep a Pod that is being deleted. Its message lists them."""
 
 
 def routing_of(item: Item) -> Routing:
@@ -207,14 +210,12 @@ def _is_unready(conditions: Iterable[PodCondition]) -> bool:
     return False
 
 
-def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus, schedulers: Container[str]) -> Routing:
+def _routing(needs: PodNeeds, metadata: PodMeta, status: PodStatus, schedulers: Container[str]) -> Routing:
     is_runtime = bool((metadata.labels or {}).get(RUNTIME_LABEL))
     routing = _shared_routing(needs.scheduler_name, needs.gates, is_runtime, needs.scheduler_name in schedulers)
     if status.phase == "Failed" and status.reason and status.reason != "DeadlineExceeded":
         routing = replace(routing, failed_by_node=True)
-    obstacles = _obstacles_if_in_trouble(status)
-    if (stall := _stall(status, obstacles)) or obstacles:
-        routing = replace(routing, stall=stall, obstacles=obstacles)
+    routing = _with_troubles(routing, metadata, status)
     if metadata.annotations and (cost := metadata.annotations.get("controller.kubernetes.io/pod-deletion-cost")):
         routing = replace(routing, deletion_cost=integer(cost) or 0)
     if status.phase != "Running" and (said := (metadata.annotations or {}).get("kubernetes.io/limit-ranger")):
@@ -222,10 +223,23 @@ def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus, scheduler
     return _with_made_claims(routing, status)
 
 
+def _with_troubles(routing: Routing, metadata: PodMeta, status: PodStatus) -> Routing:
+    """Add what explanations say about a Pod that is unready, has restarted or is being deleted."""
+    obstacles = _obstacles_if_in_trouble(status)
+    if (stall := _stall(status, obstacles)) or obstacles:
+        routing = replace(routing, stall=stall, obstacles=obstacles)
+    if status.phase == "Running" and (restarts := restarts_of(status)):
+        routing = replace(routing, restarts=restarts)
+    if metadata.deletion_timestamp and metadata.finalizers and isinstance(metadata.finalizers, list):
+        finalizers = shortened(", ".join(map(str, metadata.finalizers)))
+        routing = replace(routing, deletion=Stall("Finalizers", message=finalizers))
+    return routing
+
+
 def _obstacles_if_in_trouble(status: PodStatus) -> tuple[Stall, ...]:
     is_fine = status.phase == "Succeeded" or (status.phase == "Running" and not _is_unready(status.conditions or ()))
-    has_containers = status.container_statuses or status.init_container_statuses
-    return obstacles_of(status) if has_containers and not is_fine else ()
+    has_reports = status.container_statuses or status.init_container_statuses or status.phase == "Running"
+    return obstacles_of(status) if has_reports and not is_fine else ()
 
 
 def _with_made_claims(routing: Routing, status: PodStatus) -> Routing:

@@ -31,6 +31,7 @@ class PodMeta(ObjectMeta, frozen=True, rename="camel"):
 
     owner_references: list[OwnerReference] | None = None
     deletion_grace_period_seconds: int | None = None
+    finalizers: Any = None
 
     def controller(self) -> OwnerReference | None:
         """Return the reference to the Pod's controller, if default spreading applies to that kind of controller."""

@@ -9,14 +9,21 @@ from typing import Any, Final
 
 import msgspec
 
+from berth_server.objects.clock import SECOND
 from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import OMITTED
+from berth_server.objects.timestamps import micros
 
 _LONGEST: Final = 500
 _HEALTHY: Final = {
     "Ready": "True",
     **dict.fromkeys(("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable"), "False"),
 }
+_OF_STARTING_NODE: Final = (("Ready", "False"), ("NetworkUnavailable", "True"))
+_FIRST_REPORT_WITHIN: Final = 60 * SECOND
+"""The first conditions of a Node come from other programs than its creation time, and from other clocks."""
+STARTS_WITHIN: Final = 15 * 60 * SECOND
+"""By default, Cluster Autoscaler and Karpenter give up on a new Node after this time."""
 
 
 class Running(msgspec.Struct, frozen=True):
@@ -45,12 +52,26 @@ class ContainerState(msgspec.Struct, frozen=True):
     terminated: Terminated | None = None
 
 
-class NodeCondition(msgspec.Struct, frozen=True, gc=False):
+class EarlierEnd(Terminated, frozen=True, rename="camel"):
+    """How and when the run before a container's restart has ended."""
+
+    finished_at: Any = None
+
+
+class EarlierState(msgspec.Struct, frozen=True):
+    """The `lastState` of a container. Only this has a time, so that Pods which never restarted have equal states."""
+
+    terminated: EarlierEnd | None = None
+
+
+class NodeCondition(msgspec.Struct, frozen=True, gc=False, rename="camel"):
     """One entry of `status.conditions` of a Node."""
 
     type: Any = None
     status: Any = None
     message: Any = None
+    last_transition_time: Any = None
+    last_heartbeat_time: Any = None
 
 
 @read_only
@@ -64,15 +85,42 @@ class Stall:
     last_exit: str = field(default="", metadata=OMITTED)
     """How the container has last ended, such as `137 (OOMKilled)`."""
     restarts: int = field(default=0, metadata=OMITTED)
+    restarted_at: int = field(default=0, metadata=OMITTED)
+    """The time of `last_exit`, in wall microseconds, if the container has been restarted since. Otherwise 0."""
 
 
 def unhealthy_conditions(conditions: Iterable[NodeCondition]) -> tuple[str, ...]:
     """Describe the conditions for which Kubernetes taints a Node, such as `Ready=False: PLEG is not healthy`."""
     return tuple(
         f"{condition.type}={condition.status}" + (f": {shortened(condition.message)}" if condition.message else "")
-        for condition in conditions
-        if _HEALTHY.get(str(condition.type)) not in (None, str(condition.status))
+        for condition in filter(_is_unhealthy, conditions)
     )
+
+
+def is_starting(conditions: Iterable[NodeCondition], created: int) -> bool:
+    """Whether a Node is new, and unhealthy only in the ways in which every Node is until it has started.
+
+    A kubelet registers its Node with Ready=False, so that condition is as old as the Node until the Node gets ready.
+    The kubelet's heartbeat shows how long that has lasted.
+    """
+    unhealthy = list(filter(_is_unhealthy, conditions))
+    for condition in unhealthy:
+        changed = time_of(condition.last_transition_time)
+        heard = time_of(condition.last_heartbeat_time) or changed
+        is_from_birth = created and changed and changed - created <= _FIRST_REPORT_WITHIN
+        is_usual = (str(condition.type), str(condition.status)) in _OF_STARTING_NODE
+        if not (is_usual and is_from_birth and heard - created <= STARTS_WITHIN):
+            return False
+    return bool(unhealthy)
+
+
+def _is_unhealthy(condition: NodeCondition) -> bool:
+    return _HEALTHY.get(str(condition.type)) not in (None, str(condition.status))
+
+
+def time_of(value: object) -> int:
+    """Return the time in an untyped field in wall microseconds, or 0 if it has none."""
+    return (micros(value) or 0) if isinstance(value, str) else 0
 
 
 def shortened(message: object, longest: int = _LONGEST) -> str:

@@ -43,7 +43,7 @@ from berth_server.state.indexes import Indexes
 from berth_server.state.view import View
 
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
-_NAME_LABELS: Final = ("/hostname", "/node", "/nodename", "/nodeid")
+NAME_LABELS: Final = ("/hostname", "/node", "/nodename", "/nodeid")
 """The endings of labels that can hold a Node's name. Drivers of local storage select a Node by such a label."""
 _BOUND_ONCE: Final = ("PersistentVolumeClaim", "PersistentVolume", "ResourceClaim")
 """Applying a manifest over an object of these kinds changes neither its binding nor its allocation."""
@@ -91,7 +91,7 @@ class PodSimulation(KindSimulation):
         own = {
             key: value
             for key, value in labels.items()
-            if key.endswith(_NAME_LABELS) and value in (candidate.name, labels[HOSTNAME])
+            if key.endswith(NAME_LABELS) and value in (candidate.name, labels[HOSTNAME])
         }
         new = replace(candidate, name=name, node=name, labels=labels | dict.fromkeys(own, name), status=facts)
         limits = related.get((POD, CSI_NODE, "", candidate.name))

@@ -1,0 +1,40 @@
+"""Warns that an autoscaler, which looks at each Pod alone, does not know the topology key of a group."""
+
+from collections.abc import Iterable, Sequence
+
+from berth_server.kinds.pod.model.neighbours import is_autoscaled, is_of_karpenter, node_group_of
+from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item
+
+
+def may_be_autoscaled(nodes: Sequence[Candidate], *, runs_autoscaler: bool) -> bool:
+    """Whether a user may count on an autoscaler. That of a cloud runs outside the cluster, and scales node groups."""
+    has_autoscaler = runs_autoscaler or any(is_of_karpenter(node) or node_group_of(node) for node in nodes)
+    return any(is_autoscaled(node, has_autoscaler=has_autoscaler) for node in nodes)
+
+
+def of_topology_key(key: str, members: Iterable[Item], *, fits_without_key: bool) -> list[str]:
+    """Return what to expect of an autoscaler for the pending members of a group that needs one value of `key`."""
+    if fits_without_key:
+        finding = (
+            f"An autoscaler will ask for no further Node: it does not know that the group needs a single {key},"
+            " and without that rule the members fit on the existing Nodes."
+        )
+    elif all(_shows_key(member, key) for member in members):
+        return []
+    else:
+        finding = f"An autoscaler does not know that the group needs a single {key}, so its Nodes may not help."
+    return [
+        finding,
+        f"Add Nodes yourself, or give the members a node selector for one {key}, which autoscalers follow.",
+    ]
+
+
+def _shows_key(member: Item, key: str) -> bool:
+    """Whether the Pod's own spec ties it to a domain, by a node selector or by a required affinity."""
+    needs = needs_of(member)
+    keys = {label for label, _ in needs.selector}
+    keys |= {rule.key for term in needs.nodes or () for rule in term.requirements}
+    keys |= {term.topology_key for term in needs.affinities.required}
+    return key in keys

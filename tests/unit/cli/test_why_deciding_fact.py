@@ -1,0 +1,198 @@
+"""`berth why` gives the fact that decides what to do next, and gives no all-clear while something is wrong."""
+
+import json
+
+import pytest
+
+from testkit.builders import ago
+from testkit.pods import node_json, pod_json
+from testkit.reports import Said, event_json, waiting
+from testkit.troubles import (
+    controller_json,
+    disk_json,
+    new_node,
+    owned_by,
+    restarted,
+    revision_with_disk,
+    with_metadata,
+)
+from testkit.volumes import mounts
+from tests.unit.cli.asking import Cluster
+
+NODES = [new_node("n1", 0, labels={"zone": "a"}, cpu="8"), new_node("n2", 0, labels={"zone": "a"}, cpu="8")]
+HEALTHY = {"name": "proxy", "ready": True, "state": {"running": {}}}
+CREATING = {"phase": "Pending", "status": waiting()}
+
+
+def why(folder, subject, *objects):
+    return Cluster(folder, *NODES, *objects).ask("why", *subject.split()).stdout
+
+
+def replica(status=None, **more):
+    return owned_by(pod_json("p", on="n1", status=status, **more), "StatefulSet/web")
+
+
+def unready(message, *conditions, containers=(HEALTHY,)):
+    ready = {"type": "Ready", "status": "False", "reason": "ReadinessGatesNotReady", "message": message}
+    return replica({"conditions": [ready, *conditions], "containerStatuses": containers})
+
+
+NOT_TRUE = 'the status of pod readiness gate "a.io/lb" is not "True", but False'
+NOT_SET = 'corresponding condition of pod readiness gate "b.io/mesh" does not exist.'
+LB = {"type": "a.io/lb", "status": "False", "reason": "Unhealthy", "message": "it gets 503"}
+FACTS = {
+    "restarts": (
+        replica({"containerStatuses": [HEALTHY, restarted()]}),
+        ["container main has restarted 23 times", "was 137 (OOMKilled)", "exited 20s ago", "--previous"],
+    ),
+    "sidecar-restarts": (replica({"initContainerStatuses": [restarted()]}), ["init container main has restarted 23"]),
+    "two-restart": (
+        replica({"containerStatuses": [restarted("old", 2, 900), restarted()]}),
+        ["but its container main has", "container old has restarted 2 times"],
+    ),
+    "restarts-behind-a-gate": (unready(NOT_TRUE, LB, containers=[restarted()]), ["gets 503", "restarted 23 times"]),
+    "gate": (unready(NOT_TRUE, LB), ["Readiness gate a.io/lb is False: Unhealthy: it gets 503."]),
+    "two-gates": (unready(f"{NOT_TRUE}, {NOT_SET}", LB), ["gets 503", "set the condition of readiness gate b.io/mesh"]),
+    "finalizer": (
+        with_metadata(replica(phase="Succeeded", terminating=True), finalizers=["a.io/clean"]),
+        ["is held by the finalizer a.io/clean."],
+    ),
+    "finalizers-and-kubelet": (
+        with_metadata(replica(terminating=True), finalizers=["a.io/x", "b.io/y"]),
+        ["is held by the finalizers a.io/x, b.io/y.", "its containers have stopped"],
+    ),
+}
+
+
+@pytest.mark.one_in(3)
+@pytest.mark.parametrize("subject", ["pod/p", "sts/web", "-A"])
+@pytest.mark.parametrize(("pod", "want"), FACTS.values(), ids=FACTS)
+def test_every_way_of_asking_gives_the_fact(tmp_path, subject, pod, want):
+    text = why(tmp_path, subject, pod)
+    assert [part for part in want if part not in text] == [], text
+
+
+@pytest.mark.parametrize(("subject", "want"), [("pod/p", True), ("sts/web", True), ("-A", False)])
+def test_an_old_restart_is_shown_only_to_those_who_ask_by_name(tmp_path, subject, want):
+    text = why(tmp_path, subject, replica({"containerStatuses": [restarted(count=1, age=40 * 86400)]}))
+    assert ("last exited 40d ago" in text, "Nothing is Pending" in text) == (want, not want)
+
+
+def test_an_init_container_that_has_finished_is_no_restart(tmp_path):
+    finished = restarted() | {"state": {"terminated": {"exitCode": 0}}}
+    assert "restart" not in why(tmp_path, "sts/web", replica({"initContainerStatuses": [finished]}))
+
+
+def test_a_pod_that_restarts_has_its_events_and_counts_as_ready(tmp_path):
+    pod = replica({"containerStatuses": [restarted()]})
+    event = event_json(pod, Said("kubelet", "Unhealthy", "Liveness probe failed"))
+    answer = json.loads(why(tmp_path, "-o json", pod, event))
+    assert (answer["restarted"], answer.get("unready", 0)) == (1, 0)
+    assert answer["restartedCauses"][0]["example"]["reports"][0]["message"] == "Liveness probe failed"
+
+
+def test_a_workload_that_is_being_deleted_names_its_finalizers(tmp_path):
+    deployment = with_metadata(controller_json("Deployment", "web"), deletionTimestamp=ago(9), finalizers=["a.io/x"])
+    assert "until these finalizers are removed: a.io/x" in why(tmp_path, "deploy/web", deployment)
+
+
+@pytest.mark.parametrize(
+    ("volume", "want", "want_lost"),
+    [
+        pytest.param({"on": ["n0"]}, "bound to Node n0, which no longer exists", True, id="node"),
+        pytest.param({"on": ["b"], "key": "zone"}, "bound to zone=b, which no Node has", False, id="zone"),
+        pytest.param({"on": ["n1"], "key": "disk.io/node"}, "disk.io/node=n1, which no Node has", False, id="label"),
+    ],
+)
+def test_a_volume_that_no_node_reaches_says_so(tmp_path, volume, want, want_lost):
+    text = why(tmp_path, "pod/p", pod_json("p", volumes=mounts("data")), *disk_json(**volume))
+    assert (want in text, "give up the data" in text) == (True, want_lost), text
+
+
+def test_a_volume_on_a_full_node_is_not_called_lost(tmp_path):
+    text = why(tmp_path, "pod/p", pod_json("p", cpu="9", volumes=mounts("data")), *disk_json(on=["n1"]))
+    assert ("no longer exists" in text, "no Node has" in text) == (False, False)
+
+
+def rollout(old_nodes=("n1",), mode="ReadWriteOnce", **old_state):
+    deployment = controller_json("Deployment", "web", replicas=len(old_nodes))
+    old = revision_with_disk(1, old_nodes, len(old_nodes), **old_state)
+    return [deployment, *disk_json(mode), *old, *revision_with_disk(2, ["n2"], len(old_nodes), **CREATING)]
+
+
+HELD = "cannot attach the ReadWriteOnce volume of claim data"
+BLOCKS = "The rollout blocks itself"
+STRATEGY = "would start with the Deployment's strategy.rollingUpdate.maxUnavailable at 1 (no Pod is available"
+SHARING = "need a ReadWriteMany volume"
+OTHERS = [pod_json("other", on="n1", volumes=mounts("data")), *disk_json()]
+DISKS = {
+    "rollout": (rollout(), [HELD, BLOCKS, STRATEGY]),
+    "several-replicas": (rollout(["n1", "n1"]), [HELD, BLOCKS, SHARING]),
+    "old-pod-is-leaving": (rollout(terminating=True), [HELD]),
+    "another-workload": ([*OTHERS, *revision_with_disk(2, ["n2"], **CREATING)], [HELD, SHARING]),
+    "same-node": (rollout(["n2"]), []),
+    "shared-volume": (rollout(mode="ReadWriteMany"), []),
+    "old-pod-has-ended": (rollout(phase="Succeeded"), []),
+    "both-wait": (rollout(**CREATING), []),
+}
+
+
+@pytest.mark.one_in(3)
+@pytest.mark.parametrize("subject", ["pod/v2-0", "deploy/web", "-A"])
+@pytest.mark.parametrize(("objects", "want"), DISKS.values(), ids=DISKS)
+def test_a_disk_that_another_node_has_gets_the_remedy_that_helps(tmp_path, subject, objects, want):
+    text = why(tmp_path, subject, *objects)
+    assert [part for part in (HELD, BLOCKS, STRATEGY, SHARING) if part in text] == want, text
+
+
+def pod_of(owner, name="p", **more):
+    return owned_by(pod_json(name, cpu="30", **more), owner)
+
+
+def below(owner, kind, name="made"):
+    return owned_by(controller_json(kind, name), owner)
+
+
+OWNERS = {
+    "direct": ("workflow/x", [pod_of("Workflow/x")]),
+    "plural": ("workflows.argoproj.io/x", [pod_of("Workflow/x")]),
+    "ray-job": ("rayjob x", [pod_of("RayCluster/x-b7k2q")]),
+    "ray-service": ("rayservice/x", [pod_of("RayCluster/x-raycluster-b7k2q")]),
+    "ray-submitter": ("rayjob/x", [below("RayJob/x", "Job"), pod_of("Job/made")]),
+    "train-job": ("trainjob/x", [pod_of("Job/x-node-0", labels={"jobset.sigs.k8s.io/jobset-name": "x"})]),
+    "spark-executor": (
+        "sparkapplication/x",
+        [owned_by(pod_json("driver", on="n1"), "SparkApplication/x"), pod_of("Pod/driver")],
+    ),
+    "stateful-set": ("prometheus/x", [below("Prometheus/x", "StatefulSet"), pod_of("StatefulSet/made")]),
+    "replica-set": ("rollout/x", [below("Rollout/x", "ReplicaSet"), pod_of("ReplicaSet/made")]),
+    "deployment": (
+        "inferenceservice/x",
+        [below("InferenceService/x", "Deployment"), pod_of("ReplicaSet/made-1", labels={"pod-template-hash": "1"})],
+    ),
+}
+
+
+@pytest.mark.one_in(3)
+@pytest.mark.parametrize(("subject", "objects"), OWNERS.values(), ids=OWNERS)
+def test_any_kind_finds_its_own_pods_and_no_others(tmp_path, subject, objects):
+    strangers = [pod_of("RayCluster/x-large", "q"), pod_of("RayCluster/xy-b7k2q", "r"), pod_of("Job/x", "s")]
+    answer = json.loads(why(tmp_path, f"{subject} -o json", *objects, *strangers))
+    assert [item["name"] for cause in answer["causes"] for item in cause["items"]] == ["p"]
+
+
+def test_a_workload_below_a_custom_resource_says_what_it_lacks(tmp_path):
+    lacking = below("Prometheus/x", "StatefulSet") | {"status": {"replicas": 0}}
+    assert "statefulset/made lacks 1 of 1 Pod" in why(tmp_path, "prometheus/x", lacking)
+
+
+def test_pods_whose_owner_cannot_be_traced_are_not_left_out_in_silence(tmp_path):
+    healthy = [below("Kafka/x", "StatefulSet"), owned_by(pod_json("fine", on="n1"), "StatefulSet/made")]
+    text = why(tmp_path, "kafka/x", *healthy, pod_of("StrimziPodSet/x-brokers"))
+    assert "The Pods of strimzipodset/x-brokers are left out" in text
+
+
+@pytest.mark.parametrize(("subject", "want"), [("rayjob/x", "no Pods of RayJob/x"), ("team/x", "write `x -n team`")])
+def test_an_unknown_name_of_any_kind_is_not_found(tmp_path, subject, want):
+    result = Cluster(tmp_path, node_json()).ask("why", subject)
+    assert (result.exit_code, want in result.stderr) == (1, True)
