@@ -101,22 +101,34 @@ def _of_operators_groups(workload: JSON, sets: Sequence[PodSet]) -> Iterator[str
 
 
 def note_separate_runs(entries: Sequence[Entry], pod_groups: Mapping[tuple[str, str], Entry]) -> None:
-    """Add a caveat to Jobs that share a gang's name, but would each start alone. One step places them all."""
-    whole: set[tuple[str, str]] = set()
+    """Add a caveat to workloads that share a gang's name, but would each start alone. One step places them all."""
+    parts: dict[tuple[int, str], list[Entry]] = {}
     for entry in entries:
         link = gang_of(entry.manifest)
-        if link is None or entry.origin.translated or entry.manifest["kind"] not in ("Job", "CronJob"):
+        if link is not None and entry.manifest["kind"] != "Pod":
+            parts.setdefault((id(entry.origin), link.name), []).append(entry)
+
+    whole: set[tuple[str, str, str]] = set()
+    for (_, name), of_workload in parts.items():
+        origin = of_workload[0].origin
+        if not _has_own_minimum(of_workload, pod_groups.get((origin.namespace, name))):
             continue
-        gang = entry.origin.namespace, link.name
-        stated = text(template_of(entry.manifest), "metadata", "annotations", MIN_COUNT)
-        of_group = str(get(pod_groups[gang].manifest, "spec", "minMember")) if gang in pod_groups else ""
-        minimum = max((int(count[:9]) for count in (stated, of_group) if count.isdecimal()), default=0)
-        if (stated == ALL_PODS or minimum > 1) and minimum <= pod_count(entry.manifest):
-            if gang in whole:
-                entry.origin.caveats.append(
-                    f"that each Job with the minimum of {link.name} is a gang of its own: give each its own gang name"
-                )
-            whole.add(gang)
+        # A Job and another workload always join, as a launcher and its workers do.
+        is_job = of_workload[0].manifest["kind"] in ("Job", "CronJob") and not origin.translated
+        what = "Job" if is_job else "workload"
+        if (origin.namespace, name, what) in whole:
+            origin.caveats.append(
+                f"that each {what} with the minimum of {name} is a gang of its own: give each its own gang name"
+            )
+        whole.add((origin.namespace, name, what))
+
+
+def _has_own_minimum(of_workload: Sequence[Entry], pod_group: Entry | None) -> bool:
+    stated = text(template_of(of_workload[0].manifest), "metadata", "annotations", MIN_COUNT)
+    of_group = str(get(pod_group.manifest, "spec", "minMember")) if pod_group else ""
+    minimum = max((int(count[:9]) for count in (stated, of_group) if count.isdecimal()), default=0)
+    is_gang = stated == ALL_PODS or minimum > 1
+    return is_gang and minimum <= sum(pod_count(entry.manifest) for entry in of_workload)
 
 
 def _count(sets: Sequence[PodSet]) -> int:

@@ -5,6 +5,7 @@ split. `groups.model.declared` makes a Group of the declarations.
 """
 
 import re
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, ClassVar, Final
@@ -84,6 +85,8 @@ class Declaration(Frozen):
     """For a Pod whose fellow members may be created only after it is placed: why, and the fix."""
     revision: int = 0
     """For the template of a ReplicaSet: its number among those of its Deployment."""
+    sub_groups: tuple[tuple[str, int], ...] = ()
+    """For each entry of Volcano's subGroupPolicy: its name, and how many Pods of the minimum it has."""
 
 
 class ForeignGroupSpec(msgspec.Struct, frozen=True, rename="camel"):
@@ -201,6 +204,7 @@ def declaration_of_group(resource: ForeignGroup) -> Declaration:
         phase=str(status.phase or ""),
         has_conditions=bool(status.conditions),
         tasks=_tasks(spec),
+        sub_groups=_sub_groups(spec),
     )
     return _annotated(declaration, metadata.annotations or {})
 
@@ -228,6 +232,27 @@ def _tasks(spec: ForeignGroupSpec) -> tuple[tuple[str, int], ...]:
     if _malformed(spec) or not spec.min_task_member or sum(spec.min_task_member.values()) > (spec.min_member or 0):
         return ()
     return tuple(sorted((task, count) for task, count in spec.min_task_member.items() if count))
+
+
+def _sub_groups(spec: ForeignGroupSpec) -> tuple[tuple[str, int], ...]:
+    """Return `Declaration.sub_groups` if the subgroups only divide minMember, as those of KubeRay do. Otherwise ()."""
+    if not isinstance(spec.sub_group_policy, list):
+        return ()
+    pods = Counter[str]()
+    for entry in spec.sub_group_policy:
+        if not isinstance(entry, dict) or _is_hard(entry.get("networkTopology")):
+            return ()
+        size = entry.get("subGroupSize", 1)
+        count = entry.get("minSubGroups", 0)
+        if not (_is_count(size) and _is_count(count)):
+            return ()
+        pods[str(entry.get("name"))] += size * count
+    return tuple(sorted((+pods).items())) if pods.total() == spec.min_member else ()
+
+
+def _is_hard(topology: Any) -> bool:
+    """A soft topology is only a preference. The default mode is hard."""
+    return bool(topology) and not (isinstance(topology, dict) and topology.get("mode") == "soft")
 
 
 def _unlinked(keys: set[str]) -> Declaration | None:
@@ -267,12 +292,13 @@ def _malformed(spec: ForeignGroupSpec) -> str:
 
 
 def _unsupported(spec: ForeignGroupSpec) -> str:
-    if spec.sub_group_policy:
-        return "spec.subGroupPolicy is not supported: remove it, and count all required Pods in spec.minMember"
+    if spec.sub_group_policy and not _sub_groups(spec):
+        return (
+            "spec.subGroupPolicy is supported only if its subgroups add up to spec.minMember and have no hard "
+            "networkTopology: remove it, and count all required Pods in spec.minMember"
+        )
     if spec.device_topology:
         return "spec.deviceTopology is not supported: remove it, and use the constraints of a ResourceClaim"
-    # A soft topology is only a preference. The default mode is hard.
-    topology = spec.network_topology
-    if topology and not (isinstance(topology, dict) and topology.get("mode") == "soft"):
+    if _is_hard(spec.network_topology):
         return f"spec.networkTopology is not supported: remove it, and set the annotation {TOPOLOGY_KEY}"
     return ""

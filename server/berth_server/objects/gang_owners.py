@@ -8,6 +8,8 @@ from berth_server.objects.related import Referring, Related, RelatedKey
 from berth_server.objects.resources import BasePod
 
 JOB: Final = "Job"
+WATCHED_KINDS: Final = (JOB, "ReplicaSet", "StatefulSet")
+"""The controllers whose objects Berth follows for the sake of gangs."""
 NAMESAKE: Final = "namesake:"
 """Precedes the UID of a controller that only shares the name of a watched kind, as OpenKruise's StatefulSet does."""
 _JOB_SET_START: Final = ("jobset.sigs.k8s.io/jobset-uid", "jobset.sigs.k8s.io/restart-attempt")
@@ -56,6 +58,16 @@ class GangOwner(NamedTuple):
     def is_job(self) -> bool:
         """Whether its Pods run to completion."""
         return self.title.startswith(f"{JOB}/")
+
+    @property
+    def is_custom(self) -> bool:
+        """Whether Berth does not watch its kind, as that of a RayCluster. Only its Pods show how large it is."""
+        return bool(self.titles) and (self.kind not in WATCHED_KINDS or self.uid.startswith(NAMESAKE))
+
+    def replicas(self, related: Mapping[RelatedKey, Related], namespace: str) -> int:
+        """Return how many Pods a ReplicaSet or a StatefulSet wants, or 0 for a controller that does not say."""
+        found = self.stored(related, namespace)
+        return 0 if found is None else found.replicas
 
     def stored(self, related: Mapping[RelatedKey, Related], namespace: str) -> Related | None:
         """Return the controller's object, if Berth has it."""

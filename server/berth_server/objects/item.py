@@ -106,7 +106,7 @@ class Item:
     resizing_from: Requests | None = None
     """While its candidate defers a resize: what the item has been granted. `requests` includes the new size."""
     ended: int | None = None
-    """When a Pod without a controller ended, in wall microseconds, if its status says so."""
+    """When a Pod ended, in wall microseconds, if its status says so. The Pod of a Job does not need it."""
     draft_group: Group | None = field(default=None, metadata=OMITTED)
     """The PodGroup of a member in a request's manifests, if it has claims. The state may not have that group."""
     admitted: Admitted | None = field(default=None, compare=False, metadata=OMITTED)

@@ -71,6 +71,8 @@ class Related:
     """The gang that the template of a ReplicaSet or a StatefulSet describes."""
     parent: ParentRef | None = field(default=None, kw_only=True)
     """The owner of a ReplicaSet or a StatefulSet."""
+    replicas: int = field(default=0, kw_only=True)
+    """How many Pods a ReplicaSet or a StatefulSet wants."""
 
     @property
     def key(self) -> RelatedKey:

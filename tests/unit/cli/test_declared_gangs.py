@@ -3,10 +3,12 @@
 import json
 
 import pytest
+import yaml
 
 from testkit.declared_gangs import COSCHEDULING, LABEL, MIN_COUNT, SOURCES, TOPOLOGY_KEY, VOLCANO
 from testkit.gang_owners import job_json as stored_job
 from testkit.gang_owners import pods_of
+from testkit.markdown import ROOT
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster
 
@@ -112,6 +114,15 @@ def test_jobs_that_would_start_apart_get_a_caveat(tmp_path, source, size, is_one
     result = ask(tmp_path, "simulate --strict", [*source.groups("g", 3), job(source, 3), other])
     has_caveat = "gang of its own" in " ".join(result.stdout.split())
     assert (result.exit_code == 0, has_caveat) == (is_one_gang, not is_one_gang), result.output
+
+
+@pytest.mark.parametrize("example", ["ray-cluster", "stateful-set"])
+@pytest.mark.parametrize(("minimum", "want_caveat"), [("4", True), ("8", False)])
+def test_other_workloads_that_would_start_apart_get_a_caveat(tmp_path, example, minimum, want_caveat):
+    printed = (ROOT / "examples" / "gangs" / f"{example}.yaml").read_text()
+    first = yaml.safe_load(printed.replace('min-count: "4"', f'min-count: "{minimum}"'))
+    result = ask(tmp_path, "simulate", [first, first | {"metadata": {"name": "second"}}])
+    assert ("gang of its own" in " ".join(result.stdout.split())) == want_caveat, result.output
 
 
 def job_set(minimum, *annotations):

@@ -13,12 +13,15 @@ from typing import Final
 
 import msgspec
 
+from berth.manifests.gangs import LABEL, MIN_COUNT
+from berth_server.groups.model.absent import is_operated
 from berth_server.groups.model.tree import Composite, Leaf, Tree
 from berth_server.groups.model.wave import Wave, short_tasks, task_of, waves_of
 from berth_server.objects.declarations import TASK
 from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.group import POD_GROUP, Group
-from berth_server.objects.item import Item, Stage
+from berth_server.objects.item import Item, Stage, is_waiting
+from berth_server.objects.workload import owner_of
 from berth_server.state.cluster import ClusterState
 
 MAX_DEPTH: Final = 5
@@ -198,9 +201,10 @@ def _tree(state: ClusterState, group: Group, roster: Roster) -> Tree:
     if required := _required(state, group, wave, pending, has_other_runs=len(own) < len(members.live)):
         pending.sort(key=lambda item: item.uid not in required)
     # Succeeded members only make up for missing ones. A later wave that is complete is still placed all or nothing.
-    succeeded = min(wave.excused, max(group.minimum - len(members.seats) - len(pending), 0))
+    minimum = group.minimum - wave.absent
+    succeeded = min(wave.excused, max(minimum - len(members.seats) - len(pending), 0))
     seats = tuple(sorted(members.seats))
-    return Leaf(group.name, group.minimum, tuple(pending), seats, group.key, group.uid, succeeded, required)
+    return Leaf(group.name, minimum, tuple(pending), seats, group.key, group.uid, succeeded, required)
 
 
 def _required(
@@ -219,7 +223,7 @@ def _required(
     if has_other_runs:
         # Their members fix the domain, but this run needs a minimum of its own.
         others = [item.uid for item in pending if item.uid not in required]
-        required.update(others[: max(group.minimum - len(seated) - len(required), 0)])
+        required.update(others[: max(group.minimum - wave.absent - len(seated) - len(required), 0)])
     return frozenset(required)
 
 
@@ -273,9 +277,30 @@ def members_below(state: ClusterState, group: Group) -> list[str]:
 def missing(state: ClusterState, root: Group, size: Callable[[Group], int]) -> str:
     """Describe what a valid tree is waiting for, or return "" if it is ready. `size` counts a PodGroup's members."""
     strength = _strength(state, root, size)
+    if strength >= root.minimum:
+        return ""
     what = "members" if root.kind == POD_GROUP else "child groups with enough members"
-    hint = f"; {root.hint}" if root.hint else ""
-    return "" if strength >= root.minimum else f"{root.title} has {strength} of {root.minimum} {what}{hint}"
+    message = f"{root.title} has {strength} of {root.minimum} {what}"
+    hint = root.hint or _hint_for_operator(state, root, strength)
+    return f"{message}; {hint}" if hint else message
+
+
+def _hint_for_operator(state: ClusterState, group: Group, size: int) -> str:
+    """Say which edit starts a gang whose controller may never create the rest, as after a scale-down and a restart."""
+    waiting = (item for item in map(state.items.__getitem__, state.groups.linked(group)) if is_waiting(item))
+    # One Pod is enough to tell the usual case, a Job, and spares a pass over a large gang for each new member.
+    member = next(waiting, None)
+    if member is None or not is_operated(member):
+        return ""
+    if member.declaration is None:
+        field = "minCount in the PodGroup"
+    elif member.declaration.minimum < group.minimum and group.source != LABEL:
+        field = "minMember in the PodGroup"
+    elif owner_of(member).is_custom:
+        field = f"the annotation {MIN_COUNT} of the waiting Pods and of their template"
+    else:
+        field = f"the annotation {MIN_COUNT} of their template"
+    return f"if the missing {group.minimum - size} will not be created, lower {field} to {size}"
 
 
 def _missing_of_task(root: Group, roster: Roster) -> str:
@@ -285,7 +310,8 @@ def _missing_of_task(root: Group, roster: Roster) -> str:
     wave = roster.wave(root)
     for task, count in (short_tasks(root, wave.live) - wave.excused_by_task).items():
         wanted = dict(root.tasks)[task]
-        return f"{root.title} has {wanted - count} of the {wanted} members with {TASK}={task[:63]} in minTaskMember"
+        field = "minTaskMember or subGroupPolicy"
+        return f"{root.title} has {wanted - count} of the {wanted} members with {TASK}={task[:63]} in {field}"
     return ""
 
 

@@ -36,7 +36,9 @@ def drafted_group(
     gang = next((member.declaration.name for member in members), name)
     minimum = pod_group.minimum if pod_group else stored_minimum(state.related, namespace, gang, members)
     ours = GangRun()
-    for run in runs_of(state, namespace, gang, members, minimum, jobs):
+    unreplaced = (item for item in stored if item.name not in replaced)
+    live_pods = sizes + Counter(member.owner for member in map(membership_of, unreplaced) if member and member.is_live)
+    for run in runs_of(state, namespace, gang, members, minimum, jobs, live_pods=live_pods):
         if not added or not run.owners.isdisjoint(sizes):
             ours.absorb(run)
     owners = ours.owners

@@ -4,7 +4,7 @@ A member that has succeeded counts as scheduled, as far as `wave` allows. One th
 """
 
 from berth_server.groups.model.assembly import is_leaving
-from berth_server.groups.model.wave import short_tasks, waves_of
+from berth_server.groups.model.wave import Wave, short_tasks, waves_of
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Stage
@@ -26,6 +26,8 @@ class Headcount(Frozen):
     """The members of the whole subtree that are assigned, and neither finished nor leaving."""
     waiting: int
     """The members of the whole subtree that are not assigned, reserved, finished or leaving."""
+    absent: int = 0
+    """The part of the minimum that nobody will create, and that a run that has started does without."""
 
     @property
     def succeeded(self) -> int:
@@ -35,7 +37,7 @@ class Headcount(Frozen):
     @property
     def size(self) -> int:
         """For a PodGroup, the number of members that count toward its minimum or may do so later."""
-        return self.there + self.coming + self.waiting
+        return self.there + self.coming + self.waiting + self.absent
 
     @property
     def enough(self) -> bool:
@@ -47,15 +49,18 @@ class Headcount(Frozen):
         """Whether the group has reached its minimum, or will reach it once all reservations are bound."""
         return self.there + self.coming >= self.minimum
 
+    @property
+    def may_bind(self) -> bool:
+        """Like `enough_soon`, but also true for a gang that was scaled below its minimum and has all that is left."""
+        return self.there + self.coming + self.absent >= self.minimum
+
 
 def headcount(state: ClusterState, group: Group) -> Headcount:
     """Return the Headcount of a group in a valid tree."""
     if group.kind != POD_GROUP:
         children = state.groups.children(group)
         return _of_children(group, [headcount(state, child) for child in children])
-    members = [state.items[uid] for uid in state.groups.linked(group)]
-    live = [item for item in members if item.stage is not Stage.TERMINAL and not is_leaving(state, item)]
-    wave, *_ = waves_of(state, group, live, [item for item in members if item.stage is Stage.TERMINAL])
+    wave = next_wave(state, group)
     seated = [item for item in wave.live if item.holds_capacity or item.uid in state.reserved]
     active = sum(item.holds_capacity for item in seated)
     # A Job takes a moment to replace a Pod that has succeeded. Until a member waits, the group has not lost any.
@@ -69,7 +74,16 @@ def headcount(state: ClusterState, group: Group) -> Headcount:
         coming=len(seated) - active,
         active=active,
         waiting=len(wave.live) - len(seated),
+        absent=wave.absent,
     )
+
+
+def next_wave(state: ClusterState, group: Group) -> Wave:
+    """Return the wave of a PodGroup whose turn it is."""
+    members = [state.items[uid] for uid in state.groups.linked(group)]
+    live = [item for item in members if item.stage is not Stage.TERMINAL and not is_leaving(state, item)]
+    ended = [item for item in members if item.stage is Stage.TERMINAL]
+    return waves_of(state, group, live, ended)[0]
 
 
 def _of_children(group: Group, children: list[Headcount]) -> Headcount:
@@ -80,4 +94,5 @@ def _of_children(group: Group, children: list[Headcount]) -> Headcount:
         coming=sum(child.enough_soon for child in children) - there,
         active=sum(child.active for child in children),
         waiting=sum(child.waiting for child in children),
+        absent=sum(child.may_bind and not child.enough_soon for child in children),
     )

@@ -1,7 +1,8 @@
 """Finds the members that an earlier run has left in a group. They count for no new run. Pure.
 
 `runs.py` tells runs apart by their controllers. That misses a workload that keeps one controller and replaces another,
-and Pods that have none. The cases are in tests/unit/placement/context/test_gang_runs.py.
+Pods that have none, and the steps of a workflow, which all have the same. The cases are in
+tests/unit/placement/context/test_gang_runs.py and test_operator_runs.py.
 """
 
 from collections.abc import Sequence
@@ -46,7 +47,7 @@ def gone_owners(state: ClusterState, namespace: str, members: Sequence[Membershi
 
 
 def of_finished_runs(pods: Sequence[Item], minimum: int) -> set[str]:
-    """Return the UIDs of the Pods without a controller whose run had finished when another Pod took its name.
+    """Return the UIDs of the Pods whose run had finished when another Pod took its name. None may belong to a Job.
 
     A run has finished when all its Pods have ended, and its minimum has succeeded. Until then a new Pod is a retry.
     """
@@ -67,7 +68,9 @@ def of_finished_runs(pods: Sequence[Item], minimum: int) -> set[str]:
             came_later = following.arrival > pod.arrival and placed - index >= _minimum_of(following, minimum)
         else:
             came_later = following.version > last_to_end.version
-        if came_later and succeeded >= _minimum_of(pod, minimum):
+        # With a minimum of 4 among 5 Pods, an operator still retries the fifth.
+        is_retry = bool(last_to_end.owners) and not last_to_end.succeeded
+        if came_later and not is_retry and succeeded >= _minimum_of(pod, minimum):
             run_begins = index
             succeeded = 0
     return {pod.uid for pod in by_age[:run_begins]}

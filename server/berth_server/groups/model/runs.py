@@ -1,30 +1,44 @@
 """Divides the controllers that use the name of one gang into runs. Pure.
 
-A template cannot give each run its own name, so the name alone does not say which Pods must start together. Controllers
-are taken in order of age. Each joins the latest run, unless
+A *run* is the controllers whose Pods must start together. A template cannot give each run its own name, so the name
+alone does not say which those are. Controllers are taken in order of age, and each either joins the latest run or
+begins a new one. The first row that applies decides, and `_joins` has the same numbers. The minimum is 4.
 
-- that run has an earlier start of the same workload, such as the previous Job of a CronJob, and is more than a service
-  that has outlived its Jobs;
-- that run had ended or was deleted when the controller was created; or
-- that run has its minimum without the controller, which is a Job that has its minimum alone.
+| | the controller | example | result |
+|---|---|---|---|
+| 1 | starts a workload of the run again | the next Job of a CronJob; a recreated StatefulSet | new run |
+|   | ... but only a service is left of the run | that Job, beside a parameter server | read on |
+| 2 | is a Job, and both have their minimum | a Job of 4 Pods beside another; any two JobSets | new run |
+| 3 | is no Job, and both have their minimum | a StatefulSet of 4 Pods beside another | new run |
+| 4 | is a later copy of the run's custom workload | the first Pod of a second RayCluster | new run |
+| 5 | is a Job, and the run's Jobs are deleted | a Job whose predecessor has left Pods behind | new run |
+| 6 | finds the run going | a launcher after its workers; two workloads of 2 Pods | joins |
+| 7 | was created before the run's last Job ended | a launcher that outlasts its workers | joins |
+| 8 | has a placed Pod, and is no successor | a Job that outlasts the Pods of an MPIJob | joins |
+| 9 | came after the end of the run | a PyTorchJob after one that has finished | new run |
 
-A run is identified by its founder: the start of its first workload. The cases are in
-tests/unit/placement/context/test_gang_runs.py and test_run_identity.py, and testkit/lives generates more.
+One controller can also have several runs, such as the steps of a workflow: see `leftovers.py`.
+
+A run is identified by its founder: the start of its first workload. The cases are in tests/unit/placement/context
+(test_gang_runs.py, test_operator_runs.py and test_run_identity.py), and testkit/lives generates more.
 """
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
 from berth_server.objects.declarations import Declaration
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.gang_owners import JOB, GangOwner, JobProgress, WorkloadStart, progress_of
-from berth_server.objects.item import Item, Stage
+from berth_server.objects.item import Item, Requests, Stage
 from berth_server.objects.resources import BasePod
 from berth_server.objects.workload import owner_of
 from berth_server.state.cluster import ClusterState
+
+_TIMESTAMP_STEP: Final = 1_000_000
+"""Creation times are whole seconds, so those of objects that were applied together can differ by this much."""
 
 
 class Membership(NamedTuple):
@@ -37,13 +51,15 @@ class Membership(NamedTuple):
     """False once it has ended or is being deleted."""
     is_assigned: bool
     owner: GangOwner
+    requests: Requests = ()
 
     @staticmethod
     def of(item: Item) -> "Membership":
         """Describe a member."""
         is_live = item.stage is not Stage.TERMINAL and not item.terminating
         declaration = item.declaration or Declaration()
-        return Membership(declaration, item.priority, item.arrival, is_live, item.assigned, owner_of(item))
+        owner = owner_of(item)
+        return Membership(declaration, item.priority, item.arrival, is_live, item.assigned, owner, item.requests)
 
     @property
     def waits(self) -> bool:
@@ -63,11 +79,16 @@ class GangRun(Mutable):
     """The workloads of `starts`."""
     size: int = 0
     """The Pods that its Jobs run at once."""
+    replicas: int = 0
+    """The Pods that its other controllers want or, if these do not say, have."""
     minimum: int = 0
     wants_all: bool = False
     """Whether it has a Job that is a gang of its own."""
     is_presumed_whole: bool = False
-    """Whether it is taken to have its minimum, whatever `size` says."""
+    """True if it needs no further Job although `size` is below the minimum.
+
+    A JobSet creates its Jobs one by one, so Berth may have seen only the first.
+    """
     is_going: bool = False
     created: int = 0
     """In wall microseconds."""
@@ -82,6 +103,7 @@ class GangRun(Mutable):
         self.starts += other.starts
         self.workloads.update(start.workload for start in other.starts)
         self.size += other.size
+        self.replicas += other.replicas
         self.minimum = max(self.minimum, other.minimum)
         self.wants_all |= other.wants_all
         self.is_presumed_whole |= other.is_presumed_whole
@@ -100,6 +122,16 @@ class GangRun(Mutable):
         return self.is_presumed_whole or self.minimum <= max(self.size, 1)
 
     @property
+    def is_operated(self) -> bool:
+        """Whether all its Pods have controllers, and none of these is a Job."""
+        return not self.jobs and all(owner.titles and not owner.is_job for owner in self.owners)
+
+    @property
+    def has_placed_member(self) -> bool:
+        """Whether one of its Pods has or had a Node."""
+        return any(member.is_assigned for member in self.members)
+
+    @property
     def has_outlived_jobs(self) -> bool:
         """Whether only a service is left, such as a parameter server. The next Jobs need it for their minimum."""
         have_ended = bool(self.jobs) and all(job.ended is not None for job in self.jobs)
@@ -112,7 +144,9 @@ class GangRun(Mutable):
 
     @property
     def tasks(self) -> set[str]:
-        """The tasks of its Jobs, except those of a JobSet, which has all its tasks."""
+        """The tasks of its Jobs, or else of its Pods. Those of a JobSet are left out, because it has all its tasks."""
+        if self.is_operated:
+            return {member.declaration.task for member in self.members} - {""}
         return {job.task for job in self.jobs if job.task and not job.owner.job_set}
 
     @property
@@ -134,10 +168,13 @@ def runs_of(
     members: Iterable[Membership],
     minimum: int,
     given: Mapping[GangOwner, JobProgress] | None = None,
+    *,
+    live_pods: Mapping[GangOwner, int],
 ) -> list[GangRun]:
     """Return the runs that have members, oldest first.
 
-    `minimum` is that of the gang's PodGroup, or 0. Jobs that are `given` replace the stored ones.
+    `minimum` is that of the gang's PodGroup, or 0. Jobs that are `given` replace the stored ones. `members` may be a
+    sample, so `live_pods` counts those of each controller.
     """
     by_owner: defaultdict[GangOwner, list[Membership]] = defaultdict(list)
     for member in members:
@@ -151,6 +188,8 @@ def runs_of(
     parts: defaultdict[WorkloadStart, GangRun] = defaultdict(GangRun)
     for owner, job in jobs.items():
         part = _of_controller(job.owner if job else owner, job, by_owner[owner], minimum, sees_jobs=sees_jobs)
+        if not owner.is_job:
+            part.replicas = max(owner.replicas(state.related, namespace), live_pods.get(owner, 0))
         parts[part.starts[0]].absorb(part)
 
     runs: list[GangRun] = []
@@ -208,29 +247,56 @@ def _of_controller(
 
 
 def _joins(part: GangRun, run: GangRun) -> bool:
+    """Whether a workload belongs to the latest run. The numbers are those of the table at the top."""
     is_repeat = not run.workloads.isdisjoint(part.workloads)
-    if (is_repeat and not (part.jobs and run.has_outlived_jobs)) or _are_independent(part, run):
-        return False
-    if run.is_unseen and part.jobs:
-        return False  # the garbage collector is about to delete its Pods
+    if is_repeat and not (part.jobs and run.has_outlived_jobs):
+        return False  # 1
+    if _are_independent(part, run):
+        return False  # 2 to 4
+    if part.jobs and run.is_unseen:
+        return False  # 5
     if run.is_going:
-        return True
-    if run.last_job_ended is None:
-        # A member that was placed shows that the run did not end before it came.
-        # An operator's workload has all its roles, so another of that kind is a successor, and never a sibling.
-        is_successor = part.kinds == run.kinds and not any(owner.is_job for owner in part.owners)
-        return not is_successor and any(member.is_assigned for member in part.members)
-    # Times are whole seconds, and a short Job can begin and end within one.
-    return part.created < run.last_job_ended or part.created == run.created
+        return True  # 6
+    if run.last_job_ended is not None:
+        # Times are whole seconds, and a short Job can begin and end within one.
+        return part.created < run.last_job_ended or part.created == run.created  # 7, or else 9
+    # No time says when the run ended, but a placed Pod shows that the workload was there when it started.
+    # An operator's workload has all its roles, so another of that kind is a successor, and never a sibling.
+    is_successor = part.kinds == run.kinds and not any(owner.is_job for owner in part.owners)
+    return part.has_placed_member and not is_successor  # 8, or else 9
 
 
 def _are_independent(part: GangRun, run: GangRun) -> bool:
-    """Whether neither needs the other."""
-    if not (part.is_whole and run.is_whole):
+    """Whether neither needs the Pods of the other."""
+    if part.is_operated and run.is_operated:
+        are_whole = _have_own_replicas(part, run) or _is_later_copy(part, run)
+    else:
+        are_whole = part.is_whole and run.is_whole
+    if not are_whole:
         return False
     if part.wants_all or run.wants_all:
         return True  # no other Pod may stand in for one of that Job
     if min(part.minimum, run.minimum) <= 1:
-        return False  # that is no gang, so any Job may join it
-    # Jobs of different tasks may each have minMember, but not minTaskMember.
+        return False  # that is no gang, so any workload may join it
+    # Workloads of different tasks may each have minMember, but not minTaskMember.
     return part.tasks <= run.tasks
+
+
+def _have_own_replicas(*runs: GangRun) -> bool:
+    return all(run.replicas >= run.minimum for run in runs)
+
+
+def _is_later_copy(part: GangRun, run: GangRun) -> bool:
+    """Whether a custom workload repeats the only workload of a run, as the new RayCluster of a RayService does.
+
+    Its Pods arrive one by one, and no object says how many will. So it is taken to have its minimum, like a JobSet.
+    A small workload that only adds to the run would then wait forever, which is why the conditions are narrow.
+    """
+    is_same_kind = len(run.workloads) == 1 and part.kinds == run.kinds
+    is_later = part.created - run.created > _TIMESTAMP_STEP
+    if not (is_same_kind and is_later and all(owner.is_custom for owner in part.owners)):
+        return False
+    if _have_own_replicas(part):
+        return run.has_placed_member  # the first one has been scaled down since it started
+    sizes_of_run = {member.requests for member in run.members}
+    return _have_own_replicas(run) and all(member.requests in sizes_of_run for member in part.members)

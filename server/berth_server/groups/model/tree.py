@@ -14,7 +14,7 @@ class Leaf(Frozen):
 
     name: str
     minimum: int
-    """`gang.minCount`, or 1 for a basic group."""
+    """`gang.minCount`, or 1 for a basic group, less the members that nobody will create."""
     pending: tuple[Item, ...] = ()
     """The members to place, in the order in which they are tried."""
     seats: tuple[str, ...] = ()

@@ -1,17 +1,20 @@
 """Says what the next wave of a PodGroup needs. A wave is the members that must start together.
 
 Work that is done stands in for members, or no retry and no last wave could start. But it never stands in for a Pod that
-a Job still owes: a controller creates Pods in batches, and the first batch must wait for the others.
+a Job still owes: a controller creates Pods in batches, and the first batch must wait for the others. Members that
+nobody will create lower the minimum: see `absent.py`.
 
-The cases are in tests/unit/placement/context/test_gang_runs.py and test_run_identity.py.
+The cases are in tests/unit/placement/context: test_gang_runs.py, test_operator_runs.py and test_run_identity.py.
 """
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from itertools import islice
 from operator import attrgetter
 from typing import NamedTuple
 
+from berth_server.groups.model.absent import count_absent, is_operated
 from berth_server.groups.model.leftovers import gone_owners, of_finished_runs
 from berth_server.groups.model.runs import GangRun, Membership, jobs_naming, runs_of
 from berth_server.groups.model.succeeded import MEMBERS_SUCCEEDED, count_succeeded, has_succeeded, record_of
@@ -37,11 +40,28 @@ class Wave(Frozen):
     """How many have finished their work, including deleted ones."""
     excused: int = 0
     """How many of these stand in for members of the minimum."""
+    absent: int = 0
+    """How many further members of the minimum nobody will create. The run has started, and does without them."""
 
     @property
     def size(self) -> int:
-        """How many can contribute to the minimum."""
-        return len(self.live) + self.excused
+        """How much of the minimum is accounted for."""
+        return len(self.live) + self.excused + self.absent
+
+    def may_grow(self, minimum: int) -> bool:
+        """Whether the waiting members could start now, but may be only the first of those that a controller creates.
+
+        A Job says how many Pods it owes. An operator does not, so the queue waits until its Pods stop arriving.
+        """
+        waiting = [item for item in self.live if not item.assigned and is_operated(item)]
+        if not waiting or self.size < minimum:
+            return False
+        if len(self.live) < minimum:
+            return True
+        # Two RayClusters with two Pods each may share a gang of four, or each be half created.
+        pods = Counter(map(owner_of, self.live))
+        kinds = Counter(owner.kind for owner in pods if owner.is_custom)
+        return any(kinds[owner.kind] > 1 and pods[owner] < minimum for owner in map(owner_of, waiting))
 
 
 class _Turn(NamedTuple):
@@ -107,44 +127,78 @@ def _turn(state: ClusterState, wave: Wave, minimum: int) -> _Turn:
 
 
 def _without_controller(group: Group, live: Sequence[Item], ended: Sequence[Item]) -> Wave:
-    past: set[str] = set()
-    if live and ended and live[0].kind == BasePod.kind:
-        past = of_finished_runs([*live, *ended], group.minimum)
-    if not group.source:
-        # A PodGroup of the Workload API is one run for as long as it exists, so that a short last wave can start.
-        past &= {item.uid for item in ended if (item.ended or item.arrival) < group.arrival}
+    past = _of_past_runs(group, live, ended)
     succeeded = [item for item in _succeeded(group, ended) if item.uid not in past]
     return _wave(group, [], live, succeeded, has_record=not past)
+
+
+def _of_past_runs(group: Group, live: Sequence[Item], ended: Sequence[Item]) -> set[str]:
+    """Return the UIDs of the members that count for no new run. No member may belong to a Job."""
+    if not (live and ended and live[0].kind == BasePod.kind):
+        return set()
+    past = of_finished_runs([*live, *ended], group.minimum)
+    if group.source or not past:
+        return past
+    # A PodGroup of the Workload API is one run for as long as it and its workload exist, so that a short last wave
+    # can start.
+    workloads = {owner_of(item).workload for item in live}
+    of_other_workloads = {item.uid for item in ended if item.owners and owner_of(item).workload not in workloads}
+    before_the_group = {item.uid for item in ended if (item.ended or item.arrival) < group.arrival}
+    return past & (of_other_workloads | before_the_group)
 
 
 def _of_controllers(state: ClusterState, group: Group, live: Sequence[Item], ended: Sequence[Item]) -> list[Wave]:
     newest_first = sorted((*ended, *live), key=attrgetter("arrival"), reverse=True)
     oldest = {(item.owners, item.owner_uid, item.stage, item.assigned): item for item in newest_first}
     members = [Membership.of(item) for item in oldest.values()]
-    succeeded = _succeeded(group, ended)
+    ended = [item for item in ended if revision_name(item) not in group.past_runs]
 
     gone = gone_owners(state, group.namespace, members)
     is_new_run = bool(gone) and any(member.is_live and member.owner not in gone for member in members)
     if is_new_run:
         members = [member for member in members if member.owner not in gone]
         live = _owned(live, members)
-        succeeded = _owned(succeeded, members)
+        ended = _owned(ended, members)
 
+    has_jobs = any(member.owner.is_job for member in members)
+    has_jobs |= bool(group.jobs) if group.source else any(jobs_naming(state, group.namespace, group.name))
+    if not has_jobs:
+        past = _of_past_runs(group, live, ended)
+        ended = [item for item in ended if item.uid not in past]
+        return [_of_run(state, group, [], live, ended, has_record=not (is_new_run or past))]
     if group.source:
-        return [_wave(group, _jobs_of(state, group), live, succeeded)]  # a declared group is one run already
-    if not any(member.owner.is_job for member in members) and not any(jobs_naming(state, group.namespace, group.name)):
-        return [_wave(group, [], live, succeeded, has_record=not is_new_run)]
+        # A declared group is one run already.
+        return [_of_run(state, group, _jobs_of(state, group), live, ended, has_record=True)]
     waves = []
     for run in _current_runs(state, group, members):
         own_live = _owned(live, run.members)
-        own_succeeded = _owned(succeeded, run.members)
-        waves.append(_wave(group, run.jobs, own_live, own_succeeded, has_record=_has_record(state, group, run)))
+        own_ended = _owned(ended, run.members)
+        waves.append(_of_run(state, group, run.jobs, own_live, own_ended, has_record=_has_record(state, group, run)))
     return waves
+
+
+def _of_run(
+    state: ClusterState,
+    group: Group,
+    jobs: Sequence[JobProgress],
+    live: Sequence[Item],
+    ended: Sequence[Item],
+    *,
+    has_record: bool,
+) -> Wave:
+    """Return the wave of one run whose Pods have controllers."""
+    wave = _wave(group, jobs, live, _succeeded(group, ended), has_record=has_record)
+    absent = count_absent(state, group, jobs, live, ended)
+    if not absent:
+        return wave
+    # No task waits for members either, if the run has lost them for good.
+    by_task = wave.excused_by_task | short_tasks(group, live)
+    return replace(wave, excused_by_task=by_task, absent=max(absent - wave.excused, 0))
 
 
 def _current_runs(state: ClusterState, group: Group, members: Sequence[Membership]) -> list[GangRun]:
     """Return the runs that each need the minimum of a PodGroup of the Workload API, which can outlive many."""
-    runs = runs_of(state, group.namespace, group.name, members, group.minimum)
+    runs = runs_of(state, group.namespace, group.name, members, group.minimum, live_pods={})
     going = [run for run in runs if any(member.is_live for member in run.members)] or runs[-1:]
     whole = GangRun()
     for run in going:

@@ -15,6 +15,7 @@ from berth_server.kinds.pod.model.controllers import (
     missing_replicas,
     progress_of_job,
     template_gang,
+    wanted_replicas,
 )
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.objects import Namespace
@@ -67,10 +68,13 @@ def related_of(resource: Resource) -> Related | None:
             value = storage_value(resource)
     if value is None:
         return device_related_of(resource)
-    missing = missing_replicas(resource) if isinstance(resource, Replicating) else None
-    gang = template_gang(resource) if isinstance(resource, Replicating) else None
-    parent = parent_of(resource.metadata) if isinstance(resource, Replicating) else None
-    return _with_template(Related(NODES, *identity, value, missing, gang=gang, parent=parent), resource)
+    if not isinstance(resource, Replicating):
+        return Related(NODES, *identity, value)
+    gang = template_gang(resource)
+    parent = parent_of(resource.metadata)
+    replicas = wanted_replicas(resource)
+    related = Related(NODES, *identity, value, missing_replicas(resource), gang=gang, parent=parent, replicas=replicas)
+    return _with_template(related, resource)
 
 
 def _with_template(related: Related, resource: Resource) -> Related:

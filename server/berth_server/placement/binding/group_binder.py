@@ -159,7 +159,7 @@ class GroupBinder:
         self._reservations.exclude(member, End.PRE_BIND_FAILED)
         state = self._reader.state
         for group in (root, state.groups.named(POD_GROUP, member.item.namespace, member.item.group or "")):
-            if group is None or not headcount(state, group).enough_soon:
+            if group is None or not headcount(state, group).may_bind:
                 self._reservations.drop_group(root.uid, End.PRE_BIND_FAILED)
 
     async def _checked(self, root: Group, held: Sequence[Reservation]) -> BindGroupResult | PlacementError:
@@ -199,7 +199,7 @@ class GroupBinder:
         """Answer a repeated call after the hold was bound. Raises PlacementError if the tree is below its minimum."""
         state = self._reader.state
         self._holds.own(root, request.owner)
-        if fault_of(state, root) or not headcount(state, root).enough_soon:
+        if fault_of(state, root) or not headcount(state, root).may_bind:
             raise nothing_held(request)
         other_runs = self._trees.other_runs(self._trees.member(request.what))
         of_run = [item for item in self._holds.members(root) if item.uid not in other_runs]

@@ -215,7 +215,10 @@ class Line:
         if member is not None and self._trees.other_runs(member):
             # The count of a PodGroup is that of its next run, which may be another one.
             return member.uid in state.items and state.items[member.uid].assigned
-        return not fault_of(state, root) and headcount(state, root).enough
+        if fault_of(state, root):
+            return False
+        count = headcount(state, root)
+        return count.enough or (count.may_bind and not count.coming)
 
     def _granted(self, held: Sequence[Reservation], term: float) -> results.WaitResult:
         clock = self._reader.clock

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 from itertools import chain
-from typing import Final, Protocol
+from typing import Protocol
 
 import msgspec
 
@@ -27,15 +27,13 @@ from berth_server.groups.model.declared import (
 from berth_server.groups.model.runs import GangRun, Membership, by_founder, runs_of
 from berth_server.objects.conditions import OwnCondition, with_own
 from berth_server.objects.declarations import FOREIGN_KINDS, Declaration
-from berth_server.objects.gang_owners import JOB, GangOwner, JobProgress, WorkloadStart, progress_of
+from berth_server.objects.gang_owners import JOB, WATCHED_KINDS, GangOwner, JobProgress, WorkloadStart, progress_of
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.resources import BasePod
 from berth_server.objects.workload import owner_of, revision_name
 from berth_server.placement.context.listings import Named
 from berth_server.state.cluster import ClusterState
-
-_CONTROLLERS: Final = (JOB, "ReplicaSet", "StatefulSet")
 
 
 class _Publish(Protocol):
@@ -50,8 +48,9 @@ class _Members:
         """The sorted arrivals of the members that are otherwise equal."""
         self._samples: dict[Membership, list[Membership]] = {}
         self.has_new_sample = False
-        """Whether `sample` may differ from its last result."""
+        """Whether the runs may differ from those of the last `sample`."""
         self.uids: dict[GangOwner, set[str]] = {}
+        self.live_pods: Counter[GangOwner] = Counter()
         self.group_names: dict[GangOwner, str] = {}
         self.runs: dict[WorkloadStart, GangRun] = {}
         """The runs from which the groups were last derived, by founder."""
@@ -60,14 +59,17 @@ class _Members:
 
     def add(self, member: Membership, uid: str) -> None:
         self.uids.setdefault(member.owner, set()).add(uid)
+        self.live_pods[member.owner] += member.is_live
         key = member._replace(arrival=0)
         insort(self.arrivals.setdefault(key, []), member.arrival)
         self._resample(key)
 
     def remove(self, member: Membership, uid: str) -> None:
         self.uids[member.owner].remove(uid)
+        self.live_pods[member.owner] -= member.is_live
         if not self.uids[member.owner]:
             del self.uids[member.owner]
+            del self.live_pods[member.owner]
         key = member._replace(arrival=0)
         arrivals = self.arrivals[key]
         del arrivals[bisect_left(arrivals, member.arrival)]
@@ -80,6 +82,8 @@ class _Members:
         else:
             del self.arrivals[key], self._samples[key]
         self.has_new_sample |= self._samples.get(key) != before
+        # The number of Pods decides whether a second RayCluster has a minimum of its own.
+        self.has_new_sample |= key.owner.is_custom and len(self.uids) > 1
 
     def sample(self) -> list[Membership]:
         """Return the oldest and the newest of each sort of member. The others do not affect the group."""
@@ -100,7 +104,7 @@ class DeclaredGroups:
         self._jobs: dict[Named, JobProgress] = {}
         """The last progress of each Job. Most updates of a Job do not change it."""
         self._controllers: dict[tuple[str, ...], object] = {}
-        """The UID and the parent of each other controller of members."""
+        """The UID, the parent and the replicas of each other controller of members."""
         self.is_deferring = False
         """Set while an object of a first list is applied. Each would cost a pass over all controllers of its gang."""
         self._deferred: dict[Named, None] = {}
@@ -144,7 +148,7 @@ class DeclaredGroups:
         """Handle an added, updated or deleted object of any resource."""
         if resource in FOREIGN_KINDS or resource == POD_GROUP:
             self._derive(name)
-        elif resource in _CONTROLLERS:
+        elif resource in WATCHED_KINDS:
             namespace, controller = name
             gangs = set(self._named_by.get((namespace, f"{resource}/{controller}"), ()))
             if resource == JOB:
@@ -237,13 +241,16 @@ class DeclaredGroups:
                     self._publish(None, None, group.uid, by_job=True)
 
     def _controller_changed(self, resource: str, name: Named, gangs: set[str]) -> None:
-        """Wake the groups of a controller that has come, gone or been adopted. That decides whether its Pods count."""
+        """Wake the groups of a controller that has come or gone, or was adopted or scaled.
+
+        That decides whether its Pods count, and how many more are to come.
+        """
         key = (BasePod.kind, resource, *name)
         (namespace, _) = name
         before = self._controllers.pop(key, None)
         stored = self._state.related.get(key)
         if stored is not None and gangs:
-            self._controllers[key] = stored.uid, stored.parent
+            self._controllers[key] = stored.uid, stored.parent, stored.replicas
         if stored is None or self._controllers.get(key) != before:
             for gang in sorted(gangs):
                 for group in self._groups_of(namespace, gang):
@@ -264,7 +271,7 @@ class DeclaredGroups:
             self._deferred[name] = None
             return
         before = members.runs
-        members.runs = by_founder(self._runs(namespace, gang, members.sample()), before)
+        members.runs = by_founder(self._runs(namespace, gang, members), before)
         names = {founder: earlier_run_name(gang, founder) for founder in members.runs}
         if names:
             names[next(reversed(names))] = gang
@@ -284,12 +291,13 @@ class DeclaredGroups:
         if not members.arrivals:
             del self._members[name]
 
-    def _runs(self, namespace: str, gang: str, members: list[Membership]) -> list[GangRun]:
+    def _runs(self, namespace: str, gang: str, members: _Members) -> list[GangRun]:
+        sample = members.sample()
         known = self._state.groups.named(POD_GROUP, namespace, gang)
-        if not members or (known is not None and not known.source):
+        if not sample or (known is not None and not known.source):
             return []
-        minimum = stored_minimum(self._state.related, namespace, gang, members)
-        return runs_of(self._state, namespace, gang, members, minimum)
+        minimum = stored_minimum(self._state.related, namespace, gang, sample)
+        return runs_of(self._state, namespace, gang, sample, minimum, live_pods=members.live_pods)
 
     def _rename(self, uid: str, name: str | None) -> None:
         """Rename a run's group, which keeps its holds and conditions. Remove it if it gets no name, or a taken one."""

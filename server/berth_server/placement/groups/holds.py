@@ -133,7 +133,7 @@ class GroupHolds:
         if not count:
             return 0
         group = ready.objects[tree.uid]
-        if not headcount(self._reader.state, group).enough_soon:
+        if not headcount(self._reader.state, group).may_bind:
             raise _OutdatedError(f"{group.title} would stay below its minimum of {group.minimum}")
         try:
             context.placements(tree, ())

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from berth_server.framework.eligibility import Ineligible
+from berth_server.groups.model.absent import is_operated
 from berth_server.groups.model.assembly import (
     MAX_DEPTH,
     IncompleteReason,
@@ -22,13 +23,14 @@ from berth_server.groups.model.assembly import (
     root_of,
     seat_of,
 )
+from berth_server.groups.model.headcount import next_wave
 from berth_server.groups.model.rank import rank_of
 from berth_server.groups.model.succeeded import has_succeeded, record_of
 from berth_server.groups.model.wave import most_done
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.group import POD_GROUP, Group
-from berth_server.objects.item import PLACED_BY, Item, Stage
+from berth_server.objects.item import PLACED_BY, Item, Stage, is_waiting
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Deadlines, Timers
@@ -39,6 +41,8 @@ from berth_server.queue.unschedulable import Signature
 
 RELEASE_SECONDS: Final = 2.0
 """After a member's scheduling gates are removed, its tree waits this long for the other gated members to follow."""
+ARRIVAL_SECONDS: Final = 3.0
+"""A wave that may be incomplete waits until its members have not changed for this long. See `Wave.may_grow`."""
 REPORT_SECONDS: Final = 3.0
 """Members learn that their tree is incomplete once it has not changed for this long. Most trees are complete sooner."""
 _CANDIDATES: Final = frozenset({ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_REMOVED})
@@ -79,6 +83,8 @@ class GroupKeys:
         """The keys of trees that lack members. They are cached to avoid recomputing them for each new member."""
         self._releasing = timers.deadlines(self._released)
         """For each tree whose gates are being removed, when it stops waiting for the rest."""
+        self._arriving: Deadlines[_Named] = timers.deadlines(self._arrived)
+        """For each PodGroup whose operator is creating or deleting Pods, when it is taken to have finished."""
         self._flushing: Deadlines[str] = timers.deadlines(lambda _: self.flush())
         """One deadline, so that the changes of one step update each key once."""
         self._reports = timers.deadlines(self._report)
@@ -116,6 +122,7 @@ class GroupKeys:
                 self._time_delay(item, waits=waits)
         if before is not None and after is not None and after.group:
             self._note_release(before, after)
+        self._note_arrival(before, after)
         was = self._relevant_fields(before, held)
         now = self._relevant_fields(after, None)
         if was != now or was_delayed:
@@ -169,6 +176,24 @@ class GroupKeys:
         """Gates are removed from one Pod at a time, so wait for the others and decide them together."""
         if before.gates and not after.gates and self.has(after):
             self._releasing.set(self.key_of(after), self._reader.clock.monotonic() + RELEASE_SECONDS)
+
+    def _note_arrival(self, before: Item | None, after: Item | None) -> None:
+        """An operator creates and deletes one Pod at a time, so wait for the others and decide them together."""
+        if _live_in(before) == _live_in(after):
+            return
+        for item in (before, after):
+            if item is None or not item.group or not is_operated(item):
+                continue
+            name = (item.namespace, item.group)
+            # Running members that keep ending must not hold back the waiting ones forever.
+            if is_waiting(item) or name not in self._arriving:
+                self._arriving.set(name, self._reader.clock.monotonic() + ARRIVAL_SECONDS)
+
+    def _arrived(self, name: _Named) -> None:
+        leaf = self._reader.state.groups.named(POD_GROUP, *name)
+        # Touch only a tree that is held, because that also ends the backoff of one that does not fit.
+        if leaf is not None and self._top_of(leaf).uid in self._incomplete:
+            self._touch(leaf)
 
     def _relevant_fields(self, item: Item | None, held: str | None) -> object:
         """Return the properties of a member that affect its group. For a placed one, that is mainly its candidate."""
@@ -352,9 +377,30 @@ class GroupKeys:
             if gated := next((item for item in members if item.gates), None):
                 return IncompleteReason.GATED.value, f"{gated.title} has scheduling gates, which may be removed next"
             self._releasing.cancel(top.uid)
-        valid = root is top and not fault_of(state, top)
-        message = missing(state, top, lambda leaf: state.groups.size(leaf) + most_done(state, leaf)) if valid else ""
+        if root is not top or fault_of(state, top):
+            return None
+        message = missing(state, top, self._most_members) or self._still_arriving(top)
         return (IncompleteReason.WAITING_FOR_MEMBERS.value, message) if message else None
+
+    def _most_members(self, leaf: Group) -> int:
+        """Return an upper bound of `Wave.size`. Most groups need no pass over their members for it."""
+        state = self._reader.state
+        size = state.groups.size(leaf)
+        most = size + most_done(state, leaf)
+        waiting = self._waiting.get((leaf.namespace, leaf.name), ())
+        could_have_started = 0 < len(waiting) < size
+        if most < leaf.minimum and could_have_started and all(is_operated(state.items[uid]) for uid in waiting):
+            return next_wave(state, leaf).size  # the run may do without some members
+        return most
+
+    def _still_arriving(self, top: Group) -> str:
+        """Return a message if a part of a wave could start while the rest is being created."""
+        for leaf in self._leaves(top):
+            name = (leaf.namespace, leaf.name)
+            is_changing = name in self._arriving and name in self._waiting
+            if leaf.gang and is_changing and next_wave(self._reader.state, leaf).may_grow(leaf.minimum):
+                return f"the members of {leaf.title} have just changed, so it waits {ARRIVAL_SECONDS:.0f} s for more"
+        return ""
 
     # --- trees ----------------------------------------------------------------------------------------------------
 
@@ -370,6 +416,11 @@ class GroupKeys:
 
     def _leaves(self, group: Group) -> list[Group]:
         return [below_group for below_group in below(self._reader.state, group) if below_group.kind == POD_GROUP]
+
+
+def _live_in(item: Item | None) -> str | None:
+    """Return the PodGroup of a member that has not ended and is not being deleted."""
+    return None if item is None or item.stage is Stage.TERMINAL or item.terminating else item.group
 
 
 def _relevant(group: Group) -> object:

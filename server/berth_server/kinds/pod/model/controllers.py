@@ -97,13 +97,19 @@ JOBS: Final = Followed(
 )
 
 
+def wanted_replicas(controller: Replicating) -> int:
+    """Return how many Pods a controller wants. Kubernetes defaults that to one."""
+    replicas = controller.spec.replicas if controller.spec else None
+    return 1 if replicas is None else replicas
+
+
 def missing_replicas(controller: Replicating) -> MissingReplicas | None:
     """Return what a controller lacks, or None if it lacks nothing or has not reported yet."""
     spec = controller.spec
     status = controller.status
     if spec is None or status is None or status.replicas is None or controller.metadata.deletion_timestamp:
         return None
-    wanted = 1 if spec.replicas is None else spec.replicas
+    wanted = wanted_replicas(controller)
     # By default, a StatefulSet creates a Pod only once the earlier ones are ready.
     in_order = isinstance(controller, StatefulSet) and spec.pod_management_policy != "Parallel"
     if status.replicas >= wanted or (in_order and (status.ready_replicas or 0) < status.replicas):

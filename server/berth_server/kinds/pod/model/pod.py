@@ -29,8 +29,10 @@ from berth_server.kinds.pod.model.spec import PodNeeds, needs_of, parse_pod
 from berth_server.kinds.pod.model.taints import IGNORES_PREEMPTING, Toleration
 from berth_server.objects.conditions import TRUE
 from berth_server.objects.frozen import Frozen
+from berth_server.objects.gang_owners import JOB
 from berth_server.objects.item import Item, Requests, Stage
 from berth_server.objects.timestamps import micros
+from berth_server.objects.workload import direct_owner
 
 GROUP_EVICTION: Final = "berth.dev/GroupEviction"
 """Carries the mark of an `all` unit. DisruptionTarget cannot, because Kubernetes resets it after two minutes."""
@@ -107,7 +109,7 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
         needs = needs_of(before)  # one copy serves all versions of a Pod
     message, conditions = _scheduling_status(pod, status, stage)
     is_terminating = metadata.deletion_timestamp is not None
-    ended = _ended_alone(status, stage, owners)
+    ended = _ended_outside_job(status, stage, owners)
     owner_uid = owner_uid_of(metadata) if grouped else ""
     resizing_from = _resizing_from(spec, metadata, status) if stage is Stage.ACTIVE else None
     eviction_mark = _eviction_mark(status.conditions) if grouped and node and status.conditions else ""
@@ -149,9 +151,11 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
     )
 
 
-def _ended_alone(status: PodStatus, stage: Stage, owners: Sequence[object]) -> int | None:
-    """Return when a Pod without a controller has ended, or None for any other Pod."""
-    return _ended(status) if stage is Stage.TERMINAL and not owners else None
+def _ended_outside_job(status: PodStatus, stage: Stage, owners: Sequence[str]) -> int | None:
+    """Return when a Pod has ended. That tells the runs of a gang apart, unless a Job does."""
+    if stage is not Stage.TERMINAL or (owners and direct_owner(owners).startswith(f"{JOB}/")):
+        return None
+    return _ended(status)
 
 
 def _scheduling_status(pod: Pod, status: PodStatus, stage: Stage) -> tuple[str, bytes]:

@@ -1,0 +1,92 @@
+"""Counts the members of a minimum that nobody will create, so that a run that has started does not wait for them. Pure.
+
+A RayCluster with `min-count: "4"` is scaled down to a head and one worker, and then loses its head. The new head is the
+second of two Pods, and there will be no third. The worker shows that the run had started, so two members are absent,
+and the head needs a minimum of two.
+
+Only the objects say how many Pods are still to come:
+
+| controller | Pods that Berth expects |
+|---|---|
+| a Job | those that it owes. Its own Pods always need the whole minimum: see `wave.py` |
+| a StatefulSet or a ReplicaSet | its `replicas` |
+| any other | those that exist. The queue lets them stop arriving first: see `Wave.may_grow` |
+
+The cases are in tests/unit/placement/context/test_operator_runs.py.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+
+from berth_server.objects.gang_owners import JOB, JobProgress
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
+from berth_server.objects.resources import BasePod
+from berth_server.objects.workload import direct_owner, owner_of, revision_name
+from berth_server.state.cluster import ClusterState
+
+
+def is_operated(item: Item) -> bool:
+    """Whether an item is a Pod whose controller is no Job."""
+    return item.kind == BasePod.kind and bool(item.owners) and not direct_owner(item.owners).startswith(f"{JOB}/")
+
+
+def count_absent(
+    state: ClusterState, group: Group, jobs: Sequence[JobProgress], live: Sequence[Item], ended: Sequence[Item]
+) -> int:
+    """Return how many members of a run's minimum will not come. That is 0 unless the run has started."""
+    if len(live) >= group.minimum or not any(map(is_operated, live)):
+        return 0
+    waiting = [item for item in live if not item.assigned]
+    if not all(map(is_operated, waiting)):
+        return 0
+    if _shows_start(group, live, waiting):
+        retries = 0
+    elif _shows_start(group, ended, waiting):
+        # Nothing runs, so this may be a restart. If four Pods have failed, the first retry waits for the other three.
+        retries = _count_last_failures(ended)
+    else:
+        return 0
+    expected = max(_count_expected(state, group, jobs, live), retries)
+    return max(group.minimum - expected, 0)
+
+
+def _shows_start(group: Group, members: Iterable[Item], waiting: Sequence[Item]) -> bool:
+    """Whether one of the members can only have been placed as a part of the whole minimum."""
+    controllers = {item.owner_uid for item in waiting}
+    workloads = {item.owners[:1] for item in waiting}
+    for member in members:
+        if not member.assigned or member.terminating or member.eviction_mark:
+            continue  # a gang that is being evicted will need its whole minimum again
+        if member.uid in controllers:
+            continue  # a Spark driver runs before it creates the executors
+        own_minimum = member.declaration.minimum if member.declaration else 0
+        started_with_fewer = 0 < own_minimum < group.minimum
+        if member.owners[:1] in workloads or not started_with_fewer:
+            return True
+    return False
+
+
+def _count_last_failures(ended: Sequence[Item]) -> int:
+    """Count the failed Pods of custom controllers that have had no retry yet.
+
+    A retry is created after the Pod that it replaces has ended.
+    """
+    failed = [item for item in ended if not item.succeeded and owner_of(item).is_custom]
+    newest = max((item.arrival for item in failed), default=0)
+    return sum(item.ended is None or item.ended > newest or item.arrival == newest for item in failed)
+
+
+def _count_expected(state: ClusterState, group: Group, jobs: Sequence[JobProgress], live: Sequence[Item]) -> int:
+    """Count the members that exist or are announced, by the table above."""
+    members = [state.items[uid] for uid in state.groups.linked(group)]
+    expected = Counter(map(revision_name, live))
+    # A StatefulSet whose Pods are all being deleted has no live member, but it will replace them.
+    for owner in set(map(owner_of, members)):
+        expected[owner.title] = max(expected[owner.title], owner.replicas(state.related, group.namespace))
+    for job in jobs:
+        expected[job.owner.title] = max(expected[job.owner.title], job.owed)
+    # A gated member exists, although the caller may not count it as live.
+    gated = {item.uid for item in members if item.gates and not item.terminating}
+    existing = gated.union(item.uid for item in live)
+    return max(expected.total(), len(existing))
