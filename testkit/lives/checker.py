@@ -2,7 +2,7 @@
 
 A Pod needs one cpu of the namespace's Nodes, or else more than they will ever have. A *run* is the Pods with one value
 of the annotation RUN, or else those of one Job. Time passes in rounds, and the scheduler has seen all that happened
-before the current one.
+before the current one. A ConfigMap stands for an operator's workload, and says how many Pods its current run wants.
 """
 
 from collections import Counter, defaultdict
@@ -128,12 +128,23 @@ class Checker:
         owners = [owner for owner in workloads if _annotations(owner["spec"]["template"]).get(RUN, _uid(owner)) == run]
         if bare := [pod for pod in self.all("Pod") if not _owner(pod) and _run_of(pod) == run]:
             return self._minimum({"spec": {"template": bare[0]}})
+        if operated := [owner for owner in self.all("ConfigMap") if owner.get("data", {}).get("run") == run]:
+            template = next(pod for pod in self.all("Pod") if _run_of(pod) == run)
+            minimum = self._minimum({"spec": {"template": template}})
+            return self._without_absent(run, minimum, int(operated[0]["data"]["wanted"]))
         if not owners:
             return None
         minimum = self._minimum(owners[0])
+        if owners[0]["kind"] != "Job":
+            return self._without_absent(run, minimum, owners[0]["spec"]["replicas"])
         if any(self._succeeded[_uid(job)] for job in owners if job["kind"] == "Job"):
             return min(minimum, sum(map(self.owed, owners)))
         return minimum
+
+    def _without_absent(self, run: str, minimum: int, wanted: int) -> int:
+        """While a placed Pod shows that a run has started, it needs no more Pods than its controller wants."""
+        pods = [pod for pod in self.all("Pod") if _run_of(pod) == run and "deletionTimestamp" not in pod["metadata"]]
+        return min(minimum, wanted) if any(map(is_bound, pods)) else minimum
 
     def _minimum(self, owner: JSON) -> int:
         spec = owner["spec"]

@@ -17,16 +17,18 @@ from testkit.pods import pod_json
 from testkit.volumes import CLAIM, COMPLETED, mounts, provisioned, waiting_claim
 
 GANG: Final = "train"
+OPERATOR: Final = "Operator"
 _SOURCES: Final = {source.name: source for source in SOURCES}
 _SERVICES: Final = ("Deployment", "StatefulSet")
 SORTS: Final = (
     *((kind, way) for way in (*_SOURCES, "PodGroup") for kind in ("Job", "Jobs", "CronJob", *_SERVICES)),
     *((kind, way) for way in ("all", "spec.scheduling") for kind in ("Job", "CronJob")),
     *(("Pods", way) for way in _SOURCES),
+    *((OPERATOR, way) for way in (*_SOURCES, "PodGroup")),
 )
 """Each kind of workload with each way to declare its gang.
 
-`Jobs` are a leader and its workers, and `Pods` have no controller.
+`Jobs` are a leader and its workers, and `Pods` have no controller. For OPERATOR, see `operated.py`.
 """
 _Step = Callable[[], Awaitable[None]]
 
@@ -86,6 +88,9 @@ class Life:
         }
         if self.kind == "Pods":
             weights = {self.change_room: 1, self.collect: 1, self.finish: 0 if is_short else 4}
+        await self._take_one(weights)
+
+    async def _take_one(self, weights: dict[_Step, int]) -> None:
         (step,) = self._random.choices(list(weights), list(weights.values()))
         if self._next is not None:
             step, self._next = self._next, None

@@ -28,11 +28,12 @@ from testkit.cluster.realistic.objects import Objects, eventually
 from testkit.declared_gangs import COSCHEDULING, VOLCANO, crd_of
 from testkit.e2e.process import COMMAND
 from testkit.lives.life import Life, node
+from testkit.lives.operated import life_of
 from testkit.pods import class_json, pod_json
 from testkit.volumes import CLAIM
 
 _CONTROLLERS: Final = ("deployment", "replicaset", "statefulset", "job", "cronjob")
-_KINDS: Final = ("Pod", "Node", "Job", "CronJob", "Deployment", "StatefulSet", "PodGroup", CLAIM)
+_KINDS: Final = ("Pod", "Node", "Job", "CronJob", "Deployment", "StatefulSet", "PodGroup", "ConfigMap", CLAIM)
 _CONFIG: Final = {
     "kinds": {"run": {"mode": "off"}, "pod": {"mode": "schedule"}},
     "groups": {"podGroup": "v1beta1"},
@@ -151,7 +152,7 @@ async def live(folder: Path, seeds: range, rounds: int, server: str = COMMAND) -
             objects, berth = Objects(api), _berth(cluster, server, address)
             await objects.discover()
             await objects.create(class_json() | {"metadata": {"name": "standard"}})
-            lives = [Life(seed, api, objects) for seed in seeds]
+            lives = [life_of(seed, api, objects) for seed in seeds]
             game = _Rounds(cluster, objects, lives)
             background = [tasks.create_task(work) for work in (game.follow(), game.provision(), game.renew(client))]
             berth.start()
