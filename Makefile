@@ -278,9 +278,9 @@ test-mpi-operator: apiserver apiserver-1.34 ## Build Kubeflow's MPI operator wit
 
 # Karpenter listens on all addresses, so the tests get a network namespace that has only loopback.
 .PHONY: test-neighbours
-test-neighbours: apiserver ## Build Kueue, Karpenter, JobSet and LeaderWorkerSet, and run gangs with them, or only the tests that match ONLY
+test-neighbours: apiserver ## Build Kueue, Karpenter, JobSet, LeaderWorkerSet and KubeRay, and run gangs with them, or only the tests that match ONLY
 	@$(BIN)/python -m testkit.neighbours.binaries
-	@unshare --map-root-user --net sh -ec 'ip link set lo up; $(BIN)/pytest -q -n 2 -k "$(ONLY)" tests/cluster/test_kueue_and_karpenter.py tests/cluster/test_operators.py'
+	@unshare --map-root-user --net sh -ec 'ip link set lo up; $(BIN)/pytest -q -n 2 -k "$(ONLY)" tests/cluster/test_kueue_and_karpenter.py tests/cluster/test_operators.py tests/cluster/test_kuberay.py'
 
 # The batches mostly wait, so each gets a worker, however many cores there are.
 .PHONY: test-upstream

@@ -68,13 +68,14 @@ TOOLS: Final = Module(
     },
 )
 OPERATORS: Final = Module(
-    "JobSet and LeaderWorkerSet",
+    "JobSet, LeaderWorkerSet and KubeRay",
     Path(__file__).parent / "operators",
     flags=GO_FLAGS,
     environment={},
     manifests={
         "sigs.k8s.io/jobset": ("config/components/crd/bases/*.yaml", "config/components/webhook/manifests.yaml"),
         "sigs.k8s.io/lws": ("config/crd/bases/*.yaml", "config/webhook/manifests.yaml"),
+        "github.com/ray-project/kuberay/ray-operator": ("config/crd/bases/*.yaml",),
     },
     has_subfolders=True,
 )

@@ -14,7 +14,7 @@ import yaml
 
 from testkit.cluster.api import JSON
 from testkit.cluster.processes import Cluster, Process, free_port, install, install_crd
-from testkit.declared_gangs import VOLCANO, crd_of
+from testkit.declared_gangs import COSCHEDULING, VOLCANO, crd_of
 from testkit.needs import skip
 from testkit.neighbours.binaries import OPERATORS, TOOLS
 
@@ -64,12 +64,25 @@ def operating(cluster: Cluster, operator: Operator) -> Iterator[None]:
 def karpenter(cluster: Cluster) -> Iterator[None]:
     """Run Karpenter. It creates Nodes, which the caller must make Ready."""
     folder, health = TOOLS.require(), free_port()
-    if Path("/proc/net/route").read_text(encoding="ascii").count("\n") > 1:
-        skip("Karpenter listens on all addresses, so it needs the network namespace of make test-neighbours")
+    _require_own_network("Karpenter listens on all addresses")
     for crd in (*folder.glob("karpenter.*.yaml"), *folder.glob("autoscaling.*.yaml")):
         install(cluster, crd)
     flags = ("--disable-leader-election", f"--health-probe-port={health}", f"--metrics-port={free_port()}")
     with _running(cluster, folder / "kwok", flags, health):
+        yield
+
+
+@contextmanager
+def kuberay(cluster: Cluster, *flags: str) -> Iterator[None]:
+    """Run KubeRay. The PodGroups of its batch schedulers are installed too."""
+    folder, health = OPERATORS.require(), free_port()
+    _require_own_network("KubeRay calls the dashboard of each Ray cluster")
+    for source in (COSCHEDULING, VOLCANO):
+        install_crd(cluster, crd_of(source, has_status=False))
+    for path in (folder / "github.com/ray-project/kuberay/ray-operator").glob("*.yaml"):
+        install_crd(cluster, yaml.load(path.read_text(), yaml.CSafeLoader))
+    quiet = ("--enable-leader-election=false", "--metrics-addr=0", f"--health-probe-bind-address=127.0.0.1:{health}")
+    with _running(cluster, folder / "ray-operator", (*quiet, *flags), health):
         yield
 
 
@@ -97,6 +110,11 @@ def kueue(cluster: Cluster) -> Iterator[None]:
     (cluster.folder / "kueue.json").write_text(json.dumps(config))
     with _running(cluster, folder / "kueue", (f"--config={cluster.folder / 'kueue.json'}",), health):
         yield
+
+
+def _require_own_network(why: str) -> None:
+    if Path("/proc/net/route").read_text(encoding="ascii").count("\n") > 1:
+        skip(f"{why}, so it needs the network namespace of make test-neighbours")
 
 
 def _manager_config(cluster: Cluster, port: int, health: int) -> JSON:
