@@ -109,16 +109,18 @@ def declared_group(
         source=sources[0],
         refusal=refusal,
         jobs=_job_names(run),
-        tasks=own.tasks or _tasks_of_sub_groups(own, members),
+        tasks=_tasks(own, members),
         hint=_hint(run, members, minimum),
     )
 
 
-def _tasks_of_sub_groups(own: Declaration, members: Collection[Membership]) -> tuple[tuple[str, int], ...]:
-    """Give each subgroup its part of the minimum, if the members name their subgroup as their task.
+def _tasks(own: Declaration, members: Collection[Membership]) -> tuple[tuple[str, int], ...]:
+    """Return `Group.tasks`. Subgroups count as tasks, if the members name their subgroup as their task.
 
     That matters only with spare members. With Ray's autoscaler, four workers must not start in place of the head.
     """
+    if own.tasks:
+        return own.tasks
     names = dict(own.sub_groups)
     return own.sub_groups if any(member.declaration.task in names for member in members) else ()
 

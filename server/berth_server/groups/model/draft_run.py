@@ -36,8 +36,7 @@ def drafted_group(
     gang = next((member.declaration.name for member in members), name)
     minimum = pod_group.minimum if pod_group else stored_minimum(state.related, namespace, gang, members)
     ours = GangRun()
-    unreplaced = (item for item in stored if item.name not in replaced)
-    live_pods = sizes + Counter(member.owner for member in map(membership_of, unreplaced) if member and member.is_live)
+    live_pods = sizes + _count_live(stored, replaced)
     for run in runs_of(state, namespace, gang, members, minimum, jobs, live_pods=live_pods):
         if not added or not run.owners.isdisjoint(sizes):
             ours.absorb(run)
@@ -46,6 +45,12 @@ def drafted_group(
     # The manifests' own templates count, and not those that are stored.
     ours.members = [_detached(member) if member.owner in sizes else member for member in ours.members]
     return replace(declared_group(state.related, namespace, name, ours, pod_group), past_runs=others)
+
+
+def _count_live(stored: Sequence[Item], replaced: set[str]) -> Counter[GangOwner]:
+    """Count the live Pods of each controller, except those for which a manifest stands in."""
+    members = (membership_of(item) for item in stored if item.name not in replaced)
+    return Counter(member.owner for member in members if member and member.is_live)
 
 
 def _memberships_of_manifests(new: Sequence[Item], stored: Sequence[Item]) -> list[Membership]:

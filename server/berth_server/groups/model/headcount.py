@@ -88,11 +88,12 @@ def next_wave(state: ClusterState, group: Group) -> Wave:
 
 def _of_children(group: Group, children: list[Headcount]) -> Headcount:
     there = sum(child.enough for child in children)
+    shrunk = sum(child.may_bind and not child.enough_soon for child in children)
     return Headcount(
         minimum=group.minimum,
         there=there,
         coming=sum(child.enough_soon for child in children) - there,
         active=sum(child.active for child in children),
         waiting=sum(child.waiting for child in children),
-        absent=sum(child.may_bind and not child.enough_soon for child in children),
+        absent=shrunk,
     )
