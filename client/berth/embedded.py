@@ -134,13 +134,25 @@ async def snapshot(
 
 
 async def try_release(
-    release: "HelmRelease", kubeconfig: str, context: str, *, as_user: str, as_groups: Sequence[str], force: bool
+    release: "HelmRelease",
+    kubeconfig: str,
+    context: str,
+    *,
+    as_user: str,
+    as_groups: Sequence[str],
+    force: bool,
+    connected: Callable[[str], None] = lambda _cluster: None,
 ) -> "list[TriedObject]":
-    """Send the writes of a Helm upgrade as dry runs. `force` is Helm's --force-conflicts. Raises EmbeddedError."""
+    """Send the writes of a Helm upgrade as dry runs. Raises EmbeddedError.
+
+    `force` is Helm's --force-conflicts. `connected` is called with the name of the cluster, such as "context staging".
+    """
     server = _server_module("helm")
     try:
         return list(
-            await server.try_release(release, kubeconfig, context, as_user=as_user, as_groups=as_groups, force=force)
+            await server.try_release(
+                release, kubeconfig, context, as_user=as_user, as_groups=as_groups, force=force, connected=connected
+            )
         )
     except server.StartError as error:
         raise EmbeddedError(str(error)) from None

@@ -34,6 +34,8 @@ _STORAGE: Final = (
     "/apis/storage.k8s.io/v1/csidrivers",
     "/api/v1/persistentvolumes",
     "/api/v1/persistentvolumeclaims",
+    "/api/v1/configmaps",
+    "/api/v1/secrets",
 )
 
 
@@ -125,7 +127,7 @@ class Kubelet:
 
     def _on_storage(self, change: str, thing: JSON) -> None:
         """Keep the spec, and confirm a new attachment as a CSI driver would."""
-        kind, metadata, spec = thing["kind"], thing["metadata"], thing["spec"]
+        kind, metadata, spec = thing["kind"], thing["metadata"], thing.get("spec", {"exists": True})
         key = kind, metadata.get("namespace", ""), metadata["name"]
         if kind == "VolumeAttachment":
             key = kind, spec["nodeName"], spec["source"]["persistentVolumeName"]
@@ -133,6 +135,15 @@ class Kubelet:
                 path = f"{_ATTACHMENTS}/{metadata['name']}/status"
                 self._tasks.create_task(self._write("PATCH", path, {"status": {"attached": True}}))
         self._storage[key] = {} if change == "DELETED" else spec
+
+    def _can_start(self, pod: JSON) -> bool:
+        """Whether it has its volumes, and the ConfigMaps and Secrets that its containers take variables from."""
+        sources = [source for container in pod["spec"]["containers"] for source in container.get("envFrom", ())]
+        for kind, field in (("ConfigMap", "configMapRef"), ("Secret", "secretRef")):
+            required = [source[field] for source in sources if field in source and not source[field].get("optional")]
+            if not all(self._storage.get((kind, pod["metadata"]["namespace"], one["name"])) for one in required):
+                return False
+        return all(self._can_mount(pod, volume) for volume in pod["spec"].get("volumes", ()))
 
     def _can_mount(self, pod: JSON, volume: JSON) -> bool:
         if "persistentVolumeClaim" not in volume:
@@ -167,7 +178,7 @@ class Kubelet:
             self._workers.pop(uid).cancel()
 
     async def _run_pod(self, pod: JSON) -> None:
-        while self._attaches and not all(self._can_mount(pod, volume) for volume in pod["spec"].get("volumes", ())):
+        while self._attaches and not self._can_start(pod):
             await asyncio.sleep(_RETRY_SECONDS)
         await self._report(pod, None)
         ending = self._exit_of(pod)
@@ -221,7 +232,8 @@ async def fake_kubelet(
 
     `stop_seconds` returns how long a deleted Pod takes to stop; its grace period is the limit. `exit_of` returns when
     a Pod ends by itself, or None if it runs until it is deleted. `gets_ready` returns whether it passes its probes.
-    With `attaches`, a Pod starts only once the attach-detach controller has attached its CSI volumes.
+    With `attaches`, a Pod starts only once the attach-detach controller has attached its CSI volumes, and the
+    ConfigMaps and Secrets of its `envFrom` exist.
     """
     async with aiohttp.ClientSession(
         cluster.url,

@@ -8,10 +8,12 @@ import pytest
 from berth.application.helm import HelmRelease
 from berth.application.values import put
 from berth.embedded import try_release
+from berth_server.objects.admitted_pods import admitted_spec
 from testkit.cluster.forecasts.charts import WIDGET, definition_of, draw_chart, hook_of, template_of
 from testkit.cluster.forecasts.helm import HARMLESS, judge_gate
 from testkit.cluster.forecasts.worlds import App
 from testkit.cluster.processes import install_crd
+from testkit.cluster.realistic.objects import eventually
 from testkit.cluster.terminal import Terminal
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(900)]
@@ -68,3 +70,50 @@ async def test_the_objects_are_those_that_helm_stores(bare_cluster, tmp_path, se
     assert [name for name, one in results.items() if one.is_unchanged] == ["dns"]
     assert (await terminal.run("helm upgrade shop chart")).returncode == len(want_refused)
     assert await specs() == before | {name: one.body["spec"] for name, one in results.items() if not one.refusal}
+
+
+def injector():
+    """Return a policy that adds a sidecar of 3 cpu to each Pod, and its binding."""
+    rule = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}
+    resources = "Object.spec.containers.resources{requests: {'cpu': '3'}}"
+    sidecar = f"Object.spec.containers{{name: 'proxy', image: 'proxy', resources: {resources}}}"
+    mutation = {
+        "patchType": "ApplyConfiguration",
+        "applyConfiguration": {"expression": f"Object{{spec: Object.spec{{containers: [{sidecar}]}}}}"},
+    }
+    policy = {"matchConstraints": {"resourceRules": [rule]}, "mutations": [mutation], "reinvocationPolicy": "Never"}
+    head = {"apiVersion": "admissionregistration.k8s.io/v1", "metadata": {"name": "inject"}}
+    return [
+        head | {"kind": "MutatingAdmissionPolicy", "spec": policy},
+        head | {"kind": "MutatingAdmissionPolicyBinding", "spec": {"policyName": "inject"}},
+    ]
+
+
+async def test_the_pods_get_a_dry_run(bare_cluster, tmp_path):
+    terminal = Terminal(bare_cluster, tmp_path)
+    (tmp_path / "chart/templates").mkdir(parents=True)
+    (tmp_path / "chart/Chart.yaml").write_text("{apiVersion: v2, name: shop, version: 1.0.0}")
+    (tmp_path / "injector.yaml").write_text(template_of(injector()))
+    await terminal.output("""
+        kubectl create -f injector.yaml
+        kubectl label namespace default pod-security.kubernetes.io/enforce=baseline
+        kubectl create clusterrole no-pods --verb '*' --resource deployments,secrets
+        kubectl create clusterrolebinding no-pods --clusterrole no-pods --user ci
+        helm install shop chart
+    """)
+    web = App("default", "web", "Deployment").manifest()
+
+    async def tried(manifest, user=""):
+        (tmp_path / "chart/templates/all.yaml").write_text(template_of([manifest]))
+        printed = await terminal.output("helm upgrade shop chart --dry-run=server -o json")
+        release = msgspec.json.decode(printed, type=HelmRelease)
+        kubeconfig = terminal.environment["KUBECONFIG"]
+        return (await try_release(release, kubeconfig, "", as_user=user, as_groups=(), force=False))[0]
+
+    async def has_sidecar():
+        return len(admitted_spec((await tried(web)).body)["template"]["spec"]["containers"]) == 2
+
+    await eventually("the policy to take effect", has_sidecar)
+    assert "violates PodSecurity" in (await tried(put(web, ("spec", "template", "spec", "hostPID"), True))).refusal
+    assert "allow this account to create Pods" in (await tried(web, "ci")).doubt
+    assert await terminal.output("kubectl get pods,deployments -o name") == ""

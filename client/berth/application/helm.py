@@ -2,15 +2,17 @@
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import BinaryIO, Final
 
 import msgspec
 
 from berth.application import trainer
+from berth.application.helm_needs import CONFIGURATION, missing_keys, needs
+from berth.application.kinds import Rules, load
 from berth.application.model import Application, InputError
 from berth.application.reader import APPLIED, BUILT_IN_GROUPS, of_manifests
-from berth.application.values import JSON, TEMPLATES, api_group, gang_of, get, mapping, put, sequence, template_of, text
+from berth.application.values import JSON, TEMPLATES, api_group, gang_of, get, pod_count, put, template_of, text
 from berth.manifests import files, limits
 from berth.manifests.documents import Document, documents
 from berth.manifests.faults import Fault, UnreadableError, shown
@@ -19,14 +21,8 @@ from berth.manifests.yaml_values import yaml_value
 
 HOOK: Final = "helm.sh/hook"
 _FIX: Final = "--helm needs the output of helm upgrade --dry-run=server -o json"
-_NAMED_BY: Final = {
-    "ServiceAccount": "serviceAccountName",
-    "PriorityClass": "priorityClassName",
-    "RuntimeClass": "runtimeClassName",
-}
-"""The kinds without which the API server refuses a Pod, and the field of the Pod that names one."""
-_CONFIGURATION: Final = {"ConfigMap": "configMap", "Secret": "secret"}
-"""The kinds without which the kubelet does not start a Pod, and how the names of the Pod's fields for them begin."""
+_SUPPRESSED: Final = "# HIDDEN: The Secret output has been suppressed"
+"""What Helm prints in place of a Secret under --hide-secret."""
 _IN_THE_WAY: Final = (*TEMPLATES, "ResourceQuota", "LimitRange")
 
 
@@ -36,6 +32,13 @@ class ReleaseHook(msgspec.Struct, frozen=True):
     manifest: str
     events: list[str] = []
     weight: int = 0
+    name: str = ""
+
+
+class ReleaseInfo(msgspec.Struct, frozen=True):
+    """A release's `info`. All its revisions have the same `first_deployed`."""
+
+    first_deployed: str | None = None
 
 
 class HelmRelease(msgspec.Struct, frozen=True):
@@ -47,6 +50,12 @@ class HelmRelease(msgspec.Struct, frozen=True):
     manifest: str = ""
     hooks: list[ReleaseHook] = []
     apply_method: str = ""
+    info: ReleaseInfo = ReleaseInfo()
+
+    @property
+    def hidden_secrets(self) -> int:
+        """The number of Secrets that --hide-secret has removed from the manifest."""
+        return self.manifest.splitlines().count(_SUPPRESSED)
 
     @property
     def is_server_side(self) -> bool:
@@ -65,7 +74,8 @@ class HelmRelease(msgspec.Struct, frozen=True):
         action = "install" if self.version == 1 else "upgrade"
         before: list[JSON] = []
         after: list[JSON] = []
-        for hook in sorted(self.hooks, key=lambda hook: hook.weight):
+        # Helm prints its hooks by kind, but runs them in this order. Follows `hookByWeight`.
+        for hook in sorted(self.hooks, key=lambda hook: (hook.weight, hook.name)):
             if events := [f"{when}-upgrade" for when in ("pre", "post") if f"{when}-{action}" in hook.events]:
                 phase = before if "pre-upgrade" in events else after
                 for body in self._parsed(hook.manifest):
@@ -107,6 +117,47 @@ class TriedObject:
     is_new: bool = False
     is_dropped: bool = False
     """Whether Helm deletes it, because only the last revision has it. `body` is then the live object."""
+    live: JSON = field(default_factory=dict)
+    """The object as the cluster has it now; empty if it is new."""
+    remarks: tuple[str, ...] = ()
+    """The API server's warnings that stop no upgrade, such as one about a deprecated field."""
+
+    def doubting(self, doubt: str) -> "TriedObject":
+        """Return it with one more doubt."""
+        return replace(self, doubt=f"{self.doubt}; {doubt}" if self.doubt else doubt)
+
+    @property
+    def namespace(self) -> str:
+        """Its namespace; empty if it has none, or is a manifest that leaves it to Helm."""
+        return text(self.body, "metadata", "namespace")
+
+    @property
+    def creates_pods(self) -> bool:
+        """Whether it is a built-in workload that gets new Pods in this upgrade."""
+        kind = self.body["kind"]
+        is_workload = api_group(self.body) in ("", "apps", "batch") and kind != "PodTemplate"
+        if self.refusal or self.is_dropped or not (is_workload and get(template_of(self.body), "spec")):
+            return False
+        if not pod_count(self.body) or get(self.body, "spec", "suspend") is True:
+            return False
+        if self.events or not self.live:
+            return True
+        if kind in ("Pod", "Job"):  # these are never replaced
+            return False
+        is_resumed = get(self.live, "spec", "suspend") is True
+        return is_resumed or _pod_template(self.body) != _pod_template(self.live) or self._lacks_pods()
+
+    def _lacks_pods(self) -> bool:
+        """Whether it is scaled up, or an earlier rollout of the same template has not created all its Pods."""
+        status = self.live.get("status")
+        match self.body["kind"]:
+            case "CronJob":
+                return False
+            case "DaemonSet":
+                return (get(status, "updatedNumberScheduled") or 0) < (get(status, "desiredNumberScheduled") or 0)
+            case "Deployment" | "StatefulSet":
+                return (get(status, "updatedReplicas") or 0) < pod_count(self.body)
+        return (get(status, "replicas") or 0) < pod_count(self.body)
 
     @property
     def events(self) -> list[str]:
@@ -119,6 +170,11 @@ class TriedObject:
         """Its kind and name, for messages."""
         name = text(self.body, "metadata", "name") or text(self.body, "metadata", "generateName")
         return shown(f"{self.body['kind']} {name}")
+
+
+def _pod_template(workload: JSON) -> JSON:
+    """Return a template for comparison. A dry run's result has lost the mark of an earlier restart."""
+    return dict(put(template_of(workload), ("metadata", "annotations", "kubectl.kubernetes.io/restartedAt"), ""))
 
 
 def read_release(source: str, stdin: BinaryIO | None) -> HelmRelease:
@@ -142,7 +198,9 @@ def read_release(source: str, stdin: BinaryIO | None) -> HelmRelease:
 
 def of_upgrade(tried: Sequence[TriedObject], namespace: str, kinds: str) -> Application:
     """Return what there is to simulate. An unchanged object adds no caveat. Raises InputError."""
+    rules = load(kinds)
     accepted = [one for one in tried if not (one.refusal or one.is_dropped)]
+    accepted = [replace(one, is_unchanged=True) if _keeps_placement(one, rules) else one for one in accepted]
     runtimes: set[str] = set()
     if any(one.body["kind"] == "TrainJob" and not one.is_unchanged for one in accepted):
         runtimes.update(trainer.RUNTIMES)
@@ -162,51 +220,47 @@ def dropped_obstacles(tried: Sequence[TriedObject]) -> list[str]:
     return [one.title for one in tried if one.is_dropped and one.body["kind"] in _IN_THE_WAY]
 
 
+def _keeps_placement(tried: TriedObject, rules: Rules) -> bool:
+    """Whether a custom resource changes no field that can affect its Pods' placement, as with a new retention."""
+    rule = rules.get((api_group(tried.body), tried.body["kind"]))
+    if rule is None or not rule.placement_fields or not tried.live or tried.events:
+        return False
+    paths = [dotted.split(".") for dotted in rule.placement_fields]
+    return all(get(tried.body, *path) == get(tried.live, *path) for path in paths)
+
+
 def _unmet_needs(tried: Sequence[TriedObject], namespace: str) -> Iterator[str]:
-    """Warn of what a forecast does not see: the objects that Helm deletes, or creates too late."""
-    first_hooks = [one for one in tried if "pre-upgrade" in one.events]
-    lasting = [one for one in tried if not one.is_dropped and one.events != ["pre-upgrade"]]
-    titles = [hook.title for hook in first_hooks]
-    for needed in tried:
-        if needed.is_dropped:
-            users = lasting
-            problem = "which the upgrade deletes; keep it in the chart"
-        elif needed.is_new and needed.body["kind"] in ("ServiceAccount", *_CONFIGURATION):
-            users = first_hooks[: titles.index(needed.title)] if needed.title in titles else first_hooks
-            problem = "which Helm creates after this hook; make it a hook too, with a lower weight"
-        else:
-            continue
-        for user in users:
-            if _needs(user.body, needed.body, namespace):
+    """Warn of what a forecast does not see: the objects that Helm deletes or creates too late, and missing keys."""
+    workloads = [(at, one) for at, one in enumerate(tried) if template_of(one.body) and not one.is_dropped]
+    for position, needed in enumerate(tried):
+        for user_position, user in workloads:
+            if not needs(user.body, needed.body, namespace):
+                continue
+            if problem := _why_unmet(user, needed, comes_later=position > user_position):
                 yield f"{user.title}: its Pods need {needed.title}, {problem}"
 
 
-def _needs(workload: JSON, other: JSON, default_namespace: str) -> bool:
-    """Whether the Pods of a workload cannot be created, placed or started without the other object."""
-    namespace = text(workload, "metadata", "namespace") or default_namespace
-    if text(other, "metadata", "namespace") not in ("", namespace):
-        return False
-    spec = mapping(template_of(workload), "spec")
-    kind = other["kind"]
-    name = text(other, "metadata", "name")
-    if kind == "PersistentVolumeClaim":
-        return any(text(volume, "persistentVolumeClaim", "claimName") == name for volume in sequence(spec, "volumes"))
-    if kind in _CONFIGURATION and not api_group(other):
-        required = (one for one in _references(spec, _CONFIGURATION[kind]) if not one.get("optional"))
-        return any(name in (one.get("name"), one.get("secretName")) for one in required)
-    return kind in _NAMED_BY and spec.get(_NAMED_BY[kind]) == name
-
-
-def _references(spec: JSON, field: str) -> Iterator[JSON]:
-    """Yield a Pod's references to ConfigMaps or to Secrets. The kubelet skips a volume that no container mounts."""
-    mounted: set[str] = set()
-    for container in (*sequence(spec, "initContainers"), *sequence(spec, "containers")):
-        yield from (mapping(variable, "valueFrom", f"{field}KeyRef") for variable in sequence(container, "env"))
-        yield from (mapping(source, f"{field}Ref") for source in sequence(container, "envFrom"))
-        mounted.update(text(mount, "name") for mount in sequence(container, "volumeMounts"))
-    for volume in sequence(spec, "volumes"):
-        if text(volume, "name") in mounted:
-            yield from (mapping(source, field) for source in (volume, *sequence(volume, "projected", "sources")))
+def _why_unmet(user: TriedObject, needed: TriedObject, *, comes_later: bool) -> str:
+    """Return why the Pods of `user` will not find an object that they need, or "" if they will."""
+    if needed.is_dropped:
+        return "" if user.events == ["pre-upgrade"] else "which the upgrade deletes; keep it in the chart"
+    kind = needed.body["kind"]
+    # A forecast runs the first hooks without the release's claims and classes, but with all those that are hooks.
+    is_foreseen = not needed.events and kind not in ("ServiceAccount", *CONFIGURATION)
+    if user.events and comes_later and needed.is_new and not is_foreseen:
+        return "which Helm creates after this hook; make it a hook too, with a lower weight"
+    if needed.is_new and needed.events == ["post-upgrade"] and not user.events:
+        return "which is a post-upgrade hook, so that --wait would hang; make it a pre-upgrade hook"
+    is_temporary = "hook-succeeded" in text(needed.body, "metadata", "annotations", "helm.sh/hook-delete-policy")
+    if needed.events and is_temporary and not (user.events and set(user.events) <= set(needed.events)):
+        return "which Helm deletes after its hooks; remove hook-succeeded from its helm.sh/hook-delete-policy"
+    # A hook that runs earlier still sees the old content.
+    content = needed.live if user.events and comes_later and needed.live else needed.body
+    # The keys of a ServiceAccount's token are filled in later.
+    is_filled = text(content, "type") == "kubernetes.io/service-account-token"
+    if not is_filled and (keys := missing_keys(user.body, content)):
+        return shown(f"which has no key {', '.join(keys)}; add it, or correct the reference")
+    return ""
 
 
 def _always_counts(body: JSON) -> bool:

@@ -79,6 +79,7 @@ class KindRule(_Strict, frozen=True, kw_only=True):
     minimum: str = ""
     exclusive: Exclusive | None = None
     labels: dict[str, str] = {}
+    placement_fields: tuple[str, ...] = ()
     caveats: dict[str, str] = {}
 
     @property

@@ -163,6 +163,30 @@ kinds:
     kind: Prometheus
     caveats: {spec: the containers and volumes that the operator adds}
     podSets: [{podFields: spec, replicas: spec.replicas, size: spec.shards}]
+    placementFields:
+      - spec.replicas
+      - spec.shards
+      - spec.paused
+      - spec.resources
+      - spec.containers
+      - spec.initContainers
+      - spec.thanos
+      - spec.podMetadata
+      - spec.nodeSelector
+      - spec.affinity
+      - spec.tolerations
+      - spec.topologySpreadConstraints
+      - spec.priorityClassName
+      - spec.schedulerName
+      - spec.runtimeClassName
+      - spec.hostNetwork
+      - spec.storage
+      - spec.volumes
+      - spec.volumeMounts
+      - spec.secrets
+      - spec.configMaps
+      - spec.serviceAccountName
+      - spec.securityContext
   - {<<: *monitoring, kind: Alertmanager}
   # These common kinds create no Pods. Any other custom resource may.
   - {group: apiextensions.k8s.io, kind: CustomResourceDefinition}

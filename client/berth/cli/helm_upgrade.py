@@ -26,6 +26,7 @@ class TriedUpgrade:
     application: Application
     refused: list[SimulationResult]
     dropped: list[str]
+    cluster: str
 
 
 def read(session: Session, files: Sequence[str], kinds: str, *, force: bool) -> TriedUpgrade:
@@ -33,6 +34,7 @@ def read(session: Session, files: Sequence[str], kinds: str, *, force: bool) -> 
     cluster = session.kubernetes
     if cluster is None or len(files) != 1:
         raise click.UsageError(f"--helm needs one -f, and --cluster {KUBERNETES}")
+    names: list[str] = []
     try:
         release = helm.read_release(files[0], getattr(sys.stdin, "buffer", None))
         tried = asyncio.run(
@@ -43,6 +45,7 @@ def read(session: Session, files: Sequence[str], kinds: str, *, force: bool) -> 
                 as_user=cluster.as_user,
                 as_groups=cluster.as_groups,
                 force=force,
+                connected=names.append,
             )
         )
         application = helm.of_upgrade(tried, release.namespace, kinds or inputs.default_kinds(os.environ))
@@ -54,8 +57,11 @@ def read(session: Session, files: Sequence[str], kinds: str, *, force: bool) -> 
     for note in dict.fromkeys(one.note for one in tried if one.note):
         titles = ", ".join(one.title for one in tried if one.note == note)
         click.echo(printable(f"note: could not validate {titles}: {note}"), err=True)
+    for one in tried:
+        for remark in one.remarks:
+            click.echo(printable(f"note: {one.title}: the API server warns: {remark}"), err=True)
     refused = [_refused(one) for one in tried if one.refusal]
-    return TriedUpgrade(inputs.announced(application), refused, helm.dropped_obstacles(tried))
+    return TriedUpgrade(inputs.announced(application), refused, helm.dropped_obstacles(tried), "".join(names))
 
 
 def _refused(tried: helm.TriedObject) -> SimulationResult:

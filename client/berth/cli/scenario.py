@@ -51,6 +51,8 @@ class Scenario:
     """The objects of the input that the API server has refused in a dry run."""
     dropped: Sequence[str] = ()
     """The titles of the workloads and limits that the upgrade deletes. The simulation keeps them."""
+    cluster: str = ""
+    """The cluster in which the dry runs were made, such as "context staging"."""
     warns: bool = True
     """Whether to print warnings about invalid manifests. False for a second question about the same input."""
 
@@ -98,6 +100,9 @@ class Scenario:
         if self.dropped and (not report.answer.fits or any(map(may_get_stuck, report.answer.results))):
             caveat = f"this still counts {some(self.dropped, 80)}, which the upgrade deletes"
             report = replace(report, conclusion=f"{report.conclusion}; {caveat}" if report.conclusion else caveat)
+        if self.cluster:
+            checked = f"checked in {self.cluster}"
+            report = replace(report, conclusion=f"{report.conclusion}; {checked}" if report.conclusion else checked)
         if self.refused:
             report.answer.fits = False
             report.answer.refused.extend(self.refused)

@@ -95,7 +95,7 @@ def simulate(
 
         upgrade = helm_upgrade.read(session, files, kinds, force=force_conflicts)
         application = upgrade.application
-        given |= {"update": True, "refused": upgrade.refused, "dropped": upgrade.dropped}
+        given |= {"update": True, "refused": upgrade.refused, "dropped": upgrade.dropped, "cluster": upgrade.cluster}
     elif force_conflicts:
         raise click.UsageError("--force-conflicts needs --helm")
     else:

@@ -1,5 +1,6 @@
 """Asks an API server what it would store for a write of any kind of object."""
 
+import re
 from http import HTTPStatus
 from typing import Final
 from urllib.parse import quote
@@ -7,7 +8,14 @@ from urllib.parse import quote
 import msgspec
 
 from berth_server.kube.client.about import json_object
-from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, STRATEGIC_PATCH, Connection
+from berth_server.kube.client.connection import (
+    JSON_TYPE,
+    MERGE_PATCH,
+    METADATA_LIST,
+    METADATA_ONLY,
+    STRATEGIC_PATCH,
+    Connection,
+)
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.patches import JSON, StrategicPatcher, merge_patch
 
@@ -22,10 +30,19 @@ class DryRunClient:
         self._manager = manager
         self._descriptions: dict[str, JSON] = {}
 
-    async def get(self, path: str, **params: str) -> JSON:
-        """Return an object or a list. It is empty if there is none."""
-        answer = await self._connection.request("GET", path, params=params)
-        return {} if answer.code == HTTPStatus.NOT_FOUND else json_object(answer)
+    async def get(self, path: str, *, only_metadata: bool = False) -> JSON:
+        """Return an object. It is empty if there is none."""
+        answer = await self._connection.request("GET", path, accept=METADATA_ONLY if only_metadata else JSON_TYPE)
+        return _found(answer)
+
+    async def list_metadata(self, path: str, **params: str) -> JSON:
+        """Return a list of objects without their contents."""
+        return _found(await self._connection.request("GET", path, params=params, accept=METADATA_LIST))
+
+    async def exists(self, path: str) -> bool | None:
+        """Whether an object exists; None without the right to know. It does not read the contents."""
+        answer = await self._connection.request("GET", path, accept=METADATA_ONLY)
+        return None if answer.code == HTTPStatus.FORBIDDEN else bool(_found(answer))
 
     async def path_of(self, manifest: JSON, namespace: str) -> str:
         """Return the path of an object, or "" if its kind is not served. Without a name, it ends with a slash."""
@@ -63,6 +80,16 @@ class DryRunClient:
         return await self._connection.request(
             method, path, params=params, body=msgspec.json.encode(body), content_type=content_type, fenced=False
         )
+
+
+def warnings_of(answer: Response) -> list[str]:
+    """Return the texts of the Warning headers, each of which has a code, an agent and a quoted text."""
+    quoted = [text for header in answer.warnings for text in re.findall(r'\d{3} \S+ "((?:[^"\\]|\\.)*)"', header)]
+    return [re.sub(r"\\(.)", r"\1", text) for text in quoted]
+
+
+def _found(answer: Response) -> JSON:
+    return {} if answer.code == HTTPStatus.NOT_FOUND else json_object(answer)
 
 
 def _root(manifest: JSON) -> str:

@@ -46,11 +46,12 @@ _Parts = Iterable[Listing]
 
 
 class RetryingConnection(Connection):
-    """Repeats a read when kubectl does: after a lost connection, and when a busy API server sends Retry-After."""
+    """Repeats a read or a dry run after a lost connection, and when a busy API server sends Retry-After."""
 
     @override
     async def request(self, method: str, path: str, **options: Any) -> Response:
-        for _ in range(_RETRIES if method == "GET" else 0):
+        stores_nothing = method == "GET" or "dryRun" in (options.get("params") or ())
+        for _ in range(_RETRIES if stores_nothing else 0):
             try:
                 response = await super().request(method, path, **options)
             except DisconnectedError:

@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+from berth_server.objects.admitted_pods import admitted_spec
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.template import JSON, Complain, at
 
@@ -78,6 +79,11 @@ class UpdatePolicy(Frozen):
     """Whether it is a hook both before and after the rollouts."""
     is_merged: bool = False
     """Whether the manifest comes from an API server, and so has the fields that others have set."""
+    starts_early: bool = False
+    """Whether it is a pre-upgrade hook of any kind. Helm creates a DaemonSet that early too, but does not wait."""
+    hook_weight: int = 0
+    admitted: bytes = b""
+    """The kind and spec as JSON, with the template as admission has changed it. Empty unless a Pod had a dry run."""
 
 
 _ROLLING: Final = {
@@ -98,6 +104,7 @@ def update_of(owner: JSON, field: str, complain: Complain) -> UpdatePolicy:
     else:
         policy = UpdatePolicy(Strategy.ON_DELETE if kind in REPLICA_SETS else Strategy.RECREATE)
     start = at(spec, "ordinals").get("start")
+    admitted = admitted_spec(owner)
     return replace(
         policy,
         first_ordinal=start if type(start) is int else 0,
@@ -109,7 +116,16 @@ def update_of(owner: JSON, field: str, complain: Complain) -> UpdatePolicy:
         is_hook=not at(owner, "metadata", "annotations").keys().isdisjoint(("helm.sh/hook", "argocd.argoproj.io/hook")),
         runs_twice={"pre-upgrade", "post-upgrade"} <= hooks_of(owner),
         is_merged=bool(at(owner, "metadata").get("uid")),
+        starts_early="pre-upgrade" in hooks_of(owner),
+        hook_weight=_hook_weight(owner),
+        admitted=msgspec.json.encode({"kind": kind, "spec": admitted}) if admitted else b"",
     )
+
+
+def _hook_weight(manifest: JSON) -> int:
+    """Helm takes 0 for a weight that is no integer."""
+    weight = str(at(manifest, "metadata", "annotations").get("helm.sh/hook-weight"))
+    return int(weight) if re.fullmatch(r"[+-]?[0-9]{1,18}", weight) else 0
 
 
 def hooks_of(manifest: JSON) -> set[str]:

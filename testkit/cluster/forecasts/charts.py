@@ -11,6 +11,7 @@ from testkit.cluster.forecasts.worlds import JSON, ZONE, App, World, draw_app, u
 
 WIDGET: Final = {"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "widget"}, "spec": {"size": 1}}
 _LOOKUP: Final = "{{ dig `data` `password` (randAlpha 9 | b64enc) (lookup `v1` `Secret` .Release.Namespace `login`) }}"
+_GUARDED: Final = "example.com/guarded"
 _CLAIM: Final = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
 
 
@@ -25,6 +26,8 @@ class Chart:
     """Whether it is installed as Helm 3 does."""
     edits: list[JSON] = field(default_factory=list)
     """Strategic merge patches of that workload."""
+    namespace_labels: dict[str, str] = field(default_factory=dict)
+    """What the namespace gets after the install, to turn on Pod Security or the policy."""
     traits: list[str] = field(default_factory=list)
 
     def add(self, thing: JSON) -> None:
@@ -155,6 +158,78 @@ def _new_scopes(_: Random, chart: Chart) -> None:
     chart.new += [_object("v1", "Namespace", f"{name}-new"), settings, definition_of(name.capitalize())]
 
 
+def _pod_security(random: Random, chart: Chart) -> None:
+    """The namespace enforces a level, or only warns. The upgrade may break it, in a workload or in a hook."""
+    mode = random.choice(("enforce", "enforce", "enforce", "warn"))
+    chart.namespace_labels[f"pod-security.kubernetes.io/{mode}"] = random.choice(("baseline",) * 4 + ("restricted",))
+    if random.random() < 0.5:
+        _pod(_any_workload(random, chart))["hostPID"] = True
+
+
+def _policy(random: Random, chart: Chart) -> None:
+    """The cluster's policy refuses Pods with a label, and those without a controller."""
+    chart.namespace_labels[_GUARDED] = "true"
+    if random.random() < 0.5:
+        metadata = _any_workload(random, chart)["spec"]["template"]["metadata"]
+        metadata["labels"] = metadata["labels"] | {"debug": "true"}
+
+
+def _reference(random: Random, chart: Chart) -> None:
+    """The new Pods read a ConfigMap or a Secret, which the release, the cluster or nobody has."""
+    kind = random.choice(("ConfigMap", "Secret"))
+    source = random.choice(("release", "cluster", "nobody", "optional"))
+    _read_from(_any_workload(random, chart), kind, "extra", is_optional=source == "optional")
+    extra = _object("v1", kind, "extra")
+    if source == "release":
+        chart.new.append(extra)
+    elif source == "cluster":
+        extra["metadata"]["namespace"] = chart.world.name
+        chart.world.installed.append(extra)
+
+
+def _equal_hooks(random: Random, chart: Chart) -> None:
+    """A Job reads another hook of the same weight, so that their names decide. A DaemonSet may run beside them."""
+    name = chart.world.name
+    job = hook_of(name, "pre-upgrade")
+    job["metadata"]["name"] = "migrate"
+    kind = random.choice(("ConfigMap", "Secret"))
+    settings = _object("v1", kind, random.choice(("early", "early", "tardy")))
+    _read_from(job, kind, settings["metadata"]["name"])
+    hooks = [settings, job]
+    if random.random() < 0.4:
+        hooks.append(App(name, "pull", "DaemonSet").manifest())
+    weight = random.choice(("0", "-5"))
+    for hook in hooks:
+        hook["metadata"]["annotations"] = {"helm.sh/hook": "pre-upgrade", "helm.sh/hook-weight": weight}
+    chart.new += hooks
+
+
+def _any_workload(random: Random, chart: Chart) -> JSON:
+    return random.choice([thing for thing in chart.new if "template" in thing.get("spec", ())])
+
+
+def _read_from(workload: JSON, kind: str, name: str, *, is_optional: bool = False) -> None:
+    field_name = "secretRef" if kind == "Secret" else "configMapRef"
+    sources = _pod(workload)["containers"][0].setdefault("envFrom", [])
+    sources.append({field_name: {"name": name, "optional": is_optional}})
+
+
+def guard() -> list[JSON]:
+    """Return the admission policy of the cluster, and its binding to the namespaces that ask for it."""
+    rule = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}
+    expressions = ("!('debug' in object.metadata.labels)", "has(object.metadata.ownerReferences)")
+    policy = {
+        "matchConstraints": {"resourceRules": [rule]},
+        "validations": [{"expression": one} for one in expressions],
+    }
+    guarded = {"namespaceSelector": {"matchLabels": {_GUARDED: "true"}}}
+    binding = {"policyName": "guard", "validationActions": ["Deny"], "matchResources": guarded}
+    return [
+        _object("admissionregistration.k8s.io/v1", "ValidatingAdmissionPolicy", "guard", spec=policy),
+        _object("admissionregistration.k8s.io/v1", "ValidatingAdmissionPolicyBinding", "guard", spec=binding),
+    ]
+
+
 _TRAITS: Final[dict[Callable[[Random, Chart], None], float]] = {
     _hook: 0.4,
     _lookup: 0.4,
@@ -164,6 +239,10 @@ _TRAITS: Final[dict[Callable[[Random, Chart], None], float]] = {
     _immutable_field: 0.1,
     _bystanders: 0.4,
     _new_scopes: 0.15,
+    _equal_hooks: 0.2,
+    _pod_security: 0.25,
+    _policy: 0.2,
+    _reference: 0.25,
 }
 
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from testkit import markdown
 from testkit.cluster.binaries import Binaries
-from testkit.cluster.forecasts.charts import Chart, definition_of, template_of
+from testkit.cluster.forecasts.charts import Chart, definition_of, guard, template_of
 from testkit.cluster.forecasts.judge import Court, court, is_rolled_out
 from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.processes import install_crd
@@ -41,11 +41,15 @@ async def judge_gate(binaries: Binaries, folder: Path, charts: Sequence[Chart]) 
     async with court(binaries, folder) as opened:
         install_crd(opened.cluster, definition_of("Widget"))
         await opened.set_up([chart.world for chart in charts])
+        await opened.objects.discover("admissionregistration.k8s.io/v1")
+        for thing in guard():
+            await opened.objects.create(thing)
         releases = [_Release(opened, chart, folder / chart.world.name) for chart in charts]
         await in_parallel((release.install() for release in releases), at_once=3)
         await opened.rest(quiet_rounds=1)
         await in_parallel((release.edit() for release in releases), at_once=3)
         await opened.rest()
+        await in_parallel((release.label_namespace() for release in releases), at_once=3)
         answers = await in_parallel((release.terminal.run(gate) for release in releases), at_once=3)
         try:
             await in_parallel((release.start_upgrade() for release in releases), at_once=3)
@@ -86,6 +90,10 @@ class _Release:
         for patch in self.chart.edits:
             await self.terminal.output(f"kubectl -n $NAMESPACE patch {kind}/web -p '{json.dumps(patch)}'")
 
+    async def label_namespace(self) -> None:
+        namespace = {"kind": "Namespace", "metadata": {"name": self.chart.world.name}}
+        await self._objects.patch(namespace, {"metadata": {"labels": self.chart.namespace_labels}})
+
     async def start_upgrade(self) -> None:
         command = f"exec helm upgrade {_ARGUMENTS} --timeout 1h > helm.log 2>&1"
         self._helm = await asyncio.create_subprocess_shell(command, cwd=self._folder, env=self.terminal.environment)
@@ -109,7 +117,9 @@ class _Release:
         said = (self._folder / "helm.log").read_text()
         if self._helm.returncode != 0:
             return STUCK if self._helm.returncode is None else REFUSED, said
-        workloads = [await self._objects.get(thing) for thing in self.chart.new if thing["apiVersion"] == "apps/v1"]
+        apps = [thing for thing in self.chart.new if thing["apiVersion"] == "apps/v1"]
+        awaited = [app for app in apps if "helm.sh/hook" not in app["metadata"].get("annotations", ())]
+        workloads = [await self._objects.get(app) for app in awaited]
         return HARMLESS if all(map(is_rolled_out, workloads)) else STUCK, said
 
     async def stop(self) -> None:

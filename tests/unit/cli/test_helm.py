@@ -26,6 +26,24 @@ def test_the_objects_come_in_helms_order(version, want):
     assert [body["metadata"]["name"] for body in found] == want
 
 
+def test_hooks_run_by_weight_and_then_by_name():
+    given = [("c", 0), ("b", 0), ("z", -1), ("a", 1)]
+    hooks = [ReleaseHook(named(name), ["pre-upgrade"], weight, name) for name, weight in given]
+    found = HelmRelease("r", "ns", 2, "", hooks).in_order()
+    assert [body["metadata"]["name"] for body in found] == ["z", "b", "c", "a"]
+
+
+@pytest.mark.parametrize(
+    ("change", "want_workloads"),
+    [({"retention": "45d"}, 0), ({"version": "v3"}, 0), ({"replicas": 2}, 1), ({"storage": {"emptyDir": {}}}, 1)],
+)
+@pytest.mark.parametrize("kind", ["Prometheus", "Alertmanager"])
+def test_a_change_that_cannot_affect_placement_is_not_simulated(kind, change, want_workloads):
+    live = {"apiVersion": "monitoring.coreos.com/v1", "kind": kind, "metadata": {"name": "main"}, "spec": {}}
+    application = of_upgrade([TriedObject(live | {"spec": change}, live=live)], "ns", "")
+    assert len(application.workloads) == want_workloads
+
+
 @pytest.mark.parametrize(
     "nothing", ["", "# Source: a.yaml", "kind: List\nitems:", "kind: ConfigMapList\nitems:", "kind: List\nitems: []"]
 )

@@ -3,31 +3,26 @@
 Helm's own dry run renders the chart, but sends none of its objects. Only the API server can merge and validate them.
 """
 
-import gzip
-import os
-import zlib
-from base64 import b64decode
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Final
-from urllib.parse import quote
-
-import msgspec
 
 from berth.application.helm import HOOK, HelmRelease, TriedObject
 from berth.application.values import JSON, api_group, get, mapping, put, sequence, text
 from berth_server.api.ports import KubeError
+from berth_server.app.embedded.helm_history import last_revision
+from berth_server.app.embedded.helm_pods import PodChecks
 from berth_server.app.embedded.kubernetes import USER_AGENT
 from berth_server.app.wiring import StartError
 from berth_server.kinds.pod.model.revisions import RESTARTED
 from berth_server.kube.client.about import json_object
 from berth_server.kube.client.api_errors import status_of
-from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.exchange import Response
-from berth_server.kube.dry_run import DryRunClient
+from berth_server.kube.dry_run import DryRunClient, warnings_of
 from berth_server.kube.patches import NullEntryError
+from berth_server.kube.snapshot import RetryingConnection
 
 _INVALID: Final = (400, 413, 422, 500)
 """Server-side apply answers 500 for an object that does not match its schema."""
@@ -39,17 +34,32 @@ _ADMITTED_BY: Final = {
     "Pod": ("ResourceQuota", "LimitRange", "ServiceAccount", "PriorityClass", "RuntimeClass"),
 }
 """The kinds that the API server reads to admit a new object. A dry run does not see the release's changes to them."""
-_ONLY_SECRETS: Final = "--helm supports only HELM_DRIVER=secret; with another driver, use helm template and --update"
+_USUAL_NODE_PORTS: Final = range(30000, 32768)
 
 
 async def try_release(
-    release: HelmRelease, kubeconfig: str, context: str, *, as_user: str, as_groups: Sequence[str], force: bool
+    release: HelmRelease,
+    kubeconfig: str,
+    context: str,
+    *,
+    as_user: str,
+    as_groups: Sequence[str],
+    force: bool,
+    connected: Callable[[str], None],
 ) -> list[TriedObject]:
-    """Try all objects of a release in Helm's order. Raises StartError and InputError."""
+    """Try all objects of a release in Helm's order, and then their Pods. Raises StartError and InputError.
+
+    `connected` is called with the name of the cluster, such as "context staging".
+    """
     source = Source(kubeconfig, context, like_kubectl=True, as_user=as_user, as_groups=tuple(as_groups))
     try:
-        async with Connection(source, USER_AGENT, may_write=lambda _: False) as connection:
-            return await _HelmUpgrade(DryRunClient(connection, "helm"), release, force=force).run()
+        async with RetryingConnection(source, USER_AGENT, may_write=lambda _: False) as connection:
+            cluster = f"context {connection.context}" if connection.context else "this Pod's cluster"
+            connected(cluster)
+            client = DryRunClient(connection, "helm")
+            last = await last_revision(client, release, cluster)
+            tried = await _HelmUpgrade(client, release, last, force=force).run()
+            return await PodChecks(client, tried, release.namespace).run()
     except CredentialsError as error:
         raise StartError(str(error)) from None
     except KubeError as error:
@@ -59,53 +69,52 @@ async def try_release(
 class _HelmUpgrade:
     """Chooses for each object the request that Helm would send, and allows for what a dry run does not store."""
 
-    def __init__(self, client: DryRunClient, release: HelmRelease, *, force: bool) -> None:
+    def __init__(self, client: DryRunClient, release: HelmRelease, last: HelmRelease | None, *, force: bool) -> None:
         self._client = client
         self._release = release
         self._force = force
-        self._previous: dict[tuple[str, ...], JSON] = {}
+        self._previous = {self._key(body): body for body in last.resources()} if last else {}
         self._changed: dict[str, list[JSON]] = {}
         """By kind, the objects that the upgrade has created or changed so far."""
 
     async def run(self) -> list[TriedObject]:
-        if self._release.version > 1:
-            self._previous = {self._key(body): body for body in (await self._last_revision()).resources()}
         results = []
         for manifest in self._release.in_order():
-            results.append(tried := await self._try(manifest))
+            tried = _with_unusual_node_ports(await self._try(manifest))
+            results.append(tried)
             if not tried.is_unchanged:
                 self._changed.setdefault(manifest["kind"], []).append(manifest)
         return results + await self._dropped()
 
     async def _dropped(self) -> list[TriedObject]:
         """Return the live objects that Helm deletes, because only the last revision has them."""
-        dropped = []
-        for key in sorted(self._previous.keys() - map(self._key, self._release.resources())):
-            manifest = self._previous[key]
-            live = await self._live(await self._client.path_of(manifest, self._namespace(manifest)))
+        gone = sorted(self._previous.keys() - map(self._key, self._release.resources()))
+        manifests = [self._previous[key] for key in gone]
+        secrets = [manifest for manifest in manifests if manifest["kind"] == "Secret"]
+        results = []
+        if self._release.hidden_secrets:
+            manifests = [manifest for manifest in manifests if manifest["kind"] != "Secret"]
+            results.append(self._hidden_secrets(secrets))
+        for manifest in manifests:
+            path = await self._client.path_of(manifest, self._namespace(manifest))
+            only_metadata = manifest["kind"] == "Secret"
+            live = await self._client.get(path, only_metadata=only_metadata) if path else {}
             if live and _annotation(live, "helm.sh/resource-policy") != "keep":
-                dropped.append(TriedObject(live, is_dropped=True))
-        return dropped
+                live |= {"apiVersion": manifest["apiVersion"], "kind": manifest["kind"]}
+                results.append(TriedObject(live, is_dropped=True, live=live))
+        return results
+
+    def _hidden_secrets(self, earlier: list[JSON]) -> TriedObject:
+        """Return one object for all that --hide-secret hides. They are taken to be those of the last revision."""
+        body = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "(hidden)"}}
+        hidden = TriedObject(body, is_unchanged=True, note="Helm ran with --hide-secret")
+        if self._release.hidden_secrets == len(earlier):
+            return hidden
+        return hidden.doubting("the upgrade adds or deletes Secrets; leave out --hide-secret to check them")
 
     async def _live(self, path: str) -> JSON:
         has_name = path and not path.endswith("/")
         return await self._client.get(path) if has_name else {}
-
-    async def _last_revision(self) -> HelmRelease:
-        """Return the revision from which Helm upgrades: the deployed one, or else the newest."""
-        if os.environ.get("HELM_DRIVER", "") not in ("", "secret", "secrets"):
-            raise StartError(_ONLY_SECRETS)
-        release = self._release
-        path = f"/api/v1/namespaces/{quote(release.namespace, safe='')}/secrets"
-        for which in ("status=deployed", f"version={release.version - 1}"):
-            listed = await self._client.get(path, labelSelector=f"owner=helm,name={release.name},{which}")
-            if revisions := [_revision_in(secret) for secret in sequence(listed, "items")]:
-                last = max(revisions, key=lambda revision: revision.version)
-                if release.is_server_side and not last.is_server_side:
-                    raise StartError("a dry run cannot switch a release to server-side apply; leave out --server-side")
-                return last
-        problem = f"no Secret has release {release.namespace}/{release.name}"
-        raise StartError(f"{problem}; give Berth the context of Helm. {_ONLY_SECRETS}")
 
     async def _try(self, manifest: JSON) -> TriedObject:
         definitions = self._changed.get("CustomResourceDefinition", ())
@@ -115,6 +124,9 @@ class _HelmUpgrade:
             if has_new_schema or self._release.version == 1:  # an install creates the chart's crds/ first
                 return TriedObject(manifest, note="the CRD is not installed yet")
             return TriedObject(manifest, refusal=f"the cluster has no such kind in {manifest['apiVersion']}")
+        if path.endswith("/") and _annotation(manifest, HOOK) and _deletes_namesake(manifest):
+            problem = "Helm first deletes a hook by its name, and this one has only a generateName"
+            return TriedObject(manifest, refusal=f"{problem}; give it metadata.name")
         live = await self._live(path)
         if not live:
             tried = replace(await self._create(path, manifest), is_new=True)
@@ -124,7 +136,9 @@ class _HelmUpgrade:
             tried = await self._update(path, manifest, live)
         if tried.refusal and has_new_schema:
             return TriedObject(manifest, doubt=f"with its present CRD, {tried.refusal}")
-        return tried
+        if has_new_schema and tried.doubt:  # the new CRD may know the fields that the present one drops
+            return replace(tried, body=manifest, is_unchanged=False, live=live, doubt="", note="its CRD changes too")
+        return replace(tried, live=live)
 
     async def _create(self, path: str, manifest: JSON) -> TriedObject:
         answer = await self._send_new(path, manifest)
@@ -138,8 +152,7 @@ class _HelmUpgrade:
         return _outcome(answer, manifest, {})
 
     async def _replace_hook(self, path: str, manifest: JSON, live: JSON) -> TriedObject:
-        policy = _annotation(manifest, "helm.sh/hook-delete-policy")
-        if not policy or "before-hook-creation" in policy:
+        if _deletes_namesake(manifest):
             answer = await self._validate(path, manifest)
             if answer.code == HTTPStatus.FORBIDDEN and not self._changes_admission(manifest):
                 # A policy or a missing right lasts. A quota may allow it once the old hook is gone.
@@ -167,11 +180,15 @@ class _HelmUpgrade:
     async def _update(self, path: str, manifest: JSON, live: JSON) -> TriedObject:
         if self._release.is_server_side:
             return _outcome(await self._client.apply(path, manifest, force=self._force), manifest, live)
+        previous = self._previous.get(self._key(manifest), manifest)
         try:
-            answer = await self._client.patch(path, self._previous.get(self._key(manifest), manifest), manifest, live)
+            answer = await self._client.patch(path, previous, manifest, live)
         except NullEntryError as field:
             return TriedObject(manifest, doubt=f"the last revision has a null entry in {field}; Helm's patch may fail")
-        return _outcome(answer, manifest, live)
+        tried = _outcome(answer, manifest, live)
+        # If the only change is a misspelled field, the stored object stays the same. So compare the manifests.
+        is_edited = _without_metadata(previous) != _without_metadata(manifest)
+        return _with_warnings(tried, answer) if is_edited and tried.is_unchanged else tried
 
     def _changes_admission(self, manifest: JSON) -> bool:
         return not self._changed.keys().isdisjoint(_ADMITTED_BY.get(manifest["kind"], ()))
@@ -188,13 +205,38 @@ class _HelmUpgrade:
         return api_group(manifest), manifest["kind"], self._namespace(manifest), text(manifest, "metadata", "name")
 
 
-def _revision_in(secret: JSON) -> HelmRelease:
-    try:
-        packed = b64decode(b64decode(text(secret, "data", "release")))
-        return msgspec.json.decode(gzip.decompress(packed), type=HelmRelease)
-    except (ValueError, OSError, EOFError, zlib.error, msgspec.DecodeError):
-        name = f"{text(secret, 'metadata', 'namespace')}/{text(secret, 'metadata', 'name')}"
-        raise StartError(f"Secret {name}: data.release is no readable Helm release; restore it from a backup") from None
+def _without_metadata(manifest: JSON) -> JSON:
+    """Most charts put their version into the labels of every object."""
+    return manifest | {"metadata": None}
+
+
+def _with_warnings(tried: TriedObject, answer: Response) -> TriedObject:
+    """Add the API server's warnings. An unknown field is dropped, so the upgrade does not do what the chart says."""
+    for warning in warnings_of(answer):
+        if warning.startswith("unknown field"):
+            tried = tried.doubting(f"the API server drops the {warning}")
+        elif tried.body["kind"] != "Secret":  # a policy's warning may quote it
+            tried = replace(tried, remarks=(*tried.remarks, warning))
+    return tried
+
+
+def _with_unusual_node_ports(tried: TriedObject) -> TriedObject:
+    """A dry run accepts any nodePort, and no API shows the range that a cluster allows."""
+    if tried.body["kind"] != "Service" or tried.refusal:
+        return tried
+    present = [get(port, "nodePort") for port in sequence(tried.live, "spec", "ports")]
+    for port in sequence(tried.body, "spec", "ports"):
+        number = get(port, "nodePort")
+        if number and number not in present and number not in _USUAL_NODE_PORTS:
+            problem = "is outside the default range 30000-32767, and a dry run does not check the cluster's range"
+            tried = tried.doubting(f"nodePort {number} {problem}")
+    return tried
+
+
+def _deletes_namesake(hook: JSON) -> bool:
+    """Whether Helm deletes an object of the hook's name before it creates the hook. That is the default."""
+    policy = _annotation(hook, "helm.sh/hook-delete-policy")
+    return not policy or "before-hook-creation" in policy
 
 
 def _defines(crd: JSON, manifest: JSON) -> bool:
@@ -216,8 +258,8 @@ def _excuse(answer: Response, manifest: JSON) -> str:
 def _if_valid(answer: Response, manifest: JSON, note: str) -> TriedObject:
     """Judge the answer to `_validate`. Raises KubeError if there is no verdict, as when the API server is busy."""
     if answer.code in _NOT_ADMITTED:
-        return TriedObject(manifest, note="" if answer.code == HTTPStatus.CONFLICT else note)
-    return TriedObject(manifest, refusal=_outcome(answer, manifest, {}).refusal)
+        return _with_warnings(TriedObject(manifest, note="" if answer.code == HTTPStatus.CONFLICT else note), answer)
+    return replace(_outcome(answer, manifest, {}), body=manifest)
 
 
 def _outcome(answer: Response, manifest: JSON, live: JSON) -> TriedObject:
@@ -231,7 +273,8 @@ def _outcome(answer: Response, manifest: JSON, live: JSON) -> TriedObject:
     marks = ("spec", "template", "metadata", "annotations")
     if get(stored, *marks, RESTARTED) == get(live, *marks, RESTARTED):
         mapping(stored, *marks).pop(RESTARTED, None)
-    return TriedObject(stored, is_unchanged)
+    tried = TriedObject(stored, is_unchanged)
+    return tried if is_unchanged else _with_warnings(tried, answer)
 
 
 def _annotation(manifest: JSON, key: str) -> str:

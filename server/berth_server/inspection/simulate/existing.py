@@ -13,6 +13,7 @@ from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.limits import SimulationLimits
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.workload import direct_owner
 from berth_server.placement.context.reader import Reader
 from berth_server.state.fork import Fork
 
@@ -115,7 +116,16 @@ class ExistingPods:
         return [(step.what, step.manifest_field)] if isinstance(step.what, HypotheticalItem) else []
 
     def _workload_of(self, item: Item) -> _Workload | None:
-        workloads = (
-            self._by_owner.get((item.namespace, owner)) for owner in (*item.owners, f"{item.kind}/{item.name}")
-        )
+        owners = (*item.owners, f"{item.kind}/{item.name}", *self._owner_of_controller(item))
+        workloads = (self._by_owner.get((item.namespace, owner)) for owner in owners)
         return next(filter(None, workloads), None)
+
+    def _owner_of_controller(self, item: Item) -> list[str]:
+        """A Pod names only its controller. An operator's StatefulSet in turn names, say, its Prometheus."""
+        if not item.owners:
+            return []
+        kind, _, name = direct_owner(item.owners).partition("/")
+        controller = self._fork.related.get((item.kind, kind, item.namespace, name))
+        if controller is None or controller.parent is None:
+            return []
+        return [f"{controller.parent.kind}/{controller.parent.name}"]

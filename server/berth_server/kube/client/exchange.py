@@ -22,17 +22,21 @@ from berth_server.objects.frozen import Frozen
 
 
 class Response(Frozen):
-    """An HTTP response, with its Retry-After and Date headers."""
+    """An HTTP response, with its Retry-After, Date and Warning headers."""
 
     code: int
     body: bytes
     retry_after: str | None = None
     date: str | None = None
+    warnings: tuple[str, ...] = ()
 
     @classmethod
     def of(cls, code: int, body: bytes, headers: Mapping[str, str]) -> Self:
         """Keep the headers that Berth reads. `headers` must ignore case."""
-        return cls(code, body, headers.get(hdrs.RETRY_AFTER), headers.get(hdrs.DATE))
+        warnings: tuple[str, ...] = ()
+        if hdrs.WARNING in headers:  # it may be repeated
+            warnings = tuple(value for name, value in headers.items() if name.lower() == "warning")
+        return cls(code, body, headers.get(hdrs.RETRY_AFTER), headers.get(hdrs.DATE), warnings)
 
 
 class Route:

@@ -1,56 +1,27 @@
 """What `simulate --helm` makes of an API server's answers. `tests/cluster` has the real one."""
 
 import gzip
-import json
-from base64 import b64encode
-from contextlib import nullcontext
 
 import msgspec
 import pytest
 
 from berth.application import InputError
-from berth.application.helm import HelmRelease, ReleaseHook, of_upgrade
+from berth.application.helm import ReleaseInfo, of_upgrade
 from berth.application.values import put
-from berth_server.app.embedded import helm
 from berth_server.app.wiring import StartError
 from berth_server.kube.client.exchange import Response
+from testkit.fakes.helm import HelmCluster, history, release_secret, revision, thing
 from tests.unit.inspection.simulate.test_forecasts import DATA
 from tests.unit.inspection.simulate.test_updates import release
 
 
-def thing(kind, name="data", **rest):
-    return {"apiVersion": "v1", "kind": kind, "metadata": {"name": name, "namespace": "ns"}, **rest}
-
-
-def revision(version, objects, hooks=()):
-    before = [ReleaseHook(json.dumps(hook), ["pre-upgrade"]) for hook in hooks]
-    return HelmRelease("r", "ns", version, "\n---\n".join(map(json.dumps, objects)), before)
-
-
-def secret(content):
-    return thing("Secret", "r.v1", data={"release": b64encode(b64encode(content)).decode()})
-
-
 @pytest.fixture
-def upgrade(monkeypatch):
+def upgrade():
     """The `old` objects and the hooks exist. With a `status`, each write fails."""
 
     async def run(old, new, hooks=(), status=None, served=None):
-        stored = secret(gzip.compress(msgspec.json.encode(revision(1, old))))
-        kinds = [{"kind": one["kind"], "name": one["kind"], "namespaced": True} for one in (*old, *new, *hooks)]
-        by_suffix = {f"{one['kind']}/{one['metadata']['name']}": one for one in (*old, *hooks)}
-        by_suffix |= {"/v1": {"resources": kinds}, "/secrets": {"items": [stored]}} | (served or {})
-
-        class Connection:
-            async def request(self, method, path, *, params, body=None, **_):
-                if method == "GET":
-                    found = next((one for suffix, one in by_suffix.items() if path.endswith(suffix)), None)
-                    return Response(200 if found else 404, msgspec.json.encode(found))
-                assert params["dryRun"] == "All"
-                return Response(status["code"], msgspec.json.encode(status)) if status else Response(200, body)
-
-        monkeypatch.setattr(helm, "Connection", lambda *_, **__: nullcontext(Connection()))
-        return await helm.try_release(revision(2, new, hooks), "", "", as_user="", as_groups=(), force=False)
+        answer = status and Response(status["code"], msgspec.json.encode(status))
+        return await HelmCluster(old, served or {}, lambda _: answer).upgrade(revision(2, new, hooks))
 
     return run
 
@@ -161,17 +132,17 @@ PACKED = gzip.compress(b"{}", mtime=0)
 CORRUPT = {
     "no-data": thing("Secret", "r.v1"),
     "no-base64": thing("Secret", "r.v1", data={"release": "YQ=="}),
-    "no-gzip": secret(b"text"),
-    "cut": secret(PACKED[:12]),
-    "garbled": secret(PACKED[:10] + b"\xff" * 9),
-    "no-release": secret(PACKED),
+    "no-gzip": release_secret(b"text"),
+    "cut": release_secret(PACKED[:12]),
+    "garbled": release_secret(PACKED[:10] + b"\xff" * 9),
+    "no-release": release_secret(PACKED),
 }
 
 
 @pytest.mark.parametrize("stored", CORRUPT.values(), ids=CORRUPT)
 async def test_a_corrupt_release_is_named(upgrade, stored):
     with pytest.raises(StartError, match=r"Secret ns/r\.v1: data\.release"):
-        await upgrade([], [], served={"/secrets": {"items": [stored]}})
+        await upgrade([], [], served={"r.v1": stored})
 
 
 @pytest.mark.parametrize(("driver", "served"), [("sql", {}), ("", {"/secrets": {}})], ids=["exported", "only-for-helm"])
@@ -192,3 +163,68 @@ async def test_a_null_entry_in_the_last_revision_is_named(upgrade):
 async def test_a_null_object_in_the_last_revision_is_an_error(upgrade):
     with pytest.raises(InputError, match="needs apiVersion"):
         await upgrade([thing("List", items=[None])], [])
+
+
+OTHER_CLUSTERS = {
+    "behind": ({"version": 4}, history("deployed"), "is at revision 1, but Helm saw 3"),
+    "ahead": ({}, history("deployed", "failed"), "is at revision 2, but Helm saw 1"),
+    "same-revision": ({"info": ReleaseInfo("2026-01-01T00:00:00.5Z")}, history("deployed"), "was installed at"),
+    "not-installed": ({}, history(), "has no Secret"),
+    "only-here": ({"version": 1}, history("deployed"), "is installed already"),
+}
+
+
+@pytest.mark.parametrize(("fields", "secrets", "want"), OTHER_CLUSTERS.values(), ids=OTHER_CLUSTERS)
+async def test_the_dry_run_of_another_cluster_is_refused(fields, secrets, want):
+    printed = msgspec.structs.replace(revision(2, []), **fields)
+    with pytest.raises(StartError, match=f"in context staging, release ns/r {want}.*--context"):
+        await HelmCluster(served={"/secrets": secrets}).upgrade(printed)
+
+
+async def test_a_failed_revision_does_not_hide_the_deployed_one():
+    cluster = HelmCluster([thing("ConfigMap")], {"/secrets": history("deployed", "failed")})
+    (tried,) = await cluster.upgrade(revision(3, []))
+    assert tried.is_dropped
+
+
+@pytest.mark.parametrize(("hidden", "want_warnings"), [(1, 0), (2, 1)], ids=["same-secrets", "one-more"])
+async def test_a_hidden_secret_is_not_deleted(hidden, want_warnings):
+    pod = thing("Pod", spec=uses("Secret")["envFrom"])
+    printed = revision(2, [pod])
+    marks = "\n---\n# HIDDEN: The Secret output has been suppressed" * hidden
+    cluster = HelmCluster([thing("Secret")], {"secrets/data": thing("Secret")})
+    tried = await cluster.upgrade(msgspec.structs.replace(printed, manifest=printed.manifest + marks))
+    warnings = of_upgrade(tried, "ns", "").warnings
+    assert ["--hide-secret" in warning for warning in warnings] == [True] * want_warnings
+
+
+@pytest.mark.parametrize(
+    ("header", "is_edited", "want"),
+    [
+        pytest.param(r'299 - "unknown field \"sice\""', True, ('the API server drops the unknown field "sice"', ())),
+        pytest.param(r'299 - "unknown field \"sice\""', False, ("", ())),
+        pytest.param('299 - "old", 299 - "older"', True, ("", ("old", "older"))),
+    ],
+    ids=["unknown-field", "unchanged-object", "deprecation"],
+)
+async def test_the_warnings_of_a_changed_object_are_reported(header, is_edited, want):
+    old = thing("ConfigMap")
+    cluster = HelmCluster([old], answer=lambda _: Response(200, msgspec.json.encode(old), warnings=(header,)))
+    (tried,) = await cluster.upgrade(revision(2, [old | {"sice": 1} if is_edited else old]))
+    assert (tried.doubt, tried.remarks) == want
+
+
+@pytest.mark.parametrize(
+    ("policy", "want_refused"), [("", True), ("before-hook-creation", True), ("hook-failed", False)]
+)
+async def test_helm_cannot_delete_a_nameless_hook(upgrade, policy, want_refused):
+    metadata = {"generateName": "a-", "annotations": {"helm.sh/hook-delete-policy": policy}}
+    (tried,) = await upgrade([], [], [thing("Job", metadata=metadata)])
+    assert ("generateName" in tried.refusal) == want_refused
+
+
+@pytest.mark.parametrize(("old", "new", "want_doubt"), [(30000, 80, True), (80, 80, False), (80, 32767, False)])
+async def test_a_new_node_port_outside_the_usual_range_is_in_doubt(upgrade, old, new, want_doubt):
+    before, after = (thing("Service", spec={"ports": [{"nodePort": port}]}) for port in (old, new))
+    (tried,) = await upgrade([before], [after])
+    assert ("nodePort" in tried.doubt) == want_doubt

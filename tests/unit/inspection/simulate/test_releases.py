@@ -5,8 +5,12 @@ import json
 import pytest
 
 from berth import whatif
+from berth.v1.simulation_pb2 import SimulateRequest
 from berth_server.inspection.simulate.forecast.forecaster import Forecaster
-from testkit.pods import node_json, pod_json
+from berth_server.objects.admitted_pods import annotated
+from berth_server.rpc.codec.simulation import simulate_question
+from testkit.fakes.clock import no_pause
+from testkit.pods import node_json, pod_json, stage
 from tests.unit.cli.asking import Cluster
 from tests.unit.inspection.simulate.test_creation import ask, policy
 from tests.unit.inspection.simulate.test_forecasts import (
@@ -122,6 +126,50 @@ async def test_a_hook_sees_only_what_is_applied_before_it(spec, needed, cluster,
     objects = changed([needed], "metadata.annotations", {"helm.sh/hook": of_object})
     hook, workload = (await ask(*manifests, objects=objects, cluster=cluster, update=True)).results
     assert (hook.fits, "earlier release" in hook.forecast.fix, workload.fits) == (want, not want, True)
+
+
+@pytest.mark.parametrize("objects", [[], [NEEDS["class"][1]]], ids=["alone", "beside-a-new-class"])
+async def test_a_hook_that_the_release_would_not_help_keeps_its_fix(objects):
+    answer = await ask(job("pre-upgrade"), objects=objects, cluster=[quota("pods", "0", "0")], update=True)
+    assert answer.results[0].forecast.fix == "raise the quota"
+
+
+@pytest.mark.parametrize("kind", ["DaemonSet", "Deployment"])
+@pytest.mark.parametrize(
+    ("event", "want"), [("pre-upgrade", ("DEPENDS", "Forbidden", "earlier release")), ("post-upgrade", COMPLETES)]
+)
+async def test_a_hook_of_any_kind_starts_before_the_release(kind, event, want):
+    spec, needed, cluster = NEEDS["class"]
+    hooks = changed([release(kind)], "spec.template.spec", template("1")["spec"] | spec)
+    hooks = changed(hooks, "metadata.annotations", {"helm.sh/hook": event})
+    answer = await ask(*hooks, objects=[needed], cluster=cluster, update=True)
+    check(answer, answer.results[0], want)
+
+
+@pytest.mark.parametrize(("sidecar_cpu", "want_fits"), [("1", True), ("4", False)])
+@pytest.mark.parametrize(
+    "manifest",
+    [release(cpu="1"), release("StatefulSet", "1"), release("DaemonSet", "1"), CRON],
+    ids=lambda one: one["kind"],
+)
+async def test_the_admitted_pod_is_placed(manifest, sidecar_cpu, want_fits):
+    sent = template("1")
+    sidecar = template(sidecar_cpu)["spec"]["containers"][0] | {"name": "proxy"}
+    (returned,) = changed([sent], "spec.containers", [*sent["spec"]["containers"], sidecar])
+    (result,) = (await ask(annotated(manifest, sent=sent, returned=returned), update=True)).results
+    assert (result.fits, result.caveats) == (want_fits, [])
+
+
+@pytest.mark.parametrize(("owner", "want_fits"), [("Prometheus/main", True), ("Prometheus/other", False)])
+@pytest.mark.parametrize("kind", ["StatefulSet", "ReplicaSet"])
+async def test_a_custom_resource_owns_the_pods_of_its_controller(kind, owner, want_fits):
+    reference = {"kind": "Prometheus", "name": "main", "uid": "main", "controller": True}
+    controllers = changed([release(kind)], "metadata.ownerReferences", [reference])
+    harness = await stage(node_json("n1", cpu="4"), node_json("n2", cpu="4"), *controllers, *running(kind))
+    step = whatif.step(release(name="stand-in"))
+    step.owner = owner
+    request = await simulate_question(SimulateRequest(steps=[step], update=True), no_pause(), deadline=None)
+    assert (await harness.inspector.simulate(request)).fits == want_fits
 
 
 def training(*rules, failed=0, **spec):

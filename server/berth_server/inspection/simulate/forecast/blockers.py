@@ -11,6 +11,7 @@ from berth_server.api.simulation import Completion, StepForecast, StepResult
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.inspection.simulate.forecast.new_nodes import zones_for_new_node
 from berth_server.inspection.simulate.forecast.rehearsal import Participant, Rehearsal
+from berth_server.inspection.simulate.forecast.survey import Survey
 from berth_server.kinds.pod.advice.rejections import OF_CLAIMS, VOLUME_REACH
 from berth_server.kinds.pod.controllers.base import OwnedPod
 from berth_server.kinds.pod.controllers.eviction import BudgetModel
@@ -19,11 +20,16 @@ from berth_server.kinds.pod.messages import REMEDIES
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.plugins.culprits import listed
+from berth_server.objects.item import Item
 from berth_server.placement.cycle.admission import EXCEEDED_QUOTA
 
 COMPLETES: Final = StepForecast(Completion.COMPLETES)
 _RELAX: Final = "relax its requests or rules"
 _BUDGET: Final = "DisruptionBudget"
+_FOR_CLAIMS: Final = (
+    *("PersistentVolumeClaim", "PersistentVolume", "StorageClass"),
+    *("ResourceClaim", "ResourceClaimTemplate", "DeviceClass"),
+)
 
 
 def _stuck(reason: str, message: str, fix: str) -> StepForecast:
@@ -101,10 +107,20 @@ def _of_unschedulable(rehearsal: Rehearsal, pod: OwnedPod, verdict: Verdict) -> 
     return StepForecast(Completion.STUCK, verdict, anywhere if "" in zones else in_zone, public_fix=anywhere)
 
 
-def of_first_hook(result: StepResult) -> StepResult:
-    """Say why a claim, a class or a quota of the same release does not help a pre-upgrade hook."""
+def of_first_hook(result: StepResult, survey: Survey, pod: Item) -> StepResult:
+    """Correct the fix of a pre-upgrade hook that fails only because the release's other objects come after it.
+
+    `pod` is the hook's Pod as admitted with those objects. If that is refused too, the hook keeps its own fix.
+    """
     forecast = result.forecast
-    if forecast is None or not (forecast.verdict.code is VerdictCode.REFUSED or forecast.verdict.reason in OF_CLAIMS):
+    if forecast is None:
+        return result
+    if forecast.verdict.code is VerdictCode.REFUSED:
+        comes_too_early = survey.creator.admission.refusal([pod]) is None
+    else:
+        new_kinds = {key[1] for key, earlier in survey.earlier.items() if earlier is None}
+        comes_too_early = forecast.verdict.reason in OF_CLAIMS and not new_kinds.isdisjoint(_FOR_CLAIMS)
+    if not comes_too_early:
         return result
     fix = "the hook runs before the release's claims, classes and quotas; apply those it needs in an earlier release"
     return replace(result, forecast=replace(forecast, fix=fix))

@@ -70,6 +70,8 @@ class UpgradeRehearsal:
             template = owner.factory.admitted(step.what, step.manifest_field)
             owner.result = StepResult(step, StepName.of(template), [template.pool])
             owner.is_asked_about = True
+            if admitted := _admitted_pods(step.update, step.what):
+                template = owner.factory.admitted(admitted, step.manifest_field)
             wanted = max(step.requested, owner.model.wanted) if step.autoscaled else step.requested
             if step.update.phase is ReleasePhase.NEVER:
                 wanted = 0
@@ -111,12 +113,30 @@ class UpgradeRehearsal:
         return [rollout for rollout in self._rollouts if rollout.policy.phase is phase]
 
     async def _run_first_hooks(self) -> None:
-        if hooks := self._of_phase(ReleasePhase.BEFORE):
-            async with self._survey.before_release():
-                for hook in hooks:
+        """Run the pre-upgrade hooks as Helm does: by weight and then by name, before the release's other objects."""
+        hooks = [
+            one for one in self._rollouts if one.policy.starts_early and one.policy.phase is not ReleasePhase.NEVER
+        ]
+        if not hooks:
+            return
+        async with self._survey.before_release():
+            for hook in sorted(hooks, key=_hook_order):
+                if hook.policy.phase is ReleasePhase.BEFORE:
                     await self._run_to_end(hook)
-                    if self._survey.earlier and hook.result is not None:
-                        hook.result = blockers.of_first_hook(hook.result)
+                elif hook.policy.phase is ReleasePhase.ROLLOUT:
+                    await self._start_early(hook)
+        for hook in hooks:
+            if hook.result is not None:
+                hook.result = blockers.of_first_hook(hook.result, self._survey, hook.template)
+
+    async def _start_early(self, hook: _Rollout) -> None:
+        """Start a hook for which Helm does not wait. A later hook may, as for a DaemonSet that pulls images."""
+        self._apply(hook)
+        await self._rehearsal.settle()
+        question = f"whether a later hook waits for the Pods of {hook.what.source}, which cannot start that early"
+        if not hook.owner.model.is_complete and not self._rehearsal.chance.assumes(question):
+            self._judge(hook)
+            hook.result = await self._result(hook, None)
 
     async def _run_last_jobs(self) -> None:
         """Run the post-upgrade hooks, and then one Job of each CronJob."""
@@ -124,7 +144,10 @@ class UpgradeRehearsal:
             if hook.policy.runs_twice and hook.forecast is blockers.COMPLETES:
                 hook.forecast = hook.result = None
                 await self._run_to_end(hook)
-        for rollout in sorted(self._of_phase(ReleasePhase.AFTER), key=lambda rollout: not rollout.policy.is_hook):
+        last = self._of_phase(ReleasePhase.AFTER)
+        hooks = sorted((rollout for rollout in last if rollout.policy.is_hook), key=_hook_order)
+        cron_jobs = [rollout for rollout in last if not rollout.policy.is_hook]
+        for rollout in (*hooks, *cron_jobs):
             if not rollout.policy.is_hook:
                 await self._end_earlier_jobs(rollout.template)
             await self._run_to_end(rollout)
@@ -202,7 +225,7 @@ class UpgradeRehearsal:
             policy = replace(policy, strategy=Strategy.ON_DELETE)
             if any(item.succeeded for item in census.items):
                 rollout.wanted = min(rollout.wanted, len(model.active))
-        owner.factory.apply(target, rollout.what, step.manifest_field)
+        owner.factory.apply(target, _admitted_pods(policy, rollout.what) or rollout.what, step.manifest_field)
         model.apply(policy, min(rollout.wanted, MAX_REPLICAS), target)
         if isinstance(model, DaemonSetModel):
             # The controller selects the Nodes before admission adds anything.
@@ -285,7 +308,8 @@ class UpgradeRehearsal:
             return
         if survey.creator.admission.is_in_doubt:
             yield OLD_LIMITS
-        if owner.model.target == NEW and owner.factory.has_injected_containers():
+        has_asked_webhooks = bool(rollout.policy.admitted)
+        if owner.model.target == NEW and not has_asked_webhooks and owner.factory.has_injected_containers():
             yield _INJECTED
         is_replaced = owner.census.items and owner.model.policy.strategy is Strategy.RECREATE
         if owner.census.key.kind == "Job" and is_replaced and not rollout.policy.is_hook:
@@ -294,6 +318,19 @@ class UpgradeRehearsal:
             yield "its scheduling gates, which another controller must remove"
         if template.scheduler not in {*survey.schedulers, *survey.reader.kind(template).schedulers}:
             yield f"whether the scheduler {template.scheduler} runs; no running Pod names it"
+
+
+def _hook_order(hook: _Rollout) -> tuple[int, str]:
+    return hook.policy.hook_weight, hook.owner.census.key.name
+
+
+def _admitted_pods(policy: UpdatePolicy, what: HypotheticalItem) -> HypotheticalItem | None:
+    """Return the Pods of a workload as the real API server has admitted one, or None if it was not asked."""
+    if not policy.admitted:
+        return None
+    name = at(msgspec.json.decode(what.manifest), "metadata").get("name")
+    metadata = {"name": name, "namespace": what.namespace}
+    return pod_manifest(msgspec.json.decode(policy.admitted) | {"metadata": metadata}, "admitted")
 
 
 def _awaits_deletion(rollout: _Rollout) -> bool:

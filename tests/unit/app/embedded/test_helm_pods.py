@@ -1,0 +1,163 @@
+"""`simulate --helm` asks whether the Pods of a release may be created, and whether they find their configuration."""
+
+import msgspec
+import pytest
+
+from berth.application.helm import of_upgrade
+from berth.application.values import put
+from berth_server.kube.client.exchange import Response
+from berth_server.objects.admitted_pods import admitted_spec
+from testkit.fakes.helm import HelmCluster, revision, thing
+
+SECURITY = 'pods "web-x" is forbidden: violates PodSecurity "baseline:latest": hostPort'
+POLICY = "ValidatingAdmissionPolicy 'guard' with binding 'all' denied request"
+PODS = {"apiGroups": [""], "resources": ["pods"]}
+GUARD = thing("ValidatingAdmissionPolicy", "guard", spec={"matchConstraints": {"resourceRules": [PODS]}})
+RANGE = thing("LimitRange", spec={"limits": []})
+
+
+def app(kind="Deployment", image="new", pod=None, main=None, **spec):
+    container = {"name": "main", "image": image, **(main or {})}
+    template = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [container], **(pod or {})}}
+    spec = {"jobTemplate": {"spec": {"template": template}}} if kind == "CronJob" else {"template": template, **spec}
+    return thing(kind, "web", apiVersion="batch/v1" if "Job" in kind else "apps/v1", spec=spec)
+
+
+def namespace(level):
+    return put(thing("Namespace", "ns"), ("metadata", "labels"), {"pod-security.kubernetes.io/enforce": level})
+
+
+def failure(message, code=403):
+    return Response(code, msgspec.json.encode({"message": message}))
+
+
+def refusing(message, code=403):
+    return lambda body: failure(message, code) if body.get("kind") == "Pod" else None
+
+
+def verdict(tried):
+    (web,) = [one for one in tried if one.title.endswith(" web")]
+    return next((field for field in ("refusal", "doubt", "note") if getattr(web, field)), "passes")
+
+
+ROLLED_OUT = app() | {"status": {"updatedReplicas": 1}}
+WORKLOADS = {
+    **{kind: ([app(kind, "old")], app(kind), 1) for kind in ("Deployment", "StatefulSet", "DaemonSet", "CronJob")},
+    "new-job": ([], app("Job"), 1),
+    "old-job": ([app("Job")], app("Job"), 0),
+    "unchanged": ([ROLLED_OUT], app(), 0),
+    "scaled-up": ([ROLLED_OUT], app(replicas=2), 1),
+    "refused-last-time": ([app()], app(), 1),
+    "no-replicas": ([], app(replicas=0), 0),
+    "suspended": ([], app("Job", suspend=True), 0),
+}
+
+
+@pytest.mark.parametrize(("old", "new", "want_pods"), WORKLOADS.values(), ids=WORKLOADS)
+async def test_one_pod_of_each_workload_that_gets_pods_is_sent(old, new, want_pods):
+    cluster = HelmCluster(old, answer=refusing(SECURITY))
+    (tried,) = await cluster.upgrade(revision(2, [new]))
+    assert [pod["metadata"]["labels"]["app"] for pod in cluster.pods] == ["web"] * want_pods
+    assert ("violates PodSecurity" in tried.refusal) == bool(want_pods)
+
+
+REFUSALS = {
+    "policy": (POLICY, [GUARD], [GUARD], "refusal"),
+    "policy-is-deleted": (POLICY, [GUARD], [], "note"),
+    "another-policy-is-deleted": (POLICY, [put(GUARD, ("metadata", "name"), "other")], [], "refusal"),
+    "level-stays": (SECURITY, [namespace("baseline")], [namespace("baseline")], "refusal"),
+    "level-is-lifted": (SECURITY, [namespace("baseline")], [namespace("privileged")], "note"),
+    "level-changes": (SECURITY, [namespace("restricted")], [namespace("baseline")], "doubt"),
+    "limit": ("maximum cpu usage per Container is 1", [RANGE], [RANGE], "refusal"),
+    "limit-changes": ("maximum cpu usage per Container is 1", [RANGE], [thing("LimitRange")], "note"),
+    "limit-lifts-no-policy": (POLICY, [RANGE], [], "refusal"),
+    "rollout-frees-quota": ('pods "web-x" is forbidden: exceeded quota: team', [], [], "passes"),
+    "no-right": ('User "ci" cannot create resource "pods" in API group ""', [], [], "doubt"),
+}
+
+
+@pytest.mark.parametrize(("message", "old", "new", "want"), REFUSALS.values(), ids=REFUSALS)
+async def test_only_a_lasting_refusal_fails_the_upgrade(message, old, new, want):
+    tried = await HelmCluster(old, answer=refusing(message)).upgrade(revision(2, [*new, app()]))
+    assert verdict(tried) == want
+
+
+@pytest.mark.parametrize(("kind", "want"), [("Job", "refusal"), ("DaemonSet", "doubt")])
+async def test_the_release_lifts_nothing_for_an_earlier_hook(kind, want):
+    tried = await HelmCluster([GUARD], answer=refusing(POLICY)).upgrade(revision(2, [], [app(kind)]))
+    assert verdict(tried) == want
+
+
+@pytest.mark.parametrize(
+    ("message", "want_fix"),
+    [("no PriorityClass with name data was found", "in an earlier release"), (SECURITY, "correct the Pod template")],
+)
+async def test_a_refused_hook_gets_its_own_fix(message, want_fix):
+    printed = revision(2, [thing("PriorityClass")], [app("Job", pod={"priorityClassName": "data"})])
+    hook, _ = await HelmCluster(answer=refusing(message)).upgrade(printed)
+    assert hook.refusal.endswith(want_fix)
+
+
+@pytest.mark.parametrize(
+    ("rule", "want"),
+    [(GUARD, "doubt"), (namespace("baseline"), "doubt"), (thing("ValidatingAdmissionPolicy", spec={}), "passes")],
+    ids=["policy", "level", "policy-for-other-kinds"],
+)
+async def test_a_rule_that_the_release_brings_cannot_be_tried(rule, want):
+    assert verdict(await HelmCluster().upgrade(revision(2, [rule, app()]))) == want
+
+
+@pytest.mark.parametrize(("then", "want"), [("", "passes"), (SECURITY, "refusal"), (POLICY, "doubt")])
+@pytest.mark.parametrize(
+    ("kind", "field"), [("ServiceAccount", "serviceAccountName"), ("RuntimeClass", "runtimeClassName")]
+)
+async def test_an_object_that_the_release_creates_hides_no_later_refusal(kind, field, then, want):
+    def answer(body):
+        if body["kind"] == "Pod" and body["spec"].get(field):
+            return failure("not found")
+        return refusing(then)(body) if then else None
+
+    tried = await HelmCluster(answer=answer).upgrade(revision(2, [thing(kind), app(pod={field: "data"})]))
+    assert verdict(tried) == want
+
+
+async def test_the_pod_that_comes_back_is_kept_beside_the_template():
+    def inject(body):
+        if body["kind"] != "Pod":
+            return None
+        body["spec"]["containers"].append({"name": "proxy"})
+        return Response(201, msgspec.json.encode(body))
+
+    (tried,) = await HelmCluster(answer=inject).upgrade(revision(2, [app()]))
+    assert tried.body["spec"] == app()["spec"]
+    assert [one["name"] for one in admitted_spec(tried.body)["template"]["spec"]["containers"]] == ["main", "proxy"]
+
+
+LOGIN = thing("Secret", "login", data={"word": ""})
+TEMPORARY = put(LOGIN, ("metadata", "annotations"), {"helm.sh/hook-delete-policy": "hook-succeeded"})
+REFERENCES = {
+    "nobody": ([], [], None, "neither the release nor the cluster"),
+    "cluster": ([], [], LOGIN, ""),
+    "release": ([LOGIN], [], None, ""),
+    "hook": ([], [LOGIN], None, ""),
+    "temporary-hook": ([], [TEMPORARY], None, "deletes after its hooks"),
+    "other-key": ([LOGIN | {"data": {"pass": ""}}], [], None, "has no key word"),
+    "other-namespace": ([put(LOGIN, ("metadata", "namespace"), "other")], [], None, "neither"),
+    "no-right": ([], [], failure("forbidden"), "may not look up"),
+}
+
+
+@pytest.mark.parametrize(("new", "hooks", "live", "want"), REFERENCES.values(), ids=REFERENCES)
+async def test_a_required_secret_must_exist(new, hooks, live, want):
+    web = app(main={"env": [{"name": "A", "valueFrom": {"secretKeyRef": {"name": "login", "key": "word"}}}]})
+    tried = await HelmCluster(served={"secrets/login": live}).upgrade(revision(2, [*new, web], hooks))
+    warnings = of_upgrade(tried, "ns", "").warnings
+    assert [want in warning for warning in warnings] == [True] * bool(want)
+
+
+async def test_only_the_secret_of_the_last_revision_is_read():
+    """The release deletes one Secret, and its Pods use one of the cluster."""
+    cluster = HelmCluster([thing("Secret")], {"secrets/login": LOGIN})
+    await cluster.upgrade(revision(2, [app(main={"envFrom": [{"secretRef": {"name": "login"}}]})]))
+    read = [path for path in cluster.read_in_full if "secret" in path.lower()]
+    assert read == ["/api/v1/namespaces/ns/secrets/sh.helm.release.v1.r.v1"]
