@@ -130,7 +130,7 @@ class PodChecks:
 
 def _is_change(tried: TriedObject) -> bool:
     """`is_unchanged` ignores labels, and those of a Namespace set its Pod Security level."""
-    return not tried.is_unchanged or tried.body["kind"] == "Namespace"
+    return not tried.is_unchanged or text(tried.body, "kind") == "Namespace"
 
 
 def _with_refusal(
@@ -161,7 +161,7 @@ def _with_refusal(
 def _is_awaited(workload: TriedObject) -> bool:
     """Whether the upgrade fails without new Pods. Helm waits for no hook but a Job, and OnDelete replaces no Pod."""
     if workload.events:
-        return workload.body["kind"] == "Job"
+        return text(workload.body, "kind") == "Job"
     strategy = mapping(workload.body, "spec", "updateStrategy")
     keeps_all_pods = (get(strategy, "rollingUpdate", "partition") or 0) >= pod_count(workload.body)
     return workload.is_new or not (strategy.get("type") == "OnDelete" or keeps_all_pods)
@@ -221,7 +221,7 @@ def _first_pod(workload: JSON, namespace: str) -> JSON:
     (controller,) = pod["metadata"]["ownerReferences"]
     reference = {key: controller[key] for key in ("apiVersion", "kind", "name", "controller")}
     reference["uid"] = text(workload, "metadata", "uid") or "00000000-0000-0000-0000-000000000000"
-    metadata = {key: mapping(pod, "metadata", key) for key in ("labels", "annotations")}
+    metadata: JSON = {key: mapping(pod, "metadata", key) for key in ("labels", "annotations")}
     metadata |= {"generateName": f"{name}-", "namespace": namespace, "ownerReferences": [reference]}
     return pod | {"metadata": metadata}
 
