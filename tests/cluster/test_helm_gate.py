@@ -20,8 +20,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(900)]
 
 
 async def test_generated_charts(binaries, tmp_path):
-    """These charts have hooks and hand edits, and no tie decides their end."""
-    cases = await judge_gate(binaries, tmp_path, [draw_chart(1, number) for number in (1, 4, 7)])
+    """These charts have hooks, hand edits and a Pod Security level, and no tie decides their end."""
+    cases = await judge_gate(binaries, tmp_path, [draw_chart(48213, number) for number in (2, 26, 25)])
     assert [(case.outcome, case.exit_code) for case in cases] == [("refused", 3), (HARMLESS, 0), ("stuck", 3)], cases
 
 
