@@ -66,9 +66,6 @@ def not_found(answer: "pb.ExplainPendingResponse", title: str, namespace: str) -
     if answer.HasField("workload"):
         return " ".join([f"there is no {title.replace('/', ' ')}{where}.", *notes])
     hint = f"If it exists, `kubectl describe {title.lower()}` shows why."
-    kind, _, name = title.partition("/")
-    if kind.islower():  # no kind that Berth knows, so the user may have written NAMESPACE/NAME
-        hint += f" If {kind} is a namespace, write `{name} -n {kind}`."
     return " ".join([f"there are no Pods of {title}{where}.", *notes, hint])
 
 

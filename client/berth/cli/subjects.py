@@ -1,19 +1,23 @@
 """Parses the arguments of `berth why`, which may also be workloads."""
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 
 from berth.cli import options
+from berth.cli.failures import CommandLineError
 from berth.cli.options import ANY_KIND
 
 _WORKLOADS: Final = (
     *("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "CronJob"),
-    *("JobSet", "LeaderWorkerSet", "RayCluster", "RayJob", "RayService", "TrainJob", "SparkApplication"),
-    *("PyTorchJob", "TFJob", "MPIJob", "XGBoostJob", "PaddleJob", "JAXJob", "AppWrapper", "InferenceService"),
+    *("JobSet", "LeaderWorkerSet", "RayCluster", "PyTorchJob", "TFJob", "MPIJob"),
 )
-"""The kinds that may also be written as a word of their own. Any other kind needs the form KIND/NAME."""
+_FURTHER_KINDS: Final = (
+    *("RayJob", "RayService", "TrainJob", "SparkApplication", "XGBoostJob", "PaddleJob", "JAXJob"),
+    *("AppWrapper", "InferenceService"),
+)
+"""Like the workloads, these may be written as a word of their own. Any other kind needs the form KIND/NAME."""
 _WITHOUT_PODS: Final = {
     *("node", "no", "namespace", "ns", "service", "svc", "ingress", "ing", "configmap", "cm", "secret"),
     *("persistentvolumeclaim", "pvc", "persistentvolume", "pv", "storageclass", "sc", "resourceclaim"),
@@ -21,7 +25,7 @@ _WITHOUT_PODS: Final = {
 }
 """Built-in kinds that are no workloads. "It has no Pods" would be a misleading answer about one of them."""
 _KINDS: Final = {
-    **{f"{kind.lower()}{plural}": kind for kind in _WORKLOADS for plural in ("", "s")},
+    **{f"{kind.lower()}{plural}": kind for kind in (*_WORKLOADS, *_FURTHER_KINDS) for plural in ("", "s")},
     "deploy": "Deployment",
     "rs": "ReplicaSet",
     "rc": "ReplicationController",
@@ -32,9 +36,36 @@ _KINDS: Final = {
 }
 
 
+class Tentative(NamedTuple):
+    """An argument such as `team/a`, which may be a custom resource, or a namespace and a name by mistake.
+
+    Only the cluster shows which. If it has nothing of that kind and name, the command line was wrong (exit code 2).
+    """
+
+    kind: str
+    name: str
+
+    def usage_error(self, not_found: str) -> CommandLineError:
+        """Return the error for an argument that has matched nothing. `not_found` says what was looked for."""
+        if self.kind in _FURTHER_KINDS:
+            return CommandLineError(not_found)
+        mistake = f"{self.kind!r} is not a kind of item; write run/NAME or pod/NAME, with -n NAMESPACE"
+        return CommandLineError(f"{mistake}. If it is a custom resource: {not_found}")
+
+
 def parse(_context: object, _argument: object, words: Sequence[str]) -> list[tuple[str, str]]:
     """Parse `NAME...`, `KIND/NAME...` or `KIND NAME...` into kinds and names. Raises BadParameter."""
-    return [_subject(name) for name in options.qualified(words, _is_kind)]
+    subjects: list[tuple[str, str]] = []
+    for value in options.qualified(words, _is_kind):
+        subject = _subject(value)
+        is_tentative = value in words and is_workload(subject) and not _is_surely_a_kind(value.partition("/")[0])
+        subjects.append(Tentative(*subject) if is_tentative else subject)
+    return subjects
+
+
+def _is_surely_a_kind(prefix: str) -> bool:
+    """The name of a namespace has neither a capital letter at its start nor a dot."""
+    return prefix[:1].isupper() or "." in prefix or _KINDS.get(prefix.lower()) in _WORKLOADS
 
 
 def _is_kind(word: str) -> bool:

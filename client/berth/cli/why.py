@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from berth.cli import inputs, options, subjects
-from berth.cli.failures import CliError, ServerError
+from berth.cli.failures import CliError, CommandLineError, ServerError
 from berth.cli.manifests import needs_simulation, single_items, subjects_of, tree_of
 from berth.cli.printing import fields_of, print_data, print_lines
 from berth.cli.scope import ANY
@@ -74,7 +74,7 @@ def why(
     for error in errors:
         session.failure(error).show()
     if errors:
-        raise click.exceptions.Exit(1)
+        raise click.exceptions.Exit(max(error.exit_code for error in errors))
     inputs.finish(answer.verdict, answer.data, application, exit_code=exit_code, strict=strict)
 
 
@@ -109,15 +109,25 @@ class _Question:
         return subjects_of(named if options.is_group(named) else self.session.item(*named))
 
     async def _one(self, client: "Client", named: tuple[str, str] | None) -> "Explanation":
-        from berth.cli.explanation import explained, explained_name, explained_pending  # noqa: PLC0415 - imports gRPC
+        from berth.cli.explanation import explained, explained_name  # noqa: PLC0415 - imports gRPC
 
         if named is None or subjects.is_workload(named):
-            workload = "/".join(named or ())
-            return await explained_pending(client, self.session, self.namespace, self.selector, workload, self.profile)
+            return await self._pending(client, named)
         if named[0] == options.ANY_KIND:
             return await explained_name(client, self.session, named[1], self.profile)
         asked = named if options.is_group(named) else self.session.item(*named)
         return await explained(client, self.session, asked, self.profile)
+
+    async def _pending(self, client: "Client", named: tuple[str, str] | None) -> "Explanation":
+        from berth.cli.explanation import explained_pending  # noqa: PLC0415 - imports gRPC
+
+        workload = "/".join(named or ())
+        try:
+            return await explained_pending(client, self.session, self.namespace, self.selector, workload, self.profile)
+        except ServerError as error:
+            if isinstance(named, subjects.Tentative) and error.reason == "UNKNOWN_ITEM":
+                raise named.usage_error(error.message) from None
+            raise
 
     async def _several(
         self, client: "Client", named: Sequence[tuple[str, str]]
@@ -131,6 +141,8 @@ class _Question:
         for subject in named:
             try:
                 answers.append(await self._one(client, subject))
+            except CommandLineError as error:
+                errors.append(error)
             except (BerthError, ServerError) as error:
                 if error.reason != "UNKNOWN_ITEM":
                     raise

@@ -23,10 +23,16 @@ WORKLOAD_APIS: Final = {
     "Job": Api("Job", "batch", plural="jobs"),
     "CronJob": CRON_JOBS,
 }
+INTERMEDIATE_APIS: Final = {
+    "RayCluster": Api("RayCluster.ray.io", "ray.io", plural="rayclusters"),
+    "JobSet": Api("JobSet.jobset.x-k8s.io", "jobset.x-k8s.io", "v1alpha2", "jobsets"),
+}
+"""Custom resources that other custom resources create, as a RayJob does a RayCluster. Only their owners are read."""
 LIMITATIONS: Final = {
     CORE_EVENTS.name: "`why` leaves out what kubelets, controllers and autoscalers report",
     KUEUE_WORKLOADS.name: "`why` leaves out Kueue's reasons",
     **{api.name: f"`why` leaves out the state of a {kind}" for kind, api in WORKLOAD_APIS.items()},
+    **{api.name: f"`why` cannot see what owns a {kind}" for kind, api in INTERMEDIATE_APIS.items()},
 }
 """What is lost if a resource cannot be listed."""
 

@@ -6,7 +6,7 @@ import pytest
 
 from berth.extras import INSTALL
 from testkit.builders import run, runtime_pod
-from tests.unit.cli.asking import Cluster, berth
+from tests.unit.cli.asking import QUICKSTART, Cluster, berth
 
 UNREACHABLE = "127.0.0.1:1"
 
@@ -17,7 +17,12 @@ UNREACHABLE = "127.0.0.1:1"
         pytest.param(["score"], "name one item, or give its manifest with -f", id="nothing-asked"),
         pytest.param(["why", "a", "-A"], "-A and -l cannot be used with", id="name-everywhere"),
         pytest.param(["why", "a", "-f", "x"], "name one item, or give its manifest with -f", id="both"),
-        pytest.param(["score", "team/a"], "'team' is not a kind of item; write run/NAME or pod/NAME", id="kind"),
+        pytest.param(
+            ["why", "team/a", "--cluster", str(QUICKSTART)],
+            "'team' is not a kind of item; write run/NAME or pod/NAME",
+            id="kind",
+        ),
+        pytest.param(["score", "team/a"], "'team' is not a kind of item; write run/NAME or pod/NAME", id="score-kind"),
         pytest.param(["why", "pvc/a"], "ask about a Pod, a workload, a Run or a group", id="no-workload"),
         pytest.param(["score", "run/"], "'run/' has no name", id="no-name"),
         pytest.param(["get", "jobs"], "is not one of 'runs'", id="no-such-list"),
@@ -33,7 +38,7 @@ UNREACHABLE = "127.0.0.1:1"
     ],
 )
 def test_wrong_command_lines(arguments: list[str], want: str) -> None:
-    """Exit code 2, before any server is called."""
+    """Exit code 2, without a call to a server. Only the cluster shows that `team` is no custom kind."""
     result = berth(*arguments)
     assert (result.exit_code, want in result.stderr, result.stdout) == (2, True, "")
 

@@ -1,6 +1,7 @@
 """`berth why` gives the fact that decides what to do next, and gives no all-clear while something is wrong."""
 
 import json
+import re
 
 import pytest
 
@@ -17,7 +18,7 @@ from testkit.troubles import (
     with_metadata,
 )
 from testkit.volumes import mounts
-from tests.unit.cli.asking import Cluster
+from tests.unit.cli.asking import Cluster, berth
 
 NODES = [new_node("n1", 0, labels={"zone": "a"}, cpu="8"), new_node("n2", 0, labels={"zone": "a"}, cpu="8")]
 HEALTHY = {"name": "proxy", "ready": True, "state": {"running": {}}}
@@ -186,13 +187,90 @@ def test_a_workload_below_a_custom_resource_says_what_it_lacks(tmp_path):
     assert "statefulset/made lacks 1 of 1 Pod" in why(tmp_path, "prometheus/x", lacking)
 
 
-def test_pods_whose_owner_cannot_be_traced_are_not_left_out_in_silence(tmp_path):
-    healthy = [below("Kafka/x", "StatefulSet"), owned_by(pod_json("fine", on="n1"), "StatefulSet/made")]
-    text = why(tmp_path, "kafka/x", *healthy, pod_of("StrimziPodSet/x-brokers"))
-    assert "The Pods of strimzipodset/x-brokers are left out" in text
+HEALTHY_PART = [below("Kafka/x", "StatefulSet"), owned_by(pod_json("fine", on="n1"), "StatefulSet/made")]
+UNTRACED = {
+    "alike": ([*HEALTHY_PART, pod_of("StrimziPodSet/x-brokers")], "strimzipodset/x-brokers"),
+    "other-name": ([*HEALTHY_PART, pod_of("Pool/brokers")], "pool/brokers"),
+    "above-a-workload": ([*HEALTHY_PART, below("Pool/brokers", "Job", "j"), pod_of("Job/j")], "pool/brokers"),
+    "lacks-pods": (
+        [*HEALTHY_PART, below("Pool/brokers", "StatefulSet", "s") | {"status": {"replicas": 0}}],
+        "pool/brokers",
+    ),
+    "nothing-else": ([owned_by(pod_json("p", on="n1"), "Pool/brokers")], "pool/brokers"),
+    "healthy-stranger": ([*HEALTHY_PART, owned_by(pod_json("p", on="n1"), "Pool/brokers")], ""),
+    "same-kind": ([*HEALTHY_PART, pod_of("Kafka/x-2")], ""),
+    "without-owner": ([*HEALTHY_PART, controller_json("Job", "x-2"), pod_of("Job/x-2")], ""),
+    "not-in-the-file": ([*HEALTHY_PART, pod_of("Job/j")], "job/j"),
+}
 
 
-@pytest.mark.parametrize(("subject", "want"), [("rayjob/x", "no Pods of RayJob/x"), ("team/x", "write `x -n team`")])
-def test_an_unknown_name_of_any_kind_is_not_found(tmp_path, subject, want):
-    result = Cluster(tmp_path, node_json()).ask("why", subject)
-    assert (result.exit_code, want in result.stderr) == (1, True)
+@pytest.mark.parametrize(("objects", "want"), UNTRACED.values(), ids=UNTRACED)
+def test_pods_whose_owner_cannot_be_traced_are_not_left_out_in_silence(tmp_path, objects, want):
+    text = Cluster(tmp_path, *NODES, *objects).ask("why", "kafkas/x").output
+    assert re.findall(r"The Pods of (\S+) are left out", text) == ([want] if want else []), text
+
+
+def test_a_question_about_all_namespaces_says_what_it_does_not_follow(tmp_path):
+    assert "Name a namespace with -n" in Cluster(tmp_path, *NODES, *HEALTHY_PART).ask("why", "kafka/x", "-A").stderr
+
+
+def ray_cluster(name, owner=""):
+    cluster = controller_json("RayCluster", name) | {"apiVersion": "ray.io/v1"}
+    return [owned_by(cluster, owner) if owner else cluster, pod_of(f"RayCluster/{name}")]
+
+
+JOB_SET = controller_json("JobSet", "x") | {"apiVersion": "jobset.x-k8s.io/v1alpha2"}
+OF_JOB_SET = pod_of("Job/x-node-0", labels={"jobset.sigs.k8s.io/jobset-name": "x"})
+NAMESAKES = {
+    "its-own": ("rayjob/x", ray_cluster("x-b7k2q", "RayJob/x"), (True, False)),
+    "shortened-name": ("rayjob/x", ray_cluster("other", "RayJob/x"), (True, False)),
+    "of-a-service": ("rayjob/x", ray_cluster("x-b7k2q", "RayService/x"), (False, False)),
+    "without-owner": ("rayjob/x", ray_cluster("x-b7k2q"), (False, False)),
+    "job-set-without-owner": ("trainjob/x", [JOB_SET, OF_JOB_SET], (False, False)),
+    "wrapped-job-set": ("appwrapper/y", [owned_by(JOB_SET, "AppWrapper/y"), OF_JOB_SET], (True, False)),
+    "not-readable": ("rayjob/x", [pod_of("RayCluster/x-b7k2q")], (True, True)),
+}
+
+
+@pytest.mark.parametrize(("subject", "objects", "want"), NAMESAKES.values(), ids=NAMESAKES)
+def test_a_name_counts_only_without_an_owner_reference_and_is_called_a_guess(tmp_path, subject, objects, want):
+    text = why(tmp_path, subject, *objects)
+    assert ("1 of 1 Pod Pending" in text, "only by its name" in text) == want, text
+
+
+@pytest.mark.parametrize(
+    ("subject", "want_code", "want"),
+    [
+        ("team/x", 2, "with -n NAMESPACE"),
+        ("pod/x team/x", 2, "with -n NAMESPACE"),
+        ("rayjob/x", 2, "no Pods of RayJob/x"),
+        ("rayjob x", 1, "no Pods of RayJob/x"),
+        ("RayJob/x", 1, "no Pods of RayJob/x"),
+        ("raycluster/x", 1, "no Pods of RayCluster/x"),
+        ("workflows.argoproj.io/x", 1, "no Pods of workflows/x"),
+    ],
+)
+def test_a_word_that_may_be_a_namespace_and_owns_nothing_is_a_usage_error(tmp_path, subject, want_code, want):
+    result = Cluster(tmp_path, node_json()).ask("why", *subject.split())
+    assert (result.exit_code, want in result.stderr) == (want_code, True), result.stderr
+    assert ("is not a kind" in result.stderr) == ("team" in subject)
+
+
+@pytest.mark.parametrize("subject", ["pod/p", "sts/web"])
+def test_a_claim_that_is_being_deleted_names_its_finalizers(tmp_path, subject):
+    claim, volume = disk_json()
+    claim = with_metadata(claim, deletionTimestamp=ago(9), finalizers=["kubernetes.io/pvc-protection", "a.io/x"])
+    lacking = controller_json("StatefulSet", "web") | {"status": {"replicas": 0}}
+    event = event_json(lacking, Said("controller", "FailedCreate", "pvc data is being deleted"))
+    text = why(tmp_path, subject, claim, volume, lacking, event, pod_json("p", volumes=mounts("data")))
+    assert "Claim data is held by the finalizers kubernetes.io/pvc-protection, a.io/x." in text
+    assert "until no Pod on a Node uses the claim" in text
+
+
+@pytest.mark.parametrize(
+    ("case", "want"), [("restarts", "its container has restarted."), ("finalizer", "is held by a finalizer.")]
+)
+def test_a_redacted_dump_states_no_count_or_name_that_it_lacks(tmp_path, case, want):
+    dump = str(tmp_path / "dump")
+    berth("dump", dump, "--cluster", str(Cluster(tmp_path, *NODES, FACTS[case][0]).path))
+    assert want in berth("why", "pod/p", "-n", "ns", "--cluster", dump).output

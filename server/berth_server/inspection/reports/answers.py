@@ -11,7 +11,7 @@ from berth_server.api.results import Unschedulable
 from berth_server.api.verdict import VerdictCode
 from berth_server.inspection.reports import autoscalers, events, kueue, subjects
 from berth_server.inspection.reports.reading import NamespaceReading
-from berth_server.kinds.pod.advice import stalls, unready
+from berth_server.kinds.pod.advice import stalls, unready, volumes
 from berth_server.kinds.pod.model.controllers import NOT_CREATED, SUSPENDED
 from berth_server.kinds.pod.model.objects import POD, PersistentVolumeClaim
 from berth_server.kinds.pod.model.pod import routing_of
@@ -111,7 +111,7 @@ class NamespaceReports:
         refusal = next((report for report in reports if report.reason == REFUSED), None)
         if refusal is not None and cause.reason in (NOT_CREATED, REFUSED):
             # A ReplicaSet's condition keeps the first refusal, while its Events have the latest.
-            cause = _refused(refusal, entry.namespace)
+            cause = _refused(refusal, entry.namespace, self._state)
         return replace(entry, cause=cause, reports=self._bounded(reports))
 
     async def _decisions(self, pod: Item, own: Sequence[Event]) -> Sequence[Report]:
@@ -131,12 +131,14 @@ class NamespaceReports:
         return tuple(reports[:MAX_REPORTS])
 
 
-def _refused(refusal: Report, namespace: str) -> Cause:
+def _refused(refusal: Report, namespace: str, state: ClusterState) -> Cause:
     """The StatefulSet controller uses the same reason when it waits for a claim, without asking the API server."""
     if claim := _DELETED_CLAIM.search(refusal.message):
         command = f"kubectl get pvc/{claim[1]} -n {namespace} -o yaml"
         fact = f"The claim is created again once its metadata.finalizers are empty: see `{command}`."
-        return Cause(NOT_CREATED, f"claim {claim[1]} is being deleted", [fact])
+        stored = state.related.get((POD, PersistentVolumeClaim.kind, namespace, claim[1]))
+        finalizers = volumes.of_deleted_claim(claim[1], stored.value if stored else None)
+        return Cause(NOT_CREATED, f"claim {claim[1]} is being deleted", [*finalizers, fact])
     return Cause(REFUSED, f"the API server refuses them: {refusal.message}")
 
 

@@ -1,26 +1,33 @@
 """Finds the workloads below a custom resource, such as the RayCluster of a RayJob or the ReplicaSets of a Rollout.
 
-A Pod names only its direct controller, and Berth reads no custom resources. So each step upwards comes from the owner
-references of a built-in workload or of a Pod, or from the name that a known operator gives to what it creates.
+A Pod names only its direct controller. Each further step upwards comes from the owner references of a Pod, a built-in
+workload, a RayCluster or a JobSet. Where Berth cannot read these, the answer says what it has guessed or left out.
+A title is a `kind/name` in lower case.
 """
 
 import re
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from berth_server.inspection.reports.events import plain_text
 from berth_server.inspection.reports.reading import Reading
+from berth_server.kinds.pod.advice.unready import has_trouble
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.plugins.culprits import listed
-from berth_server.objects.reports import WORKLOAD_APIS, Conditioned
+from berth_server.objects.reports import INTERMEDIATE_APIS, WORKLOAD_APIS, Conditioned
 from berth_server.objects.workload import top_owner
 from berth_server.state.cluster import ClusterState
 
 _BUILT_IN: Final = {kind.lower(): api for kind, api in WORKLOAD_APIS.items()}
+_READABLE: Final = _BUILT_IN | {kind.lower(): api for kind, api in INTERMEDIATE_APIS.items()}
 _OF_RAY: Final = r"raycluster/{name}(-raycluster)?-[bcdfghjklmnpqrstvwxz2456789]{{5}}"
 """KubeRay appends five random characters, from the alphabet that Kubernetes uses for generated names."""
 _CREATED_BY: Final = {"rayjob": _OF_RAY, "rayservice": _OF_RAY, "trainjob": "jobset/{name}"}
+_ONLY_DIRECT_PODS: Final = (
+    "Across namespaces, Berth finds only the Pods that a custom resource owns directly."
+    " Name a namespace with -n to include those of its workloads."
+)
 
 
 class Owned(NamedTuple):
@@ -37,77 +44,124 @@ def is_custom(kind: str) -> bool:
 
 async def owned_by(state: ClusterState, reading: Reading, namespace: str, workload: str) -> Owned:
     """Return what belongs to the `Kind/name`. An empty `namespace` means all, in which no references are followed."""
-    kind, _, name = workload.lower().partition("/")
-    if not name or not is_custom(kind):
-        return Owned(frozenset({workload.lower()}), [])
-    tops, children = await _owner_chains(state, reading, namespace)
-    if namespace:
-        await _add_references(children, tops, reading, namespace)
-
-    # As in kubectl, the kind may be a plural.
-    pending = [f"{singular}/{name}" for singular in {kind, kind.removesuffix("s"), kind.removesuffix("es")}]
-    titles: set[str] = set()
-    known = {*tops, *children}
-    while pending:
-        title = pending.pop()
-        if title not in titles:
-            titles.add(title)
-            pending += [*children.get(title, ()), *_named_after(title, known)]
-    return Owned(frozenset(titles), [*_unseen_owners(workload, tops - titles), *reading.notes])
-
-
-async def _owner_chains(
-    state: ClusterState, reading: Reading, namespace: str
-) -> tuple[set[str], defaultdict[str, set[str]]]:
-    """Return the highest owners that Pods and their controllers show, and the Pods of each that own other Pods."""
-    tops = set()
-    async for item in reading.pause.each(list(state.items.values())):
-        if item.owners and namespace in ("", item.namespace):
-            tops.add(top_owner(item.owners).lower())
-    async for related in reading.pause.each(list(state.related.values())):
-        if related.missing_replicas and namespace in ("", related.namespace):
-            tops.add(top_owner(related.missing_replicas.owners).lower())
-    children: defaultdict[str, set[str]] = defaultdict(set)
-    # A SparkApplication owns its driver, and that Pod owns the executors.
-    for title in tops:
-        kind, _, name = title.partition("/")
-        pod = state.items.get(state.item_uids.get((POD, namespace, name), "")) if kind == "pod" else None
-        if pod and pod.owners:
-            children[top_owner(pod.owners).lower()].add(title)
-    return tops, children
-
-
-async def _add_references(
-    children: defaultdict[str, set[str]], tops: set[str], reading: Reading, namespace: str
-) -> None:
-    """List the kinds of built-in workloads that have Pods here, and note each workload under its owners."""
-    for kind in sorted({title.partition("/")[0] for title in tops} & _BUILT_IN.keys()):
-        page = await reading.first_page([_BUILT_IN[kind]], Conditioned, namespace)
-        if page.cut_from:
-            reading.note_limit(page.cut_from)
-        for name, (stored, *_) in page.by_name.items():
-            for owner in stored.metadata.owner_references or ():
-                children[f"{owner.kind}/{owner.name}".lower()].add(f"{kind}/{name}")
-
-
-def _named_after(title: str, known: set[str]) -> list[str]:
+    title = workload.lower()
     kind, _, name = title.partition("/")
-    if kind not in _CREATED_BY:
-        return []
-    pattern = re.compile(_CREATED_BY[kind].format(name=re.escape(name)))
-    return list(filter(pattern.fullmatch, known))
+    if not name or not is_custom(kind):
+        return Owned(frozenset({title}), [])
+    # As in kubectl, the kind may be a plural.
+    kinds = {kind, kind.removesuffix("s"), kind.removesuffix("es")}
+    asked = {f"{singular}/{name}" for singular in kinds}
+    if not namespace:
+        return Owned(frozenset(asked), [_ONLY_DIRECT_PODS])
+
+    owners = _Owners()
+    await owners.add_pods(state, reading, namespace)
+    await owners.add_references(reading, namespace)
+    untraced = sorted(other for other in owners.untraced() if _kind_of(other) not in kinds)
+    guessed = [other for other in untraced if any(_is_named_after(other, owner) for owner in asked)]
+    titles = owners.below([*asked, *guessed])
+
+    # Healthy Pods under an unrelated name are not worth a note, unless nothing else was found.
+    has_found_nothing = titles.isdisjoint(owners.tops)
+    left_out = [
+        other
+        for other in untraced
+        if other not in titles and (has_found_nothing or _is_alike(other, name) or owners.has_trouble(other))
+    ]
+    left_out.sort(key=lambda other: (not _is_alike(other, name), not owners.has_trouble(other)))
+    return Owned(frozenset(titles), [*_notes(title, guessed, left_out), *reading.notes])
 
 
-def _unseen_owners(workload: str, others: set[str]) -> Iterator[str]:
-    """Name the custom resources that may belong to the workload, such as StrimziPodSet `a-brokers` for Kafka `a`."""
-    kind, _, name = workload.lower().partition("/")
-    alike = []
-    for title in sorted(others):
-        other_kind, _, other_name = title.partition("/")
-        if other_kind not in (*_BUILT_IN, "pod", "node", kind) and f"{other_name}-".startswith(f"{name}-"):
-            alike.append(plain_text(title))
-    if alike:
-        yield (
-            f"The Pods of {listed(alike)} are left out, because Berth cannot see whether they belong to"
-            f" {plain_text(workload.lower())}. Ask about them by that name."
+class _Owners:
+    """What is known about who owns the workloads of one namespace."""
+
+    def __init__(self) -> None:
+        self.tops: set[str] = set()
+        """The highest owners that Pods and their controllers show."""
+        self._troubled: set[str] = set()
+        """Those of `tops` that lack a Pod, or have one that is Pending or not ready."""
+        self._children: defaultdict[str, set[str]] = defaultdict(set)
+        self._traced: set[str] = set()
+        """The objects whose own owner references have been read."""
+
+    async def add_pods(self, state: ClusterState, reading: Reading, namespace: str) -> None:
+        """Note the owners of the Pods that exist or are missing."""
+        async for item in reading.pause.each(list(state.items.values())):
+            if item.owners and item.namespace == namespace:
+                self._add_top(top_owner(item.owners), is_troubled=has_trouble(item))
+        async for related in reading.pause.each(list(state.related.values())):
+            if related.missing_replicas and related.namespace == namespace:
+                self._add_top(top_owner(related.missing_replicas.owners), is_troubled=True)
+        # A SparkApplication owns its driver, and that Pod owns the executors.
+        for title in self.tops:
+            kind, _, name = title.partition("/")
+            pod = state.items.get(state.item_uids.get((POD, namespace, name), "")) if kind == "pod" else None
+            if pod and pod.owners:
+                self._children[top_owner(pod.owners).lower()].add(title)
+
+    async def add_references(self, reading: Reading, namespace: str) -> None:
+        """List the readable kinds that have Pods here, and note each of their objects under its owners."""
+        for kind in sorted(set(map(_kind_of, self.tops)) & _READABLE.keys()):
+            page = await reading.first_page([_READABLE[kind]], Conditioned, namespace)
+            if page.cut_from:
+                reading.note_limit(page.cut_from)
+            for name, (stored, *_) in page.by_name.items():
+                self._traced.add(f"{kind}/{name}")
+                for owner in stored.metadata.owner_references or ():
+                    self._children[f"{owner.kind}/{owner.name}".lower()].add(f"{kind}/{name}")
+
+    def below(self, titles: Iterable[str]) -> set[str]:
+        """Return these titles and all that they own, directly or not."""
+        found: set[str] = set()
+        pending = list(titles)
+        while pending:
+            title = pending.pop()
+            if title not in found:
+                found.add(title)
+                pending += self._children.get(title, ())
+        return found
+
+    def untraced(self) -> list[str]:
+        """Return the owners of Pods of which Berth cannot tell whether something else owns them in turn."""
+        unread = {*self.tops, *self._children} - self._traced
+        workloads = [title for title in unread if _kind_of(title) not in ("pod", "node")]
+        return [title for title in workloads if not self.tops.isdisjoint(self.below([title]))]
+
+    def has_trouble(self, title: str) -> bool:
+        """Whether a Pod below this owner is missing, Pending or not ready."""
+        return not self._troubled.isdisjoint(self.below([title]))
+
+    def _add_top(self, owner: str, *, is_troubled: bool) -> None:
+        self.tops.add(owner.lower())
+        if is_troubled:
+            self._troubled.add(owner.lower())
+
+
+def _kind_of(title: str) -> str:
+    return title.partition("/")[0]
+
+
+def _is_named_after(title: str, owner: str) -> bool:
+    """Whether a known operator would give this name to what it creates for `owner`."""
+    kind, _, name = owner.partition("/")
+    return kind in _CREATED_BY and bool(re.fullmatch(_CREATED_BY[kind].format(name=re.escape(name)), title))
+
+
+def _is_alike(title: str, name: str) -> bool:
+    """Whether the title contains the name as a word, as StrimziPodSet `a-brokers` does that of Kafka `a`."""
+    return f"-{name}-" in f"-{title.partition('/')[2]}-"
+
+
+def _notes(workload: str, guessed: list[str], left_out: list[str]) -> list[str]:
+    notes = []
+    if guessed:
+        notes.append(
+            f"Berth takes {listed(map(plain_text, guessed))} for a part of {plain_text(workload)} only by its name,"
+            " because it could not read its owner."
         )
+    if left_out:
+        notes.append(
+            f"The Pods of {listed(map(plain_text, left_out))} are left out, because Berth cannot see whether they"
+            f" belong to {plain_text(workload)}. Ask about them by that name."
+        )
+    return notes

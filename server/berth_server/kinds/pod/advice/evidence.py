@@ -11,7 +11,7 @@ from berth_server.framework.contracts import Lack
 from berth_server.kinds.pod.advice import wording
 from berth_server.kinds.pod.advice.node_groups import with_shared_defect
 from berth_server.kinds.pod.advice.rejections import CAPACITY, OF_CLAIMS, SELECTION, TAINT, NodeRejections
-from berth_server.kinds.pod.advice.volumes import unusable_volumes
+from berth_server.kinds.pod.advice.volumes import of_deleted_claim, unusable_volumes
 from berth_server.kinds.pod.model.affinity import Term, TermRole
 from berth_server.kinds.pod.model.neighbours import is_being_set_up, node_group_of
 from berth_server.kinds.pod.model.node_masks import Mask
@@ -49,6 +49,9 @@ def with_evidence(cause: Cause, shortage: Shortage, row: int) -> Cause:
             mentions.append(Mention(other.namespace, other.title))
         elif reason in ("ClaimUnbound", "NoVolumeToBind"):
             facts += unusable_volumes(rejections.item, rejections.view, shortage.state.related.values())
+        elif reason == "ClaimDeleting":
+            for use in rejections.needs.claims:
+                facts += of_deleted_claim(use.name, claim_of(rejections.view, use))
         else:
             facts += _of_node(rejections, row, reason)
     if cause.reason in (wording.INSUFFICIENT, wording.TOO_SMALL):

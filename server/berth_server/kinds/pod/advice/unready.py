@@ -7,6 +7,7 @@ from typing import Final
 
 from berth_server.kinds.pod.advice.wording import conditions_of
 from berth_server.kinds.pod.model import readiness
+from berth_server.kinds.pod.model.finalizers import held_by
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.pod import routing_of
@@ -137,7 +138,7 @@ def _terminating(pod: Item, where: str, of_containers: Sequence[str]) -> Cause:
     if pod.assigned and pod.phase not in ("Succeeded", "Failed"):
         facts.append("It stays until its kubelet reports that its containers have stopped.")
     if deletion:
-        held = f"held by the {'finalizers' if ', ' in deletion.message else 'finalizer'} {deletion.message}"
+        held = held_by(deletion)
         clause += f", and is {held}"
         summary += f", and {held}"
         facts.append("The controller that added a finalizer has to remove it: check that this controller runs.")
@@ -152,7 +153,8 @@ def _state(stall: Stall) -> str:
     noun = "init container" if stall.is_init or stall.reason == readiness.INIT_RUNNING else "container"
     state = _STATES.get(stall.reason, f"is in {stall.reason}")
     if stall.reason == readiness.RESTARTED:
-        state = f"has restarted {counted(stall.restarts, 'time')}"
+        # A redacted dump has no count.
+        state = f"has restarted {counted(stall.restarts, 'time')}" if stall.restarts else "has restarted"
     return " ".join(filter(None, [noun, stall.container, state]))
 
 

@@ -1,9 +1,11 @@
 """Says where a Pod's volumes are, and why an unbound claim cannot have the volume that seems to be meant for it."""
 
 from collections.abc import Iterable, Iterator
+from typing import Final
 
 from berth.amounts import needed, rounded
 from berth_server.kinds.pod.model.affinity import HOSTNAME
+from berth_server.kinds.pod.model.finalizers import held_by
 from berth_server.kinds.pod.model.node_masks import any_term
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeTerm
 from berth_server.kinds.pod.model.objects import POD
@@ -22,6 +24,8 @@ from berth_server.kinds.pod.volumes.facts import (
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.state.view import View
+
+_PROTECTION: Final = "kubernetes.io/pvc-protection"
 
 
 def unusable_volumes(item: Item, view: View, related: Iterable[Related]) -> Iterator[str]:
@@ -47,6 +51,15 @@ def unusable_volumes(item: Item, view: View, related: Iterable[Related]) -> Iter
             site = listed(map(term_text, terms), " or ")
             absent = "" if any_term(view, terms).any() else ", which no Node has"
             yield f"PersistentVolume {name} matches claim {use.name}, but needs a Node with {site}{absent}."
+
+
+def of_deleted_claim(name: str, claim: ClaimFacts | None) -> Iterator[str]:
+    """Yield sentences about the finalizers that keep a claim, if it is being deleted."""
+    if claim is None or claim.deletion is None:
+        return
+    yield f"Claim {name} is {held_by(claim.deletion)}."
+    if _PROTECTION in claim.deletion.message:
+        yield f"Kubernetes keeps {_PROTECTION} until no Pod on a Node uses the claim."
 
 
 def sites(item: Item, view: View) -> Iterator[str]:

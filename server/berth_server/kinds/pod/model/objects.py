@@ -328,6 +328,7 @@ class ClaimMeta(resources.ObjectMeta, frozen=True, rename="camel"):
     """The fields of a claim's `metadata` that Berth reads."""
 
     owner_references: list[ClaimOwner] | None = None
+    finalizers: Any = None
 
 
 class PersistentVolumeClaim(Resource, frozen=True, rename="camel"):

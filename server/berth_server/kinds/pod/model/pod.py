@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec import structs
 
+from berth_server.kinds.pod.model.finalizers import deletion_of
 from berth_server.kinds.pod.model.neighbours import is_admitted_by_kueue
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.node_selectors import integer
@@ -234,9 +235,8 @@ def _with_troubles(routing: Routing, metadata: PodMeta, status: PodStatus) -> Ro
         routing = replace(routing, stall=stall, obstacles=obstacles)
     if status.phase == "Running" and (restarts := restarts_of(status)):
         routing = replace(routing, restarts=restarts)
-    if metadata.deletion_timestamp and metadata.finalizers and isinstance(metadata.finalizers, list):
-        finalizers = shortened(", ".join(map(str, metadata.finalizers)))
-        routing = replace(routing, deletion=Stall("Finalizers", message=finalizers))
+    if metadata.deletion_timestamp and (deletion := deletion_of(metadata.finalizers)):
+        routing = replace(routing, deletion=deletion)
     return routing
 
 

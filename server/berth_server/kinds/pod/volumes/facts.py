@@ -6,6 +6,7 @@ from math import ceil
 from typing import Any, Final
 
 from berth_server.kinds.pod.model import disks
+from berth_server.kinds.pod.model.finalizers import deletion_of
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm, compile_node_selector
 from berth_server.kinds.pod.model.objects import (
     CSINode,
@@ -14,6 +15,7 @@ from berth_server.kinds.pod.model.objects import (
     PersistentVolumeClaimSpec,
     PersistentVolumeSpec,
 )
+from berth_server.kinds.pod.model.reports import Stall
 from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.volumes.objects import CSIDriver, CSIStorageCapacity, StorageClass, VolumeAttachment
 from berth_server.objects.faults import Faults
@@ -68,6 +70,8 @@ class ClaimFacts(Frozen):
     request: Storage = Storage()
     selector: Selector = EVERYTHING
     selected_node: str | None = None
+    deletion: Stall | None = None
+    """For explanations: set if finalizers keep a claim that is being deleted. Its message lists them."""
 
 
 @read_only
@@ -215,6 +219,7 @@ def claim_facts(claim: PersistentVolumeClaim) -> ClaimFacts:
     requests = spec.resources.get("requests") if isinstance(spec.resources, dict) else None
     selector = EVERYTHING if spec.selector is None else compile_selector(spec.selector, "", Faults()) or NOTHING
     is_lost = claim.status is not None and claim.status.phase == "Lost"
+    deletion = deletion_of(metadata.finalizers) if metadata.deletion_timestamp else None
     return ClaimFacts(
         spec.volume_name or "",
         is_lost=is_lost,
@@ -227,6 +232,7 @@ def claim_facts(claim: PersistentVolumeClaim) -> ClaimFacts:
         request=_storage(spec, requests),
         selector=selector,
         selected_node=annotations.get(SELECTED_NODE),
+        deletion=deletion,
     )
 
 
