@@ -15,6 +15,7 @@ from typing import Final
 import pytest
 import pytest_asyncio
 
+from berth_server.kube.recorder import CONTROLLER
 from testkit import markdown
 from testkit.chart.rendering import Rendered
 from testkit.cluster.api import JSON
@@ -355,7 +356,9 @@ async def test_a_repeated_failure_is_one_event(release: Release) -> None:
         spec = {"resources": {"requests": {"gpu": next(gpus)}}}
         await release.api.patch("Run", "default", "too-large", {"spec": spec}, status=False)
         events = await release.api.send("GET", "/apis/events.k8s.io/v1/namespaces/default/events")
-        assert any("series" in each for each in events["items"] if each["regarding"]["name"] == "too-large")
+        # Other components write Events here too, and not all of those name an object.
+        of_berth = [each for each in events["items"] if each.get("reportingController") == CONTROLLER]
+        assert any("series" in each for each in of_berth if each["regarding"]["name"] == "too-large")
 
     await eventually(fail_again)
 

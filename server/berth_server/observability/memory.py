@@ -4,7 +4,6 @@ The kernel kills a replica that reaches its limit. All replicas hold the same cl
 at each start. The alert and `doctor` therefore warn well before that.
 """
 
-import resource
 from pathlib import Path
 from typing import Final
 
@@ -33,8 +32,12 @@ def memory_limit(root: Path = Path("/")) -> int:
 def memory_counts() -> dict[str, int]:
     """Return the limit and the peak use for GetServerInfo, or nothing if there is no limit."""
     limit = memory_limit()
+    if not limit:
+        return {}
+    import resource  # noqa: PLC0415 - Windows lacks it, and `berth why` runs a server in its own process there
+
     peak_kibibytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-    return {"memory_limit_bytes": limit, "memory_peak_bytes": peak_kibibytes * 1024} if limit else {}
+    return {"memory_limit_bytes": limit, "memory_peak_bytes": peak_kibibytes * 1024}
 
 
 def _text_of(path: Path) -> str:
