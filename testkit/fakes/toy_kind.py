@@ -106,7 +106,7 @@ class _Writes(KindWrites):
     def end(self, reason: str, message: str) -> StatusPatch:
         return StatusPatch({"why": f"{reason}: {message}"})
 
-    def invalidate(self, sent: int, message: str = "") -> StatusPatch:
+    def invalidate(self, sent: int, message: str = "", cause: str = "") -> StatusPatch:
         return StatusPatch({"why": f"unknown at {sent}"})
 
 
