@@ -142,10 +142,11 @@ class TriedObject:
             return False
         if self.events or not self.live:
             return True
+        if get(self.live, "spec", "suspend") is True:  # the upgrade resumes it
+            return True
         if kind in ("Pod", "Job"):  # these are never replaced
             return False
-        is_resumed = get(self.live, "spec", "suspend") is True
-        return is_resumed or _pod_template(self.body) != _pod_template(self.live) or self._lacks_pods()
+        return _pod_template(self.body) != _pod_template(self.live) or self._lacks_pods()
 
     def _lacks_pods(self) -> bool:
         """Whether it is scaled up, or an earlier rollout of the same template has not created all its Pods."""

@@ -25,6 +25,8 @@ _REFUSED: Final = (400, 403, 404, 413, 422, 500)
 _ENFORCE: Final = ("metadata", "labels", "pod-security.kubernetes.io/enforce")
 _POD_SECURITY: Final = "violates PodSecurity"
 _NO_RIGHT: Final = 'cannot create resource "pods"'
+_IN_EVERY_NAMESPACE: Final = "ConfigMap kube-root-ca.crt"
+"""Kubernetes creates it, also in a namespace that does not exist yet."""
 _QUOTA_IS_FULL: Final = re.compile(r"is forbidden: (exceeded quota|status unknown for quota)")
 _OF_LIMITS: Final = re.compile(r"failed quota|insufficient quota|(usage|ratio) per (Container|Pod)|must be less than")
 _POLICIES: Final = ("ValidatingAdmissionPolicy", "MutatingAdmissionPolicy")
@@ -47,7 +49,9 @@ class PodChecks:
             checked = one
             if one.creates_pods:
                 checked = await self._with_missing_configuration(checked)
-            if one.creates_pods and one.body["kind"] != "Pod":  # a bare Pod has had its dry run
+            # A bare Pod has had its dry run. With a note, that stopped early, as at a new ServiceAccount.
+            was_admitted = one.body["kind"] == "Pod" and not one.note
+            if one.creates_pods and not was_admitted:
                 checked = await self._try_pod(checked, self._changes_for(position))
             results.append(checked)
         return results
@@ -66,7 +70,7 @@ class PodChecks:
         namespace = workload.namespace or self._namespace
         of_release = {one.title for one in self._tried if (one.namespace or self._namespace) == namespace}
         for kind, name in required_configuration(workload.body):
-            if f"{kind} {name}" in of_release:
+            if f"{kind} {name}" in (*of_release, _IN_EVERY_NAMESPACE):
                 continue
             path = f"/api/v1/namespaces/{quote(namespace, safe='')}/{kind.lower()}s/{quote(name, safe='')}"
             exists = await self._client.exists(path)
@@ -84,18 +88,16 @@ class PodChecks:
         if rule := self._new_rule(namespace, changes):
             workload = workload.doubting(f"a dry run cannot check its Pods against the release's change to {rule}")
         answer = await self._client.create(path, pod)
+        # The API server stops at a ServiceAccount or class that does not exist yet, before it asks any policy.
+        stand_in = _without_new_objects(pod, workload, changes)
+        if answer.code in _REFUSED and stand_in != pod:
+            answer = await self._client.create(path, stand_in)
         if answer.code not in _REFUSED:
             returned = json_object(answer)
             # The Pod has got the defaults of the present LimitRanges and classes, which the release may change.
             if _changes_any(changes, "LimitRange", "PriorityClass", "RuntimeClass"):
                 return workload
             return replace(workload, body=admitted_pods.annotated(workload.body, sent=pod, returned=returned))
-        # The API server stops at a ServiceAccount or class that does not exist yet, before it asks any policy.
-        stand_in = _without_new_objects(pod, workload, changes)
-        if stand_in != pod:
-            answer = await self._client.create(path, stand_in)
-            if answer.code not in _REFUSED:
-                return workload
         checked = _with_refusal(workload, answer, changes, namespace, is_stand_in=stand_in != pod)
         if checked.refusal:
             return replace(checked, refusal=f"{checked.refusal}; {self._fix(workload, checked.refusal, namespace)}")
@@ -147,7 +149,7 @@ def _with_refusal(
     # The name is random, and would make each answer differ.
     reason = re.sub(r'^pods? "[^"]*" is forbidden: ', "", message, flags=re.IGNORECASE)
     problem = f"the API server refuses its Pods: {reason}"
-    if answer.code == HTTPStatus.NOT_FOUND:
+    if f'namespaces "{namespace}" not found' in message:  # the code 404 is not enough, as a webhook may choose it
         return replace(workload, note=workload.note or "the namespace is new, so its Pods had no dry run")
     if lifting := next((one for one in changes if _may_lift(one, message, namespace)), None):
         return replace(workload, note=f"until the upgrade has changed {lifting.title}, {problem}")
@@ -159,9 +161,9 @@ def _with_refusal(
 
 
 def _is_awaited(workload: TriedObject) -> bool:
-    """Whether the upgrade fails without new Pods. Helm waits for no hook but a Job, and OnDelete replaces no Pod."""
+    """Whether the upgrade fails without new Pods. OnDelete replaces no Pod."""
     if workload.events:
-        return text(workload.body, "kind") == "Job"
+        return text(workload.body, "kind") in ("Job", "Pod")  # Helm waits for no other hook
     strategy = mapping(workload.body, "spec", "updateStrategy")
     keeps_all_pods = (get(strategy, "rollingUpdate", "partition") or 0) >= pod_count(workload.body)
     return workload.is_new or not (strategy.get("type") == "OnDelete" or keeps_all_pods)
@@ -216,14 +218,20 @@ def _changes_any(changes: list[TriedObject], *kinds: str) -> bool:
 def _first_pod(workload: JSON, namespace: str) -> JSON:
     """Return a Pod as the workload's controller would send it. A policy may demand its labels or its owner."""
     name = text(workload, "metadata", "name") or text(workload, "metadata", "generateName").rstrip("-")
+    # The real name may be taken, as by a running Pod or an earlier hook.
+    naming = {"generateName": f"{name}-", "namespace": namespace}
+    if workload["kind"] == "Pod":
+        return workload | {"metadata": _labels_and_annotations(workload) | naming}
     owner = workload | {"metadata": {"name": name, "namespace": namespace}}
     pod = template.numbered(template.pod_of(owner, "", template.no_complaint), owner, 0)[0]
     (controller,) = pod["metadata"]["ownerReferences"]
     reference = {key: controller[key] for key in ("apiVersion", "kind", "name", "controller")}
     reference["uid"] = text(workload, "metadata", "uid") or "00000000-0000-0000-0000-000000000000"
-    metadata: JSON = {key: mapping(pod, "metadata", key) for key in ("labels", "annotations")}
-    metadata |= {"generateName": f"{name}-", "namespace": namespace, "ownerReferences": [reference]}
-    return pod | {"metadata": metadata}
+    return pod | {"metadata": _labels_and_annotations(pod) | naming | {"ownerReferences": [reference]}}
+
+
+def _labels_and_annotations(pod: JSON) -> JSON:
+    return {key: mapping(pod, "metadata", key) for key in ("labels", "annotations")}
 
 
 def _without_new_objects(pod: JSON, workload: TriedObject, changes: list[TriedObject]) -> JSON:

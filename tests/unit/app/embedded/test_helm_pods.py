@@ -50,6 +50,7 @@ WORKLOADS = {
     "refused-last-time": ([app()], app(), 1),
     "no-replicas": ([], app(replicas=0), 0),
     "suspended": ([], app("Job", suspend=True), 0),
+    "resumed": ([app("Job", suspend=True)], app("Job", suspend=False), 1),
 }
 
 
@@ -80,6 +81,27 @@ REFUSALS = {
 async def test_only_a_lasting_refusal_fails_the_upgrade(message, old, new, want):
     tried = await HelmCluster(old, answer=refusing(message)).upgrade(revision(2, [*new, app()]))
     assert verdict(tried) == want
+
+
+@pytest.mark.parametrize(
+    ("message", "want"),
+    [('namespaces "ns" not found', "note"), ('admission webhook "a.b" denied the request: no queue', "refusal")],
+    ids=["new-namespace", "webhook"],
+)
+async def test_not_found_is_harmless_only_for_the_namespace(message, want):
+    assert verdict(await HelmCluster(answer=refusing(message, 404)).upgrade(revision(2, [app()]))) == want
+
+
+@pytest.mark.parametrize(("then", "want"), [("", "note"), (SECURITY, "refusal")])
+async def test_a_new_account_hides_no_refusal_of_a_bare_pod(then, want):
+    def answer(body):
+        if body["kind"] == "Pod" and body["spec"].get("serviceAccountName"):
+            return failure("serviceaccount not found")
+        return refusing(then)(body) if then else None
+
+    pod = thing("Pod", "web", spec=app(pod={"serviceAccountName": "data"})["spec"]["template"]["spec"])
+    cluster = HelmCluster(served={"ServiceAccount/data": None}, answer=answer)
+    assert verdict(await cluster.upgrade(revision(2, [], [thing("ServiceAccount"), pod]))) == want
 
 
 @pytest.mark.parametrize(("kind", "want"), [("Job", "refusal"), ("DaemonSet", "doubt")])
@@ -121,15 +143,18 @@ async def test_an_object_that_the_release_creates_hides_no_later_refusal(kind, f
     assert verdict(tried) == want
 
 
-async def test_the_pod_that_comes_back_is_kept_beside_the_template():
+@pytest.mark.parametrize("pod", [{}, {"serviceAccountName": "data"}], ids=["default-account", "new-account"])
+async def test_the_pod_that_comes_back_is_kept_beside_the_template(pod):
     def inject(body):
         if body["kind"] != "Pod":
             return None
+        if body["spec"].get("serviceAccountName"):
+            return failure("serviceaccount not found")
         body["spec"]["containers"].append({"name": "proxy"})
         return Response(201, msgspec.json.encode(body))
 
-    (tried,) = await HelmCluster(answer=inject).upgrade(revision(2, [app()]))
-    assert tried.body["spec"] == app()["spec"]
+    _, tried = await HelmCluster(answer=inject).upgrade(revision(2, [thing("ServiceAccount"), app(pod=pod)]))
+    assert tried.body["spec"] == app(pod=pod)["spec"]
     assert [one["name"] for one in admitted_spec(tried.body)["template"]["spec"]["containers"]] == ["main", "proxy"]
 
 
@@ -153,6 +178,13 @@ async def test_a_required_secret_must_exist(new, hooks, live, want):
     tried = await HelmCluster(served={"secrets/login": live}).upgrade(revision(2, [*new, web], hooks))
     warnings = of_upgrade(tried, "ns", "").warnings
     assert [want in warning for warning in warnings] == [True] * bool(want)
+
+
+@pytest.mark.parametrize(("name", "want"), [("kube-root-ca.crt", "passes"), ("other", "doubt")])
+async def test_a_new_namespace_gets_the_cluster_s_certificate(name, want):
+    volumes = [{"name": "token", "projected": {"sources": [{"configMap": {"name": name}}]}}]
+    web = app(pod={"volumes": volumes}, main={"volumeMounts": [{"name": "token"}]})
+    assert verdict(await HelmCluster().upgrade(revision(2, [web]))) == want
 
 
 async def test_only_the_secret_of_the_last_revision_is_read():
