@@ -1,9 +1,10 @@
 """Prints how Berth's forecasts compare with the real outcomes.
 
-    python -m testkit.cluster.forecasts SEED CASES FOLDER [helm]
+    python -m testkit.cluster.forecasts SEED CASES FOLDER [helm [OTHER_BERTH]]
 
 The real outcomes are kept in the folder, so a second run only asks Berth again. With `helm`, the real Helm upgrades
-generated charts. The gate needs the cluster, so its answers are kept too.
+generated charts. The gate needs the cluster, so its answers are kept too. OTHER_BERTH is the path of the `berth` of
+another version, which then answers the same cases.
 """
 
 import asyncio
@@ -48,24 +49,37 @@ def main(seed: int, count: int, folder: Path) -> None:
         print(f"really {real}:", ", ".join(f"{table[real, said]} {said}" for said in (COMPLETES, DEPENDS, STUCK)))
 
 
-def main_of_helm(seed: int, count: int, folder: Path) -> None:
+def main_of_helm(seed: int, count: int, folder: Path, other_berth: Path | None = None) -> None:
     folder.mkdir(parents=True, exist_ok=True)
-    table = {outcome: Counter[int]() for outcome in (helm.HARMLESS, helm.STUCK, helm.REFUSED)}
+    cases: list[helm.GateCase] = []
+    prefix = "helm-compared" if other_berth else "helm"
     for first in range(0, count, _CHARTS_AT_ONCE):
         charts = [draw_chart(seed, number) for number in range(first, min(first + _CHARTS_AT_ONCE, count))]
-        path = folder / f"helm-{seed}-{first}-{first + len(charts)}.json"
+        path = folder / f"{prefix}-{seed}-{first}-{first + len(charts)}.json"
         if not path.exists():
             with TemporaryDirectory() as scratch:
-                path.write_bytes(msgspec.json.encode(asyncio.run(helm.judge_gate(require(), Path(scratch), charts))))
+                judged = asyncio.run(helm.judge_gate(require(), Path(scratch), charts, other_berth))
+            path.write_bytes(msgspec.json.encode(judged))
         for case in msgspec.json.decode(path.read_bytes(), type=list[helm.GateCase]):
-            table[case.outcome][case.exit_code] += 1
+            cases.append(case)
             if case.exit_code != (0 if case.outcome == helm.HARMLESS else 3):
                 name = f"{case.chart.world.name} {case.chart.traits}"
                 print(f"{name}: really {case.outcome}, but exit code {case.exit_code}\n{case.answer}", flush=True)
-    for outcome, codes in table.items():
+    _print_exit_codes([(case.outcome, case.exit_code) for case in cases])
+    if other_berth:
+        print(f"with {other_berth}:")
+        _print_exit_codes([(case.outcome, case.other_exit_code) for case in cases])
+
+
+def _print_exit_codes(results: list[tuple[str, int]]) -> None:
+    for outcome in (helm.HARMLESS, helm.STUCK, helm.REFUSED):
+        codes = Counter(code for real, code in results if real == outcome)
         print(f"really {outcome}:", ", ".join(f"{codes[code]} with exit code {code}" for code in sorted(codes)))
 
 
 if __name__ == "__main__":
-    run = main_of_helm if sys.argv[4:] == ["helm"] else main
-    run(int(sys.argv[1]), int(sys.argv[2]), Path(sys.argv[3]))
+    arguments = int(sys.argv[1]), int(sys.argv[2]), Path(sys.argv[3])
+    if sys.argv[4:5] == ["helm"]:
+        main_of_helm(*arguments, Path(sys.argv[5]).resolve(strict=True) if sys.argv[5:] else None)
+    else:
+        main(*arguments)

@@ -6,6 +6,7 @@ the cluster has come to rest.
 
 import asyncio
 import json
+import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -33,10 +34,14 @@ class GateCase:
     answer: str
     outcome: str
     helm_said: str
+    other_exit_code: int | None = None
+    """That of another version of Berth, if one was asked."""
 
 
-async def judge_gate(binaries: Binaries, folder: Path, charts: Sequence[Chart]) -> list[GateCase]:
-    """Play the charts side by side on a new API server."""
+async def judge_gate(
+    binaries: Binaries, folder: Path, charts: Sequence[Chart], other_berth: Path | None = None
+) -> list[GateCase]:
+    """Play the charts side by side on a new API server. `other_berth` is the program of a version to compare with."""
     gate, _ = markdown.blocks((markdown.ROOT / "docs/tasks/forecast.md").read_text(), "bash")
     async with court(binaries, folder) as opened:
         install_crd(opened.cluster, definition_of("Widget"))
@@ -51,6 +56,8 @@ async def judge_gate(binaries: Binaries, folder: Path, charts: Sequence[Chart]) 
         await opened.rest()
         await in_parallel((release.label_namespace() for release in releases), at_once=3)
         answers = await in_parallel((release.terminal.run(gate) for release in releases), at_once=3)
+        if other_berth is not None:
+            await in_parallel((release.ask_other(other_berth, gate) for release in releases), at_once=3)
         try:
             await in_parallel((release.start_upgrade() for release in releases), at_once=3)
             await opened.rest()
@@ -59,7 +66,13 @@ async def judge_gate(binaries: Binaries, folder: Path, charts: Sequence[Chart]) 
                 await opened.rest()
             await opened.rest(quiet_rounds=2)
             return [
-                GateCase(release.chart, answer.returncode, answer.stdout + answer.stderr, *await release.outcome())
+                GateCase(
+                    release.chart,
+                    answer.returncode,
+                    answer.stdout + answer.stderr,
+                    *await release.outcome(),
+                    release.other_exit_code,
+                )
                 for release, answer in zip(releases, answers, strict=True)
             ]
         finally:
@@ -75,6 +88,7 @@ class _Release:
         self.chart = chart
         self.terminal = Terminal(opened.cluster, folder)
         self.terminal.environment |= {"RELEASE": "shop", "CHART": "./chart", "NAMESPACE": chart.world.name}
+        self.other_exit_code: int | None = None
         self._objects = opened.objects
         self._folder = folder
         self._helm: asyncio.subprocess.Process | None = None
@@ -93,6 +107,11 @@ class _Release:
     async def label_namespace(self) -> None:
         namespace = {"kind": "Namespace", "metadata": {"name": self.chart.world.name}}
         await self._objects.patch(namespace, {"metadata": {"labels": self.chart.namespace_labels}})
+
+    async def ask_other(self, program: Path, gate: str) -> None:
+        """Run the gate with another `berth`."""
+        redefinition = f'berth() {{ {shlex.quote(str(program))} "$@"; }}'
+        self.other_exit_code = (await self.terminal.run(f"{redefinition}\n{gate}")).returncode
 
     async def start_upgrade(self) -> None:
         command = f"exec helm upgrade {_ARGUMENTS} --timeout 1h > helm.log 2>&1"
