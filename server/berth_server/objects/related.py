@@ -70,7 +70,7 @@ class Related:
     gang: Declaration | None = field(default=None, kw_only=True)
     """The gang that the template of a ReplicaSet or a StatefulSet describes."""
     parent: ParentRef | None = field(default=None, kw_only=True)
-    """The owner of a ReplicaSet or a StatefulSet."""
+    """The owner of a ReplicaSet, a StatefulSet or a DaemonSet."""
     replicas: int = field(default=0, kw_only=True)
     """How many Pods a ReplicaSet or a StatefulSet wants."""
 

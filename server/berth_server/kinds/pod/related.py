@@ -57,7 +57,8 @@ def related_of(resource: Resource) -> Related | None:
             matters = job.ended is None or job.target
             return Related(_NO_POOL, *identity, job, missing_of_job(resource, job.owed)) if matters else None
         case DaemonSet():
-            return _with_template(Related(_NO_POOL, *identity, None, missing_daemons(resource)), resource)
+            related = Related(_NO_POOL, *identity, None, missing_daemons(resource), parent=parent_of(resource.metadata))
+            return _with_template(related, resource)
         case Namespace():
             value = (metadata.labels or {}) | ({TERMINATING: ""} if metadata.deletion_timestamp else {})
         case Selecting():

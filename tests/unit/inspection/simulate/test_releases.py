@@ -161,7 +161,7 @@ async def test_the_admitted_pod_is_placed(manifest, sidecar_cpu, want_fits):
 
 
 @pytest.mark.parametrize(("owner", "want_fits"), [("Prometheus/main", True), ("Prometheus/other", False)])
-@pytest.mark.parametrize("kind", ["StatefulSet", "ReplicaSet"])
+@pytest.mark.parametrize("kind", ["StatefulSet", "ReplicaSet", "DaemonSet"])
 async def test_a_custom_resource_owns_the_pods_of_its_controller(kind, owner, want_fits):
     reference = {"kind": "Prometheus", "name": "main", "uid": "main", "controller": True}
     controllers = changed([release(kind)], "metadata.ownerReferences", [reference])
