@@ -89,6 +89,8 @@ class GangRun(Mutable):
 
     A JobSet creates its Jobs one by one, so Berth may have seen only the first.
     """
+    is_operated: bool = True
+    """Whether all its Pods have controllers, and none of these is a Job."""
     is_going: bool = False
     created: int = 0
     """In wall microseconds."""
@@ -107,6 +109,7 @@ class GangRun(Mutable):
         self.minimum = max(self.minimum, other.minimum)
         self.wants_all |= other.wants_all
         self.is_presumed_whole |= other.is_presumed_whole
+        self.is_operated &= other.is_operated
         self.is_going |= other.is_going
         if other.last_job_ended is not None:
             self.last_job_ended = max(self.last_job_ended or 0, other.last_job_ended)
@@ -120,11 +123,6 @@ class GangRun(Mutable):
     def is_whole(self) -> bool:
         """Whether it needs no further Job."""
         return self.is_presumed_whole or self.minimum <= max(self.size, 1)
-
-    @property
-    def is_operated(self) -> bool:
-        """Whether all its Pods have controllers, and none of these is a Job."""
-        return not self.jobs and all(owner.titles and not owner.is_job for owner in self.owners)
 
     @property
     def has_placed_member(self) -> bool:
@@ -224,6 +222,7 @@ def _of_controller(
 ) -> GangRun:
     """Return the run that one controller would be alone."""
     part = GangRun(members, starts=[owner.start])
+    part.is_operated = job is None and bool(owner.titles) and not owner.is_job
     declarations = [member.declaration for member in members]
     if job is None:
         part.created = min(member.arrival for member in members)
