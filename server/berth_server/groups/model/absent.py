@@ -40,11 +40,13 @@ def count_absent(
     waiting = [item for item in live if not item.assigned]
     if not all(map(is_operated, waiting)):
         return 0
+    # The Pods that another workload has left in a PodGroup say nothing about the first wave of this one.
+    workloads = {item.owners[:1] for item in waiting}
+    own_ended = [item for item in ended if item.owners[:1] in workloads]
     if _shows_start(group, live, waiting):
         retries = 0
-    elif _shows_start(group, ended, waiting):
-        # Nothing runs, so this may be a restart. If four Pods have failed, the first retry waits for the other three.
-        retries = _count_last_failures(ended)
+    elif _shows_start(group, own_ended, waiting):
+        retries = _count_retries(group, ended)
     else:
         return 0
     expected = max(_count_expected(state, group, jobs, live), retries)
@@ -67,14 +69,19 @@ def _shows_start(group: Group, members: Iterable[Item], waiting: Sequence[Item])
     return False
 
 
-def _count_last_failures(ended: Sequence[Item]) -> int:
-    """Count the failed Pods of custom controllers that have had no retry yet.
+def _count_retries(group: Group, ended: Sequence[Item]) -> int:
+    """Count the retries that custom controllers owe to a run in which nothing runs.
 
-    A retry is created after the Pod that it replaces has ended.
+    If four Pods have failed, the first retry waits for the other three. A failed Pod has had its retry if another Pod
+    was created after its end.
     """
+    newest = max(item.arrival for item in ended)
     failed = [item for item in ended if not item.succeeded and owner_of(item).is_custom]
-    newest = max((item.arrival for item in failed), default=0)
-    return sum(item.ended is None or item.ended > newest or item.arrival == newest for item in failed)
+    owed = sum(item.ended is None or item.ended > newest or item.arrival == newest for item in failed)
+    succeeded = sum(item.succeeded for item in ended)
+    if owed + succeeded < group.minimum:
+        return 0  # Pods have been deleted, and these may have been the retries
+    return owed
 
 
 def _count_expected(state: ClusterState, group: Group, jobs: Sequence[JobProgress], live: Sequence[Item]) -> int:

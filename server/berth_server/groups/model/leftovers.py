@@ -56,6 +56,7 @@ def of_finished_runs(pods: Sequence[Item], minimum: int) -> set[str]:
     run_begins = 0
     succeeded = 0
     last_to_end = by_age[0]
+    last_failure = 0
     for index, (pod, following) in enumerate(pairwise(by_age), 1):
         if pod.stage is not Stage.TERMINAL:
             break
@@ -68,12 +69,23 @@ def of_finished_runs(pods: Sequence[Item], minimum: int) -> set[str]:
             came_later = following.arrival > pod.arrival and placed - index >= _minimum_of(following, minimum)
         else:
             came_later = following.version > last_to_end.version
-        # With a minimum of 4 among 5 Pods, an operator still retries the fifth.
-        is_retry = bool(last_to_end.owners) and not last_to_end.succeeded
+        if not pod.succeeded:
+            last_failure = max(last_failure, pod.ended or 0)
+        is_retry = _awaits_retry(pod, last_to_end, last_failure)
         if came_later and not is_retry and succeeded >= _minimum_of(pod, minimum):
             run_begins = index
             succeeded = 0
     return {pod.uid for pod in by_age[:run_begins]}
+
+
+def _awaits_retry(newest: Item, last_to_end: Item, last_failure: int) -> bool:
+    """Whether an operator's Pod has failed, and no Pod has been created since.
+
+    With a minimum of 4 among 5 Pods, the operator still retries the fifth, perhaps after the others have succeeded.
+    """
+    if not last_to_end.owners:
+        return False
+    return last_failure > newest.arrival or not last_to_end.succeeded
 
 
 def _minimum_of(pod: Item, of_group: int) -> int:

@@ -51,6 +51,14 @@ def waves(way):
     yield "second-retry", failed_twice, ray("a", 1)
     yield "retry-beside-one-success", ray("a", 1, ended=50, **SUCCEEDED), ray("a", 1)
     yield "retry-of-a-spare", [*ray("a", 4, ended=50, **SUCCEEDED), *ray("a", 1, ended=5, **FAILED)], ray("a", 1)
+    spare_failed_first = [*ray("a", 4, ended=20, **SUCCEEDED), *ray("a", 1, ended=30, **FAILED)]
+    yield "retry-of-a-spare-that-failed-first", spare_failed_first, ray("a", 1)
+    retried_spare = [*spare_failed_first, *ray("a", 1, age=15, ended=10, **SUCCEEDED)]
+    yield "next-step-after-a-retry", retried_spare, ray("a", 4)
+    two_failures = [*ray("a", 1, ended=60, **FAILED), *ray("a", 1, age=99, ended=5, **FAILED)]
+    yield "retry-after-a-collected-retry", two_failures, ray("a", 1)
+    successes = [*ray("a", 1, ended=70, **SUCCEEDED), *ray("a", 1, age=50, ended=40, **SUCCEEDED)]
+    yield "retry-after-a-successful-retry", [*two_failures, *successes], ray("a", 1)
     yield "next-step", ray("a", 4, ended=50, **SUCCEEDED), ray("a", 4)
     yield "next-step-without-times", ray("a", 4, **SUCCEEDED), ray("a", 4)
     yield "next-step-after-collection", ray("a", 2, ended=50, **SUCCEEDED), ray("a", 4)
@@ -125,6 +133,15 @@ INCOMPLETE = {
     "next-step": [*pods("a", 4, ended=50, **SUCCEEDED), *pods("a", 2)],
     "second-cluster": [*pods("a", 4, **RUNNING), *pods("b", 2)],
     "restart-after-failure": [*pods("a", 4, ended=5, **FAILED), *pods("a", 3)],
+    "restart-beside-a-success": [*pods("a", 3, ended=5, **FAILED), *pods("a", 1, ended=9, **SUCCEEDED), *pods("a", 2)],
+    "next-step-after-a-retry": [
+        *pods("a", 1, ended=60, **FAILED),
+        *pods("a", 3, ended=30, **SUCCEEDED),
+        *pods("a", 1, age=50, ended=20, **SUCCEEDED),
+        *pods("a", 2),
+    ],
+    "first-wave-after-another-workload": [*pods("a", 1, ended=50, **FAILED), *pods("b", 2)],
+    "first-wave-in-a-used-pod-group": [*GROUPS[None], *pods("a", 1, None, ended=50, **FAILED), *pods("b", 2, None)],
     "restart-beside-deleted-pods": [*deleted(pods("a", 2, **RUNNING)), *pods("a", 2)],
     "stateful-set-owes-more": [
         stateful_set("s", 4),
