@@ -22,6 +22,25 @@ def thing(kind: str, name: str = "data", **rest: Any) -> JSON:
     return {"apiVersion": "v1", "kind": kind, "metadata": {"name": name, "namespace": "ns"}, **rest}
 
 
+def app(
+    kind: str = "Deployment", image: str = "new", pod: JSON | None = None, main: JSON | None = None, **spec: Any
+) -> JSON:
+    """Return the workload `web`. `pod` and `main` have further fields of its Pods and of their container."""
+    container = {"name": "main", "image": image, **(main or {})}
+    template = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [container], **(pod or {})}}
+    spec = {"jobTemplate": {"spec": {"template": template}}} if kind == "CronJob" else {"template": template, **spec}
+    return thing(kind, "web", apiVersion="batch/v1" if "Job" in kind else "apps/v1", spec=spec)
+
+
+def failure(message: str, code: int = 403) -> Response:
+    return Response(code, msgspec.json.encode({"message": message}))
+
+
+def refusing(message: str, code: int = 403) -> Callable[[JSON], Response | None]:
+    """Return an `answer` that refuses all Pods."""
+    return lambda body: failure(message, code) if body.get("kind") == "Pod" else None
+
+
 def revision(version: int, objects: Sequence[JSON], hooks: Sequence[JSON] = ()) -> HelmRelease:
     before = [ReleaseHook(json.dumps(hook), ["pre-upgrade"]) for hook in hooks]
     return HelmRelease("r", "ns", version, "\n---\n".join(map(json.dumps, objects)), before)

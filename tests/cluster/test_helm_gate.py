@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from berth.application.helm import HelmRelease
-from berth.application.values import put
+from berth.application.values import get, put
 from berth.embedded import try_release
 from berth_server.objects.admitted_pods import admitted_spec
 from testkit.cluster.forecasts.charts import WIDGET, definition_of, draw_chart, hook_of, template_of
@@ -89,6 +89,11 @@ def injector():
     ]
 
 
+def limit_range(storage):
+    limits = [{"type": "Container", "defaultRequest": {"ephemeral-storage": storage}}]
+    return {"apiVersion": "v1", "kind": "LimitRange", "metadata": {"name": "defaults"}, "spec": {"limits": limits}}
+
+
 async def test_the_pods_get_a_dry_run(bare_cluster, tmp_path):
     terminal = Terminal(bare_cluster, tmp_path)
     (tmp_path / "chart/templates").mkdir(parents=True)
@@ -103,12 +108,13 @@ async def test_the_pods_get_a_dry_run(bare_cluster, tmp_path):
     """)
     web = App("default", "web", "Deployment").manifest()
 
-    async def tried(manifest, user=""):
-        (tmp_path / "chart/templates/all.yaml").write_text(template_of([manifest]))
+    async def tried(manifest, user="", beside=()):
+        (tmp_path / "chart/templates/all.yaml").write_text(template_of([manifest, *beside]))
         printed = await terminal.output("helm upgrade shop chart --dry-run=server -o json")
         release = msgspec.json.decode(printed, type=HelmRelease)
         kubeconfig = terminal.environment["KUBECONFIG"]
-        return (await try_release(release, kubeconfig, "", as_user=user, as_groups=(), force=False))[0]
+        results = await try_release(release, kubeconfig, "", as_user=user, as_groups=(), force=False)
+        return next(one for one in results if one.body["kind"] == manifest["kind"])
 
     async def has_sidecar():
         return len(admitted_spec((await tried(web)).body)["template"]["spec"]["containers"]) == 2
@@ -116,4 +122,29 @@ async def test_the_pods_get_a_dry_run(bare_cluster, tmp_path):
     await eventually("the policy to take effect", has_sidecar)
     assert "violates PodSecurity" in (await tried(put(web, ("spec", "template", "spec", "hostPID"), True))).refusal
     assert "allow this account to create Pods" in (await tried(web, "ci")).doubt
+
+    async def storage_requests(default):
+        spec = admitted_spec((await tried(web, beside=[limit_range(default)])).body)["template"]["spec"]
+        return [get(container, "resources", "requests", "ephemeral-storage") for container in spec["containers"]]
+
+    async def has_defaults():
+        return await storage_requests("1Gi") == ["1Gi", "1Gi"]
+
+    (tmp_path / "chart/templates/all.yaml").write_text(template_of([limit_range("1Gi")]))
+    await terminal.output("helm upgrade shop chart")
+    await eventually("the LimitRange to take effect", has_defaults)
+    assert await storage_requests("2Gi") == [None, None]
+
+    async def names_the_policy():
+        return "while a quota is full; that concerns policy inject" in (await tried(web)).doubt
+
+    await terminal.output("""
+        kubectl create quota full --hard pods=0
+        kubectl patch quota full --subresource status -p '{"status": {"hard": {"pods": "0"}, "used": {"pods": "0"}}}'
+    """)
+    await eventually("the quota to take effect", names_the_policy)
+    daemons = put(App("default", "web", "DaemonSet").manifest(), ("spec", "template", "spec", "hostPID"), True)
+    without_nodes = await tried(daemons)
+    assert (without_nodes.refusal, without_nodes.doubt) == ("", "")
+    assert "selects no Node" in without_nodes.notes[0]
     assert await terminal.output("kubectl get pods,deployments -o name") == ""

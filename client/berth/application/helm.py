@@ -121,6 +121,12 @@ class TriedObject:
     """The object as the cluster has it now; empty if it is new."""
     remarks: tuple[str, ...] = ()
     """The API server's warnings that stop no upgrade, such as one about a deprecated field."""
+    notes: tuple[str, ...] = ()
+    """What the answer must say about it, although nothing in the cluster suggests that the upgrade fails."""
+
+    def noting(self, note: str) -> "TriedObject":
+        """Return it with one more note."""
+        return replace(self, notes=(*self.notes, note))
 
     def doubting(self, doubt: str) -> "TriedObject":
         """Return it with one more doubt."""

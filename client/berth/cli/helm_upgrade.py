@@ -60,6 +60,9 @@ def read(session: Session, files: Sequence[str], kinds: str, *, force: bool) -> 
     for one in tried:
         for remark in one.remarks:
             click.echo(printable(f"note: {one.title}: the API server warns: {remark}"), err=True)
+    for note in dict.fromkeys(note for one in tried for note in one.notes):
+        titles = ", ".join(one.title for one in tried if note in one.notes)
+        click.echo(printable(f"note: {titles}: {note}"), err=True)
     refused = [_refused(one) for one in tried if one.refusal]
     return TriedUpgrade(inputs.announced(application), refused, helm.dropped_obstacles(tried), "".join(names))
 

@@ -39,6 +39,11 @@ class DryRunClient:
         """Return a list of objects without their contents."""
         return _found(await self._connection.request("GET", path, params=params, accept=METADATA_LIST))
 
+    async def list_if_allowed(self, path: str, **params: str) -> JSON | None:
+        """Return a list of objects. It is empty if their kind is not served, and None without the right to list."""
+        answer = await self._connection.request("GET", path, params=params, accept=JSON_TYPE)
+        return None if answer.code == HTTPStatus.FORBIDDEN else _found(answer)
+
     async def exists(self, path: str) -> bool | None:
         """Whether an object exists; None without the right to know. It does not read the contents."""
         answer = await self._connection.request("GET", path, accept=METADATA_ONLY)

@@ -69,7 +69,8 @@ def test_an_unchanged_custom_resource_may_have_the_name_of_a_built_in_kind():
 @pytest.mark.parametrize(("cpu", "method", "want"), [("1", "ssa", (0, False, False)), ("3", "", (3, True, True))])
 def test_the_answer_names_its_limits(tmp_path, monkeypatch, cpu, method, want):
     """The release renames its Deployment."""
-    tried = [TriedObject(release(cpu=cpu, name="new"), note="a reason"), TriedObject(release(), is_dropped=True)]
+    new = TriedObject(release(cpu=cpu, name="new"), note="a reason").noting("a limit")
+    tried = [new, TriedObject(release(), is_dropped=True)]
     monkeypatch.setattr(helm_upgrade, "try_release", AsyncMock(return_value=tried))
     read = helm_upgrade.read
     monkeypatch.setattr(helm_upgrade, "read", lambda _, *rest, force: read(Mock(), *rest, force=force))
@@ -78,6 +79,7 @@ def test_the_answer_names_its_limits(tmp_path, monkeypatch, cpu, method, want):
     result = cluster.ask("simulate", "--helm", "--exit-code", "--strict", "-f", "-", text=printed)
     assert (result.exit_code, "still counts Deployment w," in result.stdout, "--force-replace" in result.stderr) == want
     assert "note: could not validate Deployment new: a reason" in result.stderr
+    assert "note: Deployment new: a limit" in result.stderr
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", json.dumps(WIDGET), "a: 1\n---\nb: 2"])

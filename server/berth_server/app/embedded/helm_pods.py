@@ -14,6 +14,10 @@ from urllib.parse import quote
 from berth.application.helm import TriedObject
 from berth.application.helm_needs import NAMED_BY, needs, required_configuration
 from berth.application.values import JSON, get, mapping, pod_count, put, sequence, template_of, text
+from berth_server.app.embedded.helm_daemons import selects
+from berth_server.app.embedded.helm_defaults import without_old_defaults
+from berth_server.app.embedded.helm_rules import Stage
+from berth_server.app.embedded.helm_unchecked import ENFORCE, Unchecked
 from berth_server.kube.client.about import json_object
 from berth_server.kube.client.api_errors import status_of
 from berth_server.kube.client.exchange import Response
@@ -22,13 +26,14 @@ from berth_server.objects import admitted_pods, template
 
 _REFUSED: Final = (400, 403, 404, 413, 422, 500)
 """A webhook that cannot be reached gives 500."""
-_ENFORCE: Final = ("metadata", "labels", "pod-security.kubernetes.io/enforce")
+_ENFORCE: Final = ("metadata", "labels", ENFORCE)
 _POD_SECURITY: Final = "violates PodSecurity"
 _NO_RIGHT: Final = 'cannot create resource "pods"'
 _IN_EVERY_NAMESPACE: Final = "ConfigMap kube-root-ca.crt"
 """Kubernetes creates it, also in a namespace that does not exist yet."""
 _QUOTA_IS_FULL: Final = re.compile(r"is forbidden: (exceeded quota|status unknown for quota)")
 _OF_LIMITS: Final = re.compile(r"failed quota|insufficient quota|(usage|ratio) per (Container|Pod)|must be less than")
+_OF_QUOTA: Final = re.compile(r"(failed|insufficient) quota")
 _POLICIES: Final = ("ValidatingAdmissionPolicy", "MutatingAdmissionPolicy")
 _BINDINGS: Final = tuple(f"{kind}Binding" for kind in _POLICIES)
 _WEBHOOKS: Final = ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
@@ -41,20 +46,33 @@ class PodChecks:
         self._client = client
         self._tried = tried
         self._namespace = namespace
+        self._unchecked = Unchecked(client)
 
     async def run(self) -> list[TriedObject]:
         """Return the objects, with what was found out about their Pods."""
-        results = []
-        for position, one in enumerate(self._tried):
-            checked = one
-            if one.creates_pods:
-                checked = await self._with_missing_configuration(checked)
-            # A bare Pod has had its dry run. With a note, that stopped early, as at a new ServiceAccount.
-            was_admitted = one.body["kind"] == "Pod" and not one.note
-            if one.creates_pods and not was_admitted:
-                checked = await self._try_pod(checked, self._changes_for(position))
-            results.append(checked)
-        return results
+        return [await self._check(one, self._changes_for(position)) for position, one in enumerate(self._tried)]
+
+    async def _check(self, tried: TriedObject, changes: list[TriedObject]) -> TriedObject:
+        namespace = tried.namespace or self._namespace
+        without_pods = await self._unchecked.with_new_labels(tried, namespace, None, changes)
+        if not tried.creates_pods:
+            return without_pods
+        pod = _first_pod(tried.body, namespace)
+        checked = await self._unchecked.with_new_labels(tried, namespace, pod, changes)
+        checked = await self._with_missing_configuration(checked)
+        # A bare Pod has had its dry run. With a note, that stopped early, as at a new ServiceAccount.
+        if tried.body["kind"] != "Pod" or tried.note:
+            checked = await self._try_pod(checked, pod, changes)
+        has_problem = checked.refusal or checked.doubt != without_pods.doubt
+        if has_problem and tried.body["kind"] == "DaemonSet" and await self._selects_no_node(pod):
+            problems = "; ".join(filter(None, (checked.refusal, checked.doubt)))
+            return without_pods.noting(f"it selects no Node and so creates no Pod; once it selects one, {problems}")
+        return checked
+
+    async def _selects_no_node(self, pod: JSON) -> bool:
+        """False if the Nodes cannot be listed."""
+        nodes = await self._client.list_if_allowed("/api/v1/nodes")
+        return bool(nodes) and not any(selects(pod, node) for node in sequence(nodes, "items"))
 
     def _changes_for(self, position: int) -> list[TriedObject]:
         """Return the changes that take effect for a workload's Pods.
@@ -81,27 +99,90 @@ class PodChecks:
                 workload = workload.doubting(f"its Pods need {kind} {name}, {problem}")
         return workload
 
-    async def _try_pod(self, workload: TriedObject, changes: list[TriedObject]) -> TriedObject:
-        namespace = workload.namespace or self._namespace
-        pod = _first_pod(workload.body, namespace)
-        path = f"/api/v1/namespaces/{quote(namespace, safe='')}/pods/"
+    async def _try_pod(self, workload: TriedObject, pod: JSON, changes: list[TriedObject]) -> TriedObject:
+        namespace = pod["metadata"]["namespace"]
         if rule := self._new_rule(namespace, changes):
             workload = workload.doubting(f"a dry run cannot check its Pods against the release's change to {rule}")
-        answer = await self._client.create(path, pod)
+        answer = await self._send(pod)
         # The API server stops at a ServiceAccount or class that does not exist yet, before it asks any policy.
+        sent = pod
         stand_in = _without_new_objects(pod, workload, changes)
         if answer.code in _REFUSED and stand_in != pod:
-            answer = await self._client.create(path, stand_in)
+            sent = stand_in
+            answer = await self._send(sent)
         if answer.code not in _REFUSED:
-            returned = json_object(answer)
-            # The Pod has got the defaults of the present LimitRanges and classes, which the release may change.
-            if _changes_any(changes, "LimitRange", "PriorityClass", "RuntimeClass"):
-                return workload
-            return replace(workload, body=admitted_pods.annotated(workload.body, sent=pod, returned=returned))
-        checked = _with_refusal(workload, answer, changes, namespace, is_stand_in=stand_in != pod)
+            return await self._with_admitted_pod(workload, pod, sent, json_object(answer), changes)
+        checked = await self._with_refusal(workload, sent, answer, changes, is_stand_in=sent != pod)
         if checked.refusal:
             return replace(checked, refusal=f"{checked.refusal}; {self._fix(workload, checked.refusal, namespace)}")
         return checked
+
+    async def _send(self, pod: JSON) -> Response:
+        return await self._client.create(
+            f"/api/v1/namespaces/{quote(pod['metadata']['namespace'], safe='')}/pods/", pod
+        )
+
+    async def _with_admitted_pod(
+        self, workload: TriedObject, pod: JSON, sent: JSON, returned: JSON, changes: list[TriedObject]
+    ) -> TriedObject:
+        """Hand the returned Pod to the simulation, unless the Pod will look different after the upgrade."""
+        admitted = without_old_defaults(pod, sent, returned, changes)
+        switched = await self._unchecked.switched(pod, changes)
+        if any(rule.stage is Stage.MUTATION for rule in switched.off):
+            cause = "the release turns one of them off"
+        elif admitted is None:
+            cause = "the release changes their LimitRange or class"
+        else:
+            return replace(workload, body=admitted_pods.annotated(workload.body, sent=pod, returned=admitted))
+        gap = f"what webhooks and policies change in its Pods is unknown, as {cause}"
+        return await self._unchecked.report(workload, pod, changes, gap, [Stage.MUTATION])
+
+    async def _with_refusal(
+        self, workload: TriedObject, pod: JSON, answer: Response, changes: list[TriedObject], *, is_stand_in: bool
+    ) -> TriedObject:
+        """Decide whether the refusal of a Pod is final, is in doubt, or will be lifted."""
+        namespace = pod["metadata"]["namespace"]
+        message = _message(answer)
+        if _NO_RIGHT in message:
+            fix = f"allow this account to create Pods in namespace {namespace}, which a dry run needs"
+            return workload.doubting(f"its Pods were not checked against Pod Security, policies and webhooks; {fix}")
+        if _QUOTA_IS_FULL.search(message):
+            # Quotas come last in admission, so all else has passed. The forecast knows what the old Pods give back.
+            gap = "what webhooks and policies change in its Pods is unknown while a quota is full"
+            return await self._unchecked.report(workload, pod, changes, gap, [Stage.MUTATION])
+        # The name is random, and would make each answer differ.
+        reason = re.sub(r'^pods? "[^"]*" is forbidden: ', "", message, flags=re.IGNORECASE)
+        problem = f"the API server refuses its Pods: {reason}"
+        if f'namespaces "{namespace}" not found' in message:  # the code 404 is not enough, as a webhook may choose it
+            gap = "the namespace is new, so no webhook or policy has seen its Pods"
+            stages = [Stage.MUTATION, Stage.POLICIES, Stage.WEBHOOKS]
+            return await self._unchecked.report(workload, pod, changes, gap, stages)
+        if lifting := await self._lifting(pod, message, changes):
+            stages = _hidden_by(_stage_of(message, changes))
+            if Stage.POD_SECURITY in stages and _OF_LIMITS.search(message):
+                # Pod Security ignores resources, so a Pod without them gets past the LimitRange to the true answer.
+                second = await self._send(_without_resources(pod))
+                if second.code in _REFUSED and _POD_SECURITY in _message(second):
+                    return await self._with_refusal(workload, pod, second, changes, is_stand_in=is_stand_in)
+                if second.code not in _REFUSED or _stage_of(_message(second), changes) > Stage.POD_SECURITY:
+                    stages.remove(Stage.POD_SECURITY)
+            lifted = replace(workload, note=f"until the upgrade has changed {lifting}, {problem}")
+            gap = "a refusal that the upgrade lifts hides what other webhooks and policies do with its Pods"
+            return await self._unchecked.report(lifted, pod, changes, gap, stages)
+        if is_stand_in and _POD_SECURITY not in message:
+            return workload.doubting(f"without the release's new ServiceAccount or class, {problem}")
+        if answer.code == HTTPStatus.INTERNAL_SERVER_ERROR or not _is_awaited(workload):
+            return workload.doubting(problem)
+        return replace(workload, refusal=problem)
+
+    async def _lifting(self, pod: JSON, message: str, changes: list[TriedObject]) -> str:
+        """Return the title of the object whose change may lift a refusal, or "" if the refusal lasts."""
+        namespace = pod["metadata"]["namespace"]
+        switched = await self._unchecked.switched(pod, changes)
+        may_be_repaired = any(rule.stage is Stage.MUTATION for rule in switched.on)
+        if may_be_repaired or any(rule.mention in message for rule in switched.off):
+            return f"Namespace {namespace}"
+        return next((one.title for one in changes if _may_lift(one, message, namespace)), "")
 
     def _fix(self, workload: TriedObject, refusal: str, namespace: str) -> str:
         """Return what helps against a lasting refusal. For a pre-upgrade hook, the help may just come too late."""
@@ -135,29 +216,38 @@ def _is_change(tried: TriedObject) -> bool:
     return not tried.is_unchanged or text(tried.body, "kind") == "Namespace"
 
 
-def _with_refusal(
-    workload: TriedObject, answer: Response, changes: list[TriedObject], namespace: str, *, is_stand_in: bool
-) -> TriedObject:
-    """Decide whether the refusal of a Pod is final, is in doubt, or will be lifted."""
-    message = status_of(answer.body).message or f"HTTP {answer.code}"
-    if _NO_RIGHT in message:
-        fix = f"allow this account to create Pods in namespace {namespace}, which a dry run needs"
-        return workload.doubting(f"its Pods were not checked against Pod Security, policies and webhooks; {fix}")
-    if _QUOTA_IS_FULL.search(message):
-        # Quotas come last in admission, so all else has passed. The forecast knows what the old Pods give back.
-        return workload
-    # The name is random, and would make each answer differ.
-    reason = re.sub(r'^pods? "[^"]*" is forbidden: ', "", message, flags=re.IGNORECASE)
-    problem = f"the API server refuses its Pods: {reason}"
-    if f'namespaces "{namespace}" not found' in message:  # the code 404 is not enough, as a webhook may choose it
-        return replace(workload, note=workload.note or "the namespace is new, so its Pods had no dry run")
-    if lifting := next((one for one in changes if _may_lift(one, message, namespace)), None):
-        return replace(workload, note=f"until the upgrade has changed {lifting.title}, {problem}")
-    if is_stand_in and _POD_SECURITY not in message:
-        return workload.doubting(f"without the release's new ServiceAccount or class, {problem}")
-    if answer.code == HTTPStatus.INTERNAL_SERVER_ERROR or not _is_awaited(workload):
-        return workload.doubting(problem)
-    return replace(workload, refusal=problem)
+def _message(answer: Response) -> str:
+    return status_of(answer.body).message or f"HTTP {answer.code}"
+
+
+def _stage_of(message: str, changes: list[TriedObject]) -> Stage:
+    """Return the earliest stage of admission that a refusal can come from."""
+    if "ValidatingAdmissionPolicy" in message:
+        return Stage.POLICIES
+    if "webhook" in message:
+        # The message does not say whether the webhook is a mutating one, but the release may know it.
+        validating = [one for one in changes if one.body["kind"] == "ValidatingWebhookConfiguration"]
+        return Stage.WEBHOOKS if any(_has_refused(one, message) for one in validating) else Stage.MUTATION
+    if _POD_SECURITY in message:
+        return Stage.POD_SECURITY
+    if _OF_QUOTA.search(message) or _QUOTA_IS_FULL.search(message):
+        return Stage.QUOTAS
+    return Stage.LIMITS if _OF_LIMITS.search(message) else Stage.MUTATION
+
+
+def _hidden_by(refusing: Stage) -> list[Stage]:
+    """Return the stages whose result a refusal hides. No Pod comes back, so that includes the mutations."""
+    hidden = [stage for stage in Stage if stage >= refusing or stage is Stage.MUTATION]
+    if refusing is Stage.POD_SECURITY:  # a namespace has only one level
+        hidden.remove(Stage.POD_SECURITY)
+    return hidden
+
+
+def _without_resources(pod: JSON) -> JSON:
+    spec = pod["spec"] | {"resources": None}
+    for field in ("containers", "initContainers"):
+        spec[field] = [container | {"resources": None} for container in sequence(spec, field)]
+    return pod | {"spec": spec}
 
 
 def _is_awaited(workload: TriedObject) -> bool:
@@ -180,8 +270,12 @@ def _may_lift(change: TriedObject, message: str, namespace: str) -> bool:
         return f"'{text(change.body, 'metadata', 'name')}'" in message
     if kind in _WEBHOOKS:
         is_changed = change.is_dropped or _rules(change.body) != _rules(change.live)
-        return is_changed and any(f'"{text(hook, "name")}"' in message for hook in sequence(change.live, "webhooks"))
+        return is_changed and _has_refused(change, message)
     return _POD_SECURITY in message and bool(_new_security_level(change, namespace))
+
+
+def _has_refused(configuration: TriedObject, message: str) -> bool:
+    return any(f'"{text(hook, "name")}"' in message for hook in sequence(configuration.live, "webhooks"))
 
 
 def _new_security_level(change: TriedObject, namespace: str) -> str:
@@ -209,10 +303,6 @@ def _matches_pods(body: JSON) -> bool:
 def _rules(body: JSON) -> object:
     """Return what decides in a policy or a webhook. Many charts renew the certificate in each upgrade."""
     return body.get("spec"), [put(webhook, ("clientConfig", "caBundle"), "") for webhook in sequence(body, "webhooks")]
-
-
-def _changes_any(changes: list[TriedObject], *kinds: str) -> bool:
-    return any(one.body["kind"] in kinds for one in changes)
 
 
 def _first_pod(workload: JSON, namespace: str) -> JSON:

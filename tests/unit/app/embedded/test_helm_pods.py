@@ -7,7 +7,7 @@ from berth.application.helm import of_upgrade
 from berth.application.values import put
 from berth_server.kube.client.exchange import Response
 from berth_server.objects.admitted_pods import admitted_spec
-from testkit.fakes.helm import HelmCluster, revision, thing
+from testkit.fakes.helm import HelmCluster, app, failure, refusing, revision, thing
 
 SECURITY = 'pods "web-x" is forbidden: violates PodSecurity "baseline:latest": hostPort'
 POLICY = "ValidatingAdmissionPolicy 'guard' with binding 'all' denied request"
@@ -16,28 +16,14 @@ GUARD = thing("ValidatingAdmissionPolicy", "guard", spec={"matchConstraints": {"
 RANGE = thing("LimitRange", spec={"limits": []})
 
 
-def app(kind="Deployment", image="new", pod=None, main=None, **spec):
-    container = {"name": "main", "image": image, **(main or {})}
-    template = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [container], **(pod or {})}}
-    spec = {"jobTemplate": {"spec": {"template": template}}} if kind == "CronJob" else {"template": template, **spec}
-    return thing(kind, "web", apiVersion="batch/v1" if "Job" in kind else "apps/v1", spec=spec)
-
-
 def namespace(level):
     return put(thing("Namespace", "ns"), ("metadata", "labels"), {"pod-security.kubernetes.io/enforce": level})
 
 
-def failure(message, code=403):
-    return Response(code, msgspec.json.encode({"message": message}))
-
-
-def refusing(message, code=403):
-    return lambda body: failure(message, code) if body.get("kind") == "Pod" else None
-
-
 def verdict(tried):
     (web,) = [one for one in tried if one.title.endswith(" web")]
-    return next((field for field in ("refusal", "doubt", "note") if getattr(web, field)), "passes")
+    found = {"refusal": web.refusal, "doubt": web.doubt, "note": web.note or web.notes}
+    return next((name for name, said in found.items() if said), "passes")
 
 
 ROLLED_OUT = app() | {"status": {"updatedReplicas": 1}}
@@ -72,7 +58,7 @@ REFUSALS = {
     "limit": ("maximum cpu usage per Container is 1", [RANGE], [RANGE], "refusal"),
     "limit-changes": ("maximum cpu usage per Container is 1", [RANGE], [thing("LimitRange")], "note"),
     "limit-lifts-no-policy": (POLICY, [RANGE], [], "refusal"),
-    "rollout-frees-quota": ('pods "web-x" is forbidden: exceeded quota: team', [], [], "passes"),
+    "rollout-frees-quota": ('pods "web-x" is forbidden: exceeded quota: team', [], [], "note"),
     "no-right": ('User "ci" cannot create resource "pods" in API group ""', [], [], "doubt"),
 }
 

@@ -1,0 +1,22 @@
+"""Tells whether a DaemonSet would create any Pod. Charts often bring one for Nodes that a cluster lacks, as Windows."""
+
+from berth.application.values import JSON, get, mapping, text
+from berth_server.kinds.pod.model.node_selectors import compile_node_selector
+from berth_server.kinds.pod.model.taints import first_untolerated, parse_taints, parse_tolerations
+from berth_server.objects.faults import Faults
+
+
+def selects(pod: JSON, node: JSON) -> bool:
+    """Whether the DaemonSet controller would create the Pod for the Node. It looks only at labels and taints."""
+    labels = mapping(node, "metadata", "labels")
+    if any(labels.get(key) != value for key, value in mapping(pod, "spec", "nodeSelector").items()):
+        return False
+    required = get(pod, "spec", "affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution")
+    terms = compile_node_selector(required, "nodeAffinity", Faults())
+    if terms is not None and not any(term.matches(text(node, "metadata", "name"), labels) for term in terms):
+        return False
+    tolerations = parse_tolerations(get(pod, "spec", "tolerations"), Faults())
+    taints = parse_taints(get(node, "spec", "taints"), Faults())
+    # Kubernetes' own taints, such as that of a Node that is not ready, go away by themselves.
+    lasting = [taint for taint in taints if not taint.key.startswith("node.kubernetes.io/")]
+    return first_untolerated(lasting, tolerations) is None

@@ -1,0 +1,108 @@
+"""Takes the defaults that a release changes out of a Pod that has come back from a dry run.
+
+The API server has given that Pod the defaults of the present LimitRanges and classes. The simulation fills in those of
+the release, but only where the Pod has no value. What the webhooks have added, such as a sidecar, must stay.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from copy import deepcopy
+from typing import Final
+
+from berth.application.helm import TriedObject
+from berth.application.values import JSON, get, mapping, sequence, text
+
+_DEFAULTS: Final = {"requests": "defaultRequest", "limits": "default"}
+"""For each part of a container's resources, the field of a LimitRange that fills it."""
+_SET_BY_LIMIT_RANGE: Final = re.compile(r"(?:set:|;) ([^;]+?) (request|limit) for (?:init )?container ([^;]+)")
+"""Reads `LimitRanger plugin set: cpu, memory request for container app; cpu limit for container app`."""
+
+
+def without_old_defaults(pod: JSON, sent: JSON, returned: JSON, changes: Sequence[TriedObject]) -> JSON | None:
+    """Return the `returned` Pod without the old defaults, or None if they cannot be told from a webhook's changes.
+
+    `sent` differs from `pod` if the Pod names a class that does not exist yet.
+    """
+    result = deepcopy(returned)
+    if not _restore_classes(result["spec"], pod["spec"], sent["spec"]):
+        return None
+    for change in changes:
+        kind = change.body["kind"]
+        name = text(change.body, "metadata", "name")
+        if kind == "LimitRange" and change.namespace in ("", pod["metadata"]["namespace"]):
+            if not _remove_old_resources(result, sent, change):
+                return None
+        elif kind == "PriorityClass" and not text(pod, "spec", "priorityClassName"):
+            if get(change.live, "globalDefault") and text(result, "spec", "priorityClassName") == name:
+                del result["spec"]["priorityClassName"]
+        elif kind == "RuntimeClass" and text(result, "spec", "runtimeClassName") == name:
+            # The old class has merged its node selector and its tolerations with those of the webhooks.
+            old_rules = mapping(change.live, "scheduling")
+            if old_rules not in ({}, mapping(change.body, "scheduling")):
+                return None
+    return result
+
+
+def _restore_classes(result: JSON, wanted: JSON, sent: JSON) -> bool:
+    """Put the release's new classes in place of their stand-ins. Return whether that gives the real Pod."""
+    for field in ("priorityClassName", "runtimeClassName"):
+        if sent.get(field) == wanted.get(field):
+            continue
+        is_chosen_by_admission = text(result, field) != text(sent, field)
+        has_other_runtime = field == "runtimeClassName" and text(sent, field)
+        if is_chosen_by_admission or has_other_runtime:
+            return False
+        result[field] = wanted[field]
+    return True
+
+
+def _remove_old_resources(result: JSON, sent: JSON, limit_range: TriedObject) -> bool:
+    """Remove the requests and limits that came from the LimitRange. Return False if a webhook may have had a part."""
+    own = {text(container, "name"): container for container in _containers(sent)}
+    defaulted = set(_defaulted(result))
+    for part, resource, old in _changed_defaults(limit_range):
+        if mapping(result, "spec", "resources"):  # the requests of the whole Pod may be the sum of the old defaults
+            return False
+        for container in _containers(result):
+            name = text(container, "name")
+            values = mapping(container, "resources", part)
+            if name in own:
+                # A request without a value takes that of the limit, before any LimitRange is asked.
+                if any(resource in mapping(own[name], "resources", stated) for stated in (part, "limits")):
+                    continue
+                if values.get(resource) != old:
+                    return False
+                values.pop(resource, None)
+            elif (name, part, resource) in defaulted and values.get(resource) == old:
+                values.pop(resource, None)
+    return True
+
+
+def _changed_defaults(limit_range: TriedObject) -> Iterator[tuple[str, str, str | None]]:
+    """Yield the part, the resource and the old value of each default that differs, such as requests, cpu and 100m."""
+    for part, field in _DEFAULTS.items():
+        old = _defaults(limit_range.live, field)
+        new = {} if limit_range.is_dropped else _defaults(limit_range.body, field)
+        for resource in old | new:
+            if old.get(resource) != new.get(resource):
+                yield part, resource, old.get(resource)
+
+
+def _defaults(limit_range: JSON, field: str) -> JSON:
+    entries = [entry for entry in sequence(limit_range, "spec", "limits") if text(entry, "type") == "Container"]
+    return {resource: value for entry in entries for resource, value in mapping(entry, field).items()}
+
+
+def _defaulted(pod: JSON) -> Iterator[tuple[str, str, str]]:
+    """Yield the container, the part and the resource of each default that a LimitRange has set last.
+
+    The API server applies the LimitRanges again after a webhook, so this has the defaults of injected containers.
+    """
+    annotation = text(pod, "metadata", "annotations", "kubernetes.io/limit-ranger")
+    for resources, part, container in _SET_BY_LIMIT_RANGE.findall(annotation):
+        for resource in resources.split(", "):
+            yield container, f"{part}s", resource
+
+
+def _containers(pod: JSON) -> list[JSON]:
+    return [*sequence(pod, "spec", "initContainers"), *sequence(pod, "spec", "containers")]

@@ -1,0 +1,150 @@
+"""Finds the cluster's webhooks and admission policies that apply to an object, for `berth simulate --helm`.
+
+Berth never evaluates them. It only has to know whether one exists where a dry run could not ask it: a full quota hides
+what a webhook adds to a Pod, which matters only if a webhook sees that Pod.
+"""
+
+from collections.abc import Iterator, Sequence
+from enum import IntEnum
+from typing import Final
+
+from berth.application.helm import TriedObject
+from berth.application.values import JSON, api_group, get, mapping, sequence, text
+from berth_server.kube.dry_run import DryRunClient
+from berth_server.objects.faults import Faults
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.selectors import compile_selector
+
+_RESOURCES: Final = {
+    "MutatingWebhookConfiguration": "mutatingwebhookconfigurations",
+    "ValidatingWebhookConfiguration": "validatingwebhookconfigurations",
+    "MutatingAdmissionPolicy": "mutatingadmissionpolicies",
+    "MutatingAdmissionPolicyBinding": "mutatingadmissionpolicybindings",
+    "ValidatingAdmissionPolicy": "validatingadmissionpolicies",
+    "ValidatingAdmissionPolicyBinding": "validatingadmissionpolicybindings",
+}
+_VERSIONS: Final = ("v1", "v1beta1", "v1alpha1")
+
+
+class Stage(IntEnum):
+    """The steps of admission, in the API server's order. It stops at the first one that refuses."""
+
+    MUTATION = 1
+    LIMITS = 2
+    POD_SECURITY = 3
+    POLICIES = 4
+    WEBHOOKS = 5
+    QUOTAS = 6
+
+
+class Write(Frozen):
+    """A request that admission sees."""
+
+    body: JSON
+    resource: str
+    operation: str = "CREATE"
+
+
+class Rule(Frozen):
+    """One webhook, or one policy with one of its bindings."""
+
+    title: str
+    mention: str
+    """How the API server names it in a refusal."""
+    stage: Stage
+    scopes: Sequence[JSON]
+    """Each has selectors and resource rules, and all must match: a binding narrows its policy."""
+    expressions: str = ""
+    """The text of a policy."""
+
+    def applies(self, write: Write, namespace_labels: JSON | None) -> bool:
+        """Whether it may see the request. Unknown labels, exclusions and match conditions count as a match."""
+        for scope in self.scopes:
+            if namespace_labels is not None and not _selects(scope.get("namespaceSelector"), namespace_labels):
+                return False
+            if not _selects(scope.get("objectSelector"), mapping(write.body, "metadata", "labels")):
+                return False
+            resource_rules = sequence(scope, "resourceRules")
+            if resource_rules and not any(_covers(rule, write) for rule in resource_rules):
+                return False
+        return True
+
+    def is_switched(self, write: Write, old_labels: JSON, new_labels: JSON) -> bool:
+        """Whether a change of the namespace's labels turns it on or off, or changes a label that it reads."""
+        applies_now = self.applies(write, new_labels)
+        if applies_now != self.applies(write, old_labels):
+            return True
+        changed = [key for key in old_labels | new_labels if old_labels.get(key) != new_labels.get(key)]
+        reads_namespace = applies_now and "namespaceObject" in self.expressions
+        return reads_namespace and any(key in self.expressions for key in changed)
+
+
+class ClusterRules:
+    """Lists the rules once, and only on demand. Most upgrades need none of them. Its methods raise KubeError."""
+
+    def __init__(self, client: DryRunClient) -> None:
+        self._client = client
+        self._objects: dict[tuple[str, str], JSON] | None = None
+        self.is_incomplete = False
+        """Whether the account lacked the right to list some of them."""
+
+    async def after(self, changes: Sequence[TriedObject]) -> list[Rule]:
+        """Return the rules that the cluster has once Helm has applied these changes."""
+        if self._objects is None:
+            self._objects = await self._list()
+        objects = dict(self._objects)
+        for change in changes:
+            key = (change.body["kind"], text(change.body, "metadata", "name"))
+            if change.is_dropped:
+                objects.pop(key, None)
+            elif change.body["kind"] in _RESOURCES:
+                objects[key] = change.body
+        return list(_rules_of(objects))
+
+    async def _list(self) -> dict[tuple[str, str], JSON]:
+        objects: dict[tuple[str, str], JSON] = {}
+        for kind, resource in _RESOURCES.items():
+            for body in await self._items(resource):
+                objects[kind, text(body, "metadata", "name")] = body
+        return objects
+
+    async def _items(self, resource: str) -> list[JSON]:
+        """List a resource in the newest version that the cluster serves."""
+        for version in _VERSIONS:
+            listed = await self._client.list_if_allowed(f"/apis/admissionregistration.k8s.io/{version}/{resource}")
+            if listed is None:
+                self.is_incomplete = True
+                return []
+            if listed:
+                return sequence(listed, "items")
+        return []
+
+
+def _rules_of(objects: dict[tuple[str, str], JSON]) -> Iterator[Rule]:
+    for (kind, _), body in objects.items():
+        is_mutating = kind.startswith("Mutating")
+        for webhook in sequence(body, "webhooks"):
+            if resource_rules := sequence(webhook, "rules"):
+                name = text(webhook, "name")
+                stage = Stage.MUTATION if is_mutating else Stage.WEBHOOKS
+                yield Rule(f"webhook {name}", f'"{name}"', stage, [webhook | {"resourceRules": resource_rules}])
+        # A policy has no effect without a binding, and one that only warns or audits refuses nothing.
+        if kind.endswith("Binding") and (is_mutating or "Deny" in sequence(body, "spec", "validationActions")):
+            name = text(body, "spec", "policyName")
+            if policy := objects.get((kind.removesuffix("Binding"), name)):
+                stage = Stage.MUTATION if is_mutating else Stage.POLICIES
+                scopes = [mapping(policy, "spec", "matchConstraints"), mapping(body, "spec", "matchResources")]
+                yield Rule(f"policy {name}", f"'{name}'", stage, scopes, str(policy.get("spec")))
+
+
+def _selects(raw: object, labels: JSON) -> bool:
+    """An absent selector selects everything here, and so does one that Berth cannot read."""
+    selector = compile_selector(raw or {}, "selector", Faults())
+    return selector is None or selector.matches(labels)
+
+
+def _covers(rule: JSON, write: Write) -> bool:
+    has_group = {api_group(write.body), "*"} & set(sequence(rule, "apiGroups"))
+    has_resource = {write.resource, f"{write.resource}/*", "*", "*/*"} & set(sequence(rule, "resources"))
+    has_operation = {write.operation, "*"} & set(get(rule, "operations") or ["*"])
+    return bool(has_group and has_resource and has_operation)

@@ -1,0 +1,119 @@
+"""Says in the answer of `berth simulate --helm` what the dry runs could not check.
+
+That is a warning if the cluster has a webhook or a policy that could change the result, and otherwise a note.
+"""
+
+from collections.abc import Sequence
+from itertools import product
+from typing import Final, NamedTuple
+
+from berth.application.helm import TriedObject
+from berth.application.values import JSON, mapping, sequence, text
+from berth_server.app.embedded.helm_rules import ClusterRules, Rule, Stage, Write
+from berth_server.kube.dry_run import DryRunClient
+
+ENFORCE: Final = "pod-security.kubernetes.io/enforce"
+_NAME_LABEL: Final = "kubernetes.io/metadata.name"
+_MAY_NOT_LIST: Final = "this account may not list all webhooks and admission policies to see whether that matters"
+
+
+class Switched(NamedTuple):
+    """The rules that start to apply, and those that stop."""
+
+    on: list[Rule]
+    off: list[Rule]
+
+
+class Unchecked:
+    """Each method takes the changes of the release that are in effect for the object. They raise KubeError."""
+
+    def __init__(self, client: DryRunClient) -> None:
+        self._client = client
+        self._rules = ClusterRules(client)
+
+    async def report(
+        self, workload: TriedObject, pod: JSON, changes: Sequence[TriedObject], gap: str, stages: Sequence[Stage]
+    ) -> TriedObject:
+        """Add `gap`, which says why the result of these stages of admission is not known for the Pod."""
+        labels = await self._labels(pod["metadata"]["namespace"], changes)
+        rules = [rule for rule in await self._rules.after(changes) if rule.stage in stages]
+        titles = [rule.title for rule in rules if rule.applies(Write(pod, "pods"), labels)]
+        if Stage.POD_SECURITY in stages and (level := text(labels, ENFORCE)) not in ("", "privileged"):
+            titles.append(f"the Pod Security level {level}")
+        if titles:
+            return workload.doubting(f"{gap}; that concerns {_listed(titles)}")
+        reason = _MAY_NOT_LIST if self._rules.is_incomplete else "Berth found none that could change the result"
+        return workload.noting(f"{gap}; {reason}")
+
+    async def switched(self, pod: JSON, changes: Sequence[TriedObject]) -> Switched:
+        """Return the rules for the Pod that the release turns on and off with the labels of its namespace."""
+        namespace = _relabelled(pod["metadata"]["namespace"], changes)
+        if namespace is None or namespace.is_new:
+            return Switched([], [])
+        write = Write(pod, "pods")
+        rules = await self._rules.after(changes)
+        before = [rule for rule in rules if rule.applies(write, _labels_of(namespace.live))]
+        after = [rule for rule in rules if rule.applies(write, _labels_of(namespace.body))]
+        return Switched([rule for rule in after if rule not in before], [rule for rule in before if rule not in after])
+
+    async def with_new_labels(
+        self, tried: TriedObject, name: str, pod: JSON | None, changes: Sequence[TriedObject]
+    ) -> TriedObject:
+        """Report the rules that new labels of the namespace `name` turn on, for the object or for its Pod."""
+        namespace = _relabelled(name, changes)
+        writes = await self._writes(tried, name) if namespace else []
+        if namespace and pod and not namespace.is_new:  # in a new namespace, the Pod has had no dry run at all
+            writes.append(Write(pod, "pods"))
+        if namespace is None or not writes:
+            return tried
+        # The objects of a new namespace have had their dry runs in `default`.
+        old = (await self._labels("default", ()) or {}) if namespace.is_new else _labels_of(namespace.live)
+        new = _labels_of(namespace.body)
+        pairs = product(await self._rules.after(changes), writes)
+        seen = [(rule, write) for rule, write in pairs if rule.applies(write, new)]
+        gap = f"a dry run cannot check it with the new labels of {namespace.title}"
+        if titles := [rule.title for rule, write in seen if rule.is_switched(write, old, new)]:
+            return tried.doubting(f"{gap}; that concerns {_listed(titles)}")
+        if self._rules.is_incomplete:
+            return tried.noting(f"{gap}; {_MAY_NOT_LIST}")
+        if titles := [rule.title for rule, _ in seen if not rule.expressions]:
+            return tried.noting(f"{gap}; they turn on nothing, but {_listed(titles)} may read them")
+        return tried
+
+    async def _writes(self, tried: TriedObject, namespace: str) -> list[Write]:
+        """Return Helm's own request for an object, if it changes something in the namespace."""
+        if tried.is_unchanged or tried.is_dropped or tried.refusal:
+            return []
+        path = await self._client.path_of(tried.body, namespace)
+        if tried.body["kind"] == "Namespace" or "/namespaces/" not in path:
+            return []
+        resource = path.split("/")[-2]
+        return [Write(tried.body, resource, "UPDATE" if tried.live and not tried.events else "CREATE")]
+
+    async def _labels(self, name: str, changes: Sequence[TriedObject]) -> JSON | None:
+        """Return the labels that a namespace will have, or None without the right to know."""
+        if namespace := _relabelled(name, changes):
+            return _labels_of(namespace.body)
+        # The role `berth-why` may list namespaces, but not get one.
+        listed = await self._client.list_if_allowed("/api/v1/namespaces", fieldSelector=f"metadata.name={name}")
+        if listed is None:
+            return None
+        found = sequence(listed, "items")
+        return _labels_of(found[0]) if found else {_NAME_LABEL: name, "name": name}  # as with --create-namespace
+
+
+def _relabelled(name: str, changes: Sequence[TriedObject]) -> TriedObject | None:
+    """Return the namespace if the release creates it or changes its labels."""
+    for change in changes:
+        is_applied = change.title == f"Namespace {name}" and not (change.is_dropped or change.refusal)
+        if is_applied and (change.is_new or _labels_of(change.body) != _labels_of(change.live)):
+            return change
+    return None
+
+
+def _labels_of(namespace: JSON) -> JSON:
+    return mapping(namespace, "metadata", "labels") | {_NAME_LABEL: text(namespace, "metadata", "name")}
+
+
+def _listed(titles: Sequence[str]) -> str:
+    return ", ".join(dict.fromkeys(titles))
