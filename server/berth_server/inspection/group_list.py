@@ -76,7 +76,7 @@ def _of_members(reader: Reader, group: Group, first: OwnCondition) -> tuple[Grou
         what = "members" if group.kind == POD_GROUP else "groups"
         state = GroupState.DEGRADED if first.status == TRUE else GroupState.PARTIALLY_BOUND
         return state, f"{count.there} of the {count.minimum} {what} that it needs are scheduled"
-    if message := missing(reader.state, group, lambda leaf: headcount(reader.state, leaf).size):
+    if message := missing(reader.state, group, lambda leaf: headcount(reader.state, leaf)):
         return GroupState.INCOMPLETE, message
     return (GroupState.UNSCHEDULABLE, first.message) if first.status == FALSE else (GroupState.PENDING, "")
 

@@ -9,12 +9,12 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import Enum
 from operator import attrgetter
-from typing import Final
+from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
-from berth.manifests.gangs import LABEL, MIN_COUNT
 from berth_server.groups.model.absent import is_operated
+from berth_server.groups.model.declared import field_of_minimum
 from berth_server.groups.model.tree import Composite, Leaf, Tree
 from berth_server.groups.model.wave import Wave, short_tasks, task_of, waves_of
 from berth_server.objects.declarations import TASK
@@ -173,7 +173,7 @@ def assemble_from(state: ClusterState, root: Group, roster: Roster) -> ReadyTree
     fault = fault_of(state, root)
     if fault:
         return InvalidTree(fault)
-    lacking = missing(state, root, lambda leaf: roster.wave(leaf).size) or _missing_of_task(root, roster)
+    lacking = missing(state, root, roster.wave) or _missing_of_task(root, roster)
     if lacking and roster.gated:
         first = min(roster.gated, key=attrgetter("name"))
         return IncompleteTree(IncompleteReason.GATED, f"{first.title} has scheduling gates, so its whole group waits")
@@ -274,33 +274,60 @@ def members_below(state: ClusterState, group: Group) -> list[str]:
 # --- readiness ------------------------------------------------------------------------------------------------------
 
 
-def missing(state: ClusterState, root: Group, size: Callable[[Group], int]) -> str:
-    """Describe what a valid tree is waiting for, or return "" if it is ready. `size` counts a PodGroup's members."""
-    strength = _strength(state, root, size)
-    if strength >= root.minimum:
+class Count(Protocol):
+    """How much of a PodGroup's minimum is accounted for, as a Wave or a Headcount says it."""
+
+    @property
+    def size(self) -> int:
+        """The members that count, including the absent ones."""
+
+    @property
+    def absent(self) -> int:
+        """See `Wave.absent`."""
+
+
+class UpperBound(NamedTuple):
+    """A Count that needs no pass over the members."""
+
+    size: int
+    absent: int = 0
+
+
+def missing(state: ClusterState, root: Group, count: Callable[[Group], Count]) -> str:
+    """Describe what a valid tree is waiting for, or return "" if it is ready. `count` counts a PodGroup's members."""
+    own = count(root) if root.kind == POD_GROUP else UpperBound(_strength(state, root, count))
+    if own.size >= root.minimum:
         return ""
     what = "members" if root.kind == POD_GROUP else "child groups with enough members"
-    message = f"{root.title} has {strength} of {root.minimum} {what}"
-    hint = root.hint or _hint_for_operator(state, root, strength)
-    return f"{message}; {hint}" if hint else message
+    present = own.size - own.absent
+    message = f"{root.title} has {present} of {root.minimum} {what}"
+    if own.absent:
+        message += f", and needs {root.minimum - own.absent} because it has started"
+    if root.hint:
+        return f"{message}; {root.hint}"
+    if field := _field_to_lower(state, root):
+        return f"{message}; if the missing {root.minimum - own.size} will not be created, lower {field} to {present}"
+    return message
 
 
-def _hint_for_operator(state: ClusterState, group: Group, size: int) -> str:
-    """Say which edit starts a gang whose controller may never create the rest, as after a scale-down and a restart."""
-    waiting = (item for item in map(state.items.__getitem__, state.groups.linked(group)) if is_waiting(item))
-    # One Pod is enough to tell the usual case, a Job, and spares a pass over a large gang for each new member.
-    member = next(waiting, None)
-    if member is None or not is_operated(member):
+def _field_to_lower(state: ClusterState, group: Group) -> str:
+    """Say where the minimum is set, if operators may never create the rest, as after a scale-down and a restart.
+
+    Return "" if a Pod waits that has no operator. A Job says for itself how many Pods it will create.
+    """
+    waiting = []
+    for item in filter(is_waiting, map(state.items.__getitem__, state.groups.linked(group))):
+        if not is_operated(item):
+            return ""  # the first Pod of a Job spares the pass over a large gang
+        waiting.append(item)
+    if not waiting:
         return ""
-    if member.declaration is None:
-        field = "minCount in the PodGroup"
-    elif member.declaration.minimum < group.minimum and group.source != LABEL:
-        field = "minMember in the PodGroup"
-    elif owner_of(member).is_custom:
-        field = f"the annotation {MIN_COUNT} of the waiting Pods and of their template"
-    else:
-        field = f"the annotation {MIN_COUNT} of their template"
-    return f"if the missing {group.minimum - size} will not be created, lower {field} to {size}"
+    if not group.source:
+        return "minCount in the PodGroup"
+    annotated = max((item.declaration.minimum for item in waiting if item.declaration), default=0)
+    one_of_each_controller = {item.owner_uid: item for item in waiting}.values()
+    is_custom = any(owner_of(item).is_custom for item in one_of_each_controller)
+    return field_of_minimum(group.source, group.minimum, annotated=annotated, is_custom=is_custom)
 
 
 def _missing_of_task(root: Group, roster: Roster) -> str:
@@ -315,11 +342,11 @@ def _missing_of_task(root: Group, roster: Roster) -> str:
     return ""
 
 
-def _strength(state: ClusterState, group: Group, size: Callable[[Group], int]) -> int:
+def _strength(state: ClusterState, group: Group, count: Callable[[Group], Count]) -> int:
     # Not a closure: a recursive one is a reference cycle, which would keep the state of a simulation alive.
     if group.kind == POD_GROUP:
-        return size(group)
-    return sum(_strength(state, child, size) >= child.minimum for child in state.groups.children(group))
+        return count(group).size
+    return sum(_strength(state, child, count) >= child.minimum for child in state.groups.children(group))
 
 
 # --- validity -------------------------------------------------------------------------------------------------------

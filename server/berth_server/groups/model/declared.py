@@ -63,6 +63,20 @@ def stored_minimum(related: _RelatedObjects, namespace: str, gang: str, members:
     return max((_pod_group(related, source, namespace, gang).minimum for source in _sources(members)), default=0)
 
 
+def stored_key(related: _RelatedObjects, namespace: str, gang: str, members: Collection[Membership]) -> str:
+    """Return the topology key of the PodGroup that the members name, or ""."""
+    return max((_pod_group(related, source, namespace, gang).key for source in _sources(members)), default="")
+
+
+def field_of_minimum(source: str, minimum: int, *, annotated: int, is_custom: bool) -> str:
+    """Say where a user can lower the minimum of a declared gang. `annotated` is the minimum that its Pods state."""
+    if annotated < minimum and source != LABEL:
+        return "minMember in the PodGroup"
+    if is_custom:
+        return f"the annotation {MIN_COUNT} of the waiting Pods and of their template"
+    return f"the annotation {MIN_COUNT} of their template"
+
+
 def run_uid(namespace: str, gang: str, founder: WorkloadStart) -> str:
     """Return the UID of a run's group. It stays when the name passes to the next run."""
     if not founder.workload:
@@ -110,7 +124,7 @@ def declared_group(
         refusal=refusal,
         jobs=_job_names(run),
         tasks=_tasks(own, members),
-        hint=_hint(run, members, minimum),
+        hint=_hint(run, members, sources[0], minimum),
     )
 
 
@@ -194,11 +208,15 @@ def _whole_jobs(related: _RelatedObjects, run: GangRun, members: Collection[Memb
     return Declaration(refusal=_JOB_NOT_SEEN)
 
 
-def _hint(run: GangRun, members: Collection[Membership], minimum: int) -> str:
+def _hint(run: GangRun, members: Collection[Membership], source: str, minimum: int) -> str:
     """Return `Group.hint`."""
     hints = {member.declaration.hint for member in members}
     if hints and "" not in hints:
         return min(hints)
+    if run.copy_of:
+        field = field_of_minimum(source, minimum, annotated=_newest_terms(members).minimum, is_custom=True)
+        cause = f"{run.starts[0].workload} looks like a copy of {run.copy_of}, so it needs a minimum of its own"
+        return f"{cause}: if it has all its Pods, lower {field} to their number"
     if len(run.jobs) == len(run.starts) == 1 and not run.is_presumed_whole and run.size < minimum:
         job = run.jobs[0]
         return f"{job.owner.title} runs only {job.size} at once: lower the minimum, unless another workload is to join"

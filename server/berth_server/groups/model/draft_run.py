@@ -1,11 +1,11 @@
 """Derives the group that manifests would declare, beside the members that the cluster has under that name. Pure."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
 
 from berth_server.groups.model.assembly import seat_of
-from berth_server.groups.model.declared import declared_group, membership_of, stored_minimum
+from berth_server.groups.model.declared import declared_group, membership_of, stored_key, stored_minimum
 from berth_server.groups.model.runs import GangRun, Membership, runs_of
 from berth_server.objects.declarations import Declaration
 from berth_server.objects.gang_owners import GangOwner, JobProgress
@@ -34,10 +34,15 @@ def drafted_group(
     sizes = Counter(member.owner for member in added)
     jobs = _drafted_jobs(added)
     gang = next((member.declaration.name for member in members), name)
-    minimum = pod_group.minimum if pod_group else stored_minimum(state.related, namespace, gang, members)
+    terms = pod_group or Declaration(
+        minimum=stored_minimum(state.related, namespace, gang, members),
+        key=stored_key(state.related, namespace, gang, members),
+    )
     ours = GangRun()
     live_pods = sizes + _count_live(stored, replaced)
-    for run in runs_of(state, namespace, gang, members, minimum, jobs, live_pods=live_pods):
+    for run in runs_of(
+        state, namespace, gang, members, terms.minimum, jobs, live_pods=live_pods, placed=_placed(kept), key=terms.key
+    ):
         if not added or not run.owners.isdisjoint(sizes):
             ours.absorb(run)
     owners = ours.owners
@@ -51,6 +56,16 @@ def _count_live(stored: Sequence[Item], replaced: set[str]) -> Counter[GangOwner
     """Count the live Pods of each controller, except those for which a manifest stands in."""
     members = (membership_of(item) for item in stored if item.name not in replaced)
     return Counter(member.owner for member in members if member and member.is_live)
+
+
+def _placed(stored: Sequence[Item]) -> dict[GangOwner, list[str]]:
+    """Return the UIDs of the live Pods that have a Node, by controller."""
+    placed = defaultdict(list)
+    for item in stored:
+        member = membership_of(item)
+        if member and member.is_placed:
+            placed[member.owner].append(item.uid)
+    return placed
 
 
 def _memberships_of_manifests(new: Sequence[Item], stored: Sequence[Item]) -> list[Membership]:

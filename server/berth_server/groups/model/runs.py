@@ -6,11 +6,13 @@ begins a new one. The first row that applies decides, and `_joins` has the same 
 
 | | the controller | example | result |
 |---|---|---|---|
+| 0 | runs in another topology domain | a shrunk RayCluster in one rack, and its twin in the next | new run |
 | 1 | starts a workload of the run again | the next Job of a CronJob; a recreated StatefulSet | new run |
 |   | ... but only a service is left of the run | that Job, beside a parameter server | read on |
 | 2 | is a Job, and both have their minimum | a Job of 4 Pods beside another; any two JobSets | new run |
 | 3 | is no Job, and both have their minimum | a StatefulSet of 4 Pods beside another | new run |
 | 4 | is a later copy of the run's custom workload | the first Pod of a second RayCluster | new run |
+|   | ... but a Pod has another size, role or label | an evaluator beside four trainers | read on |
 | 5 | is a Job, and the run's Jobs are deleted | a Job whose predecessor has left Pods behind | new run |
 | 6 | finds the run going | a launcher after its workers; two workloads of 2 Pods | joins |
 | 7 | was created before the run's last Job ended | a launcher that outlasts its workers | joins |
@@ -24,7 +26,7 @@ A run is identified by its founder: the start of its first workload. The cases a
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
@@ -36,9 +38,26 @@ from berth_server.objects.item import Item, Requests, Stage
 from berth_server.objects.resources import BasePod
 from berth_server.objects.workload import owner_of
 from berth_server.state.cluster import ClusterState
+from berth_server.state.domains import topology_value
 
 _TIMESTAMP_STEP: Final = 1_000_000
 """Creation times are whole seconds, so those of objects that were applied together can differ by this much."""
+_COMPONENT: Final = "app.kubernetes.io/component"
+
+
+class Likeness(NamedTuple):
+    """What the Pods of two copies of a template have in common. Label values are left out: many name the copy."""
+
+    requests: Requests = ()
+    role: tuple[str, ...] = ()
+    label_keys: frozenset[str] = frozenset()
+
+    def repeats(self, older: "Likeness") -> bool:
+        """Whether a Pod may have the template of an older one, which may have gained labels since its start."""
+        return (self.requests, self.role) == (older.requests, older.role) and self.label_keys <= older.label_keys
+
+
+_NO_LIKENESS: Final = Likeness()
 
 
 class Membership(NamedTuple):
@@ -51,7 +70,8 @@ class Membership(NamedTuple):
     """False once it has ended or is being deleted."""
     is_assigned: bool
     owner: GangOwner
-    requests: Requests = ()
+    likeness: Likeness = _NO_LIKENESS
+    """Only the Pod of a custom controller needs it."""
 
     @staticmethod
     def of(item: Item) -> "Membership":
@@ -59,12 +79,21 @@ class Membership(NamedTuple):
         is_live = item.stage is not Stage.TERMINAL and not item.terminating
         declaration = item.declaration or Declaration()
         owner = owner_of(item)
-        return Membership(declaration, item.priority, item.arrival, is_live, item.assigned, owner, item.requests)
+        likeness = _NO_LIKENESS
+        if owner.is_custom:
+            role = (declaration.task, item.labels.get(_COMPONENT, ""))
+            likeness = Likeness(item.requests, role, frozenset(item.labels))
+        return Membership(declaration, item.priority, item.arrival, is_live, item.assigned, owner, likeness)
 
     @property
     def waits(self) -> bool:
         """Whether it still needs a place."""
         return self.is_live and not self.is_assigned
+
+    @property
+    def is_placed(self) -> bool:
+        """Whether it has a place, and keeps it."""
+        return self.is_live and self.is_assigned
 
 
 class GangRun(Mutable):
@@ -96,6 +125,12 @@ class GangRun(Mutable):
     """In wall microseconds."""
     last_job_ended: int | None = None
     """In wall microseconds. No other controller records its end."""
+    domains: dict[str, str] = msgspec.field(default_factory=dict)
+    """The topology domain of its running Pods, by topology key. Empty if the gang has only one controller."""
+    nodes: set[str] = msgspec.field(default_factory=set)
+    """The names of the Nodes on which `domains` depends."""
+    copy_of: str = ""
+    """The workload that it seems to repeat, while only that keeps it out of the run of that workload."""
 
     def absorb(self, other: "GangRun") -> None:
         """Add the controllers of another."""
@@ -111,6 +146,9 @@ class GangRun(Mutable):
         self.is_presumed_whole |= other.is_presumed_whole
         self.is_operated &= other.is_operated
         self.is_going |= other.is_going
+        self.domains = other.domains | self.domains
+        self.nodes |= other.nodes
+        self.copy_of = self.copy_of or other.copy_of
         if other.last_job_ended is not None:
             self.last_job_ended = max(self.last_job_ended or 0, other.last_job_ended)
 
@@ -168,11 +206,14 @@ def runs_of(
     given: Mapping[GangOwner, JobProgress] | None = None,
     *,
     live_pods: Mapping[GangOwner, int],
+    placed: Mapping[GangOwner, Collection[str]],
+    key: str = "",
 ) -> list[GangRun]:
     """Return the runs that have members, oldest first.
 
-    `minimum` is that of the gang's PodGroup, or 0. Jobs that are `given` replace the stored ones. `members` may be a
-    sample, so `live_pods` counts those of each controller.
+    `minimum` and the topology `key` are those of the gang's PodGroup, if it has them. Jobs that are `given` replace the
+    stored ones. `members` may be a sample, so `live_pods` counts those of each controller, and `placed` has the UIDs of
+    those that are live and have a Node.
     """
     by_owner: defaultdict[GangOwner, list[Membership]] = defaultdict(list)
     for member in members:
@@ -188,14 +229,22 @@ def runs_of(
         part = _of_controller(job.owner if job else owner, job, by_owner[owner], minimum, sees_jobs=sees_jobs)
         if not owner.is_job:
             part.replicas = max(owner.replicas(state.related, namespace), live_pods.get(owner, 0))
+        if len(placed) > 1 and owner in placed:
+            _locate(state, part, placed[owner], key)
         parts[part.starts[0]].absorb(part)
+    return _divide(parts.values())
 
+
+def _divide(parts: Iterable[GangRun]) -> list[GangRun]:
+    """Let each workload join the latest run or begin a new one. Return the runs that have members."""
     runs: list[GangRun] = []
-    for part in sorted(parts.values(), key=_age):
+    for part in sorted(parts, key=_age):
         if runs and _joins(part, runs[-1]):
             runs[-1].absorb(part)
-        else:
-            runs.append(part)
+            continue
+        if runs and _waits_as_copy(part, runs[-1]):
+            part.copy_of = runs[-1].starts[0].workload
+        runs.append(part)
     return [run for run in runs if run.members]
 
 
@@ -245,8 +294,23 @@ def _of_controller(
     return part
 
 
+def _locate(state: ClusterState, part: GangRun, placed: Collection[str], key_of_group: str) -> None:
+    """Set the domain of one controller. Its Pods share one, so the first whose Node is known shows it."""
+    key = key_of_group or max((member.declaration.key for member in part.members if member.is_live), default="")
+    if not key:
+        return
+    for pod in filter(None, map(state.items.get, sorted(placed))):
+        part.nodes.add(pod.assigned_name)
+        node = state.candidate_named(pod.pool, pod.assigned_name)
+        if node is not None and (domain := topology_value(node, key, state.related)):
+            part.domains[key] = domain
+            return
+
+
 def _joins(part: GangRun, run: GangRun) -> bool:
     """Whether a workload belongs to the latest run. The numbers are those of the table at the top."""
+    if any(run.domains.get(key, domain) != domain for key, domain in part.domains.items()):
+        return False  # 0
     is_repeat = not run.workloads.isdisjoint(part.workloads)
     if is_repeat and not (part.jobs and run.has_outlived_jobs):
         return False  # 1
@@ -289,7 +353,8 @@ def _is_later_copy(part: GangRun, run: GangRun) -> bool:
     """Whether a custom workload repeats the only workload of a run, as the new RayCluster of a RayService does.
 
     Its Pods arrive one by one, and no object says how many will. So it is taken to have its minimum, like a JobSet.
-    A small workload that only adds to the run would then wait forever, which is why the conditions are narrow.
+    A small workload that only adds to the run would then wait, so each Pod must look like one of the run. A small
+    workload from the very same template cannot be told from half a copy: `Group.hint` names the edit that starts it.
     """
     is_same_kind = len(run.workloads) == 1 and part.kinds == run.kinds
     is_later = part.created - run.created > _TIMESTAMP_STEP
@@ -297,5 +362,12 @@ def _is_later_copy(part: GangRun, run: GangRun) -> bool:
         return False
     if _have_own_replicas(part):
         return run.has_placed_member  # the first one has been scaled down since it started
-    sizes_of_run = {member.requests for member in run.members}
-    return _have_own_replicas(run) and all(member.requests in sizes_of_run for member in part.members)
+    originals = {member.likeness for member in run.members}
+    copies = {member.likeness for member in part.members}
+    return _have_own_replicas(run) and all(any(map(copy.repeats, originals)) for copy in copies)
+
+
+def _waits_as_copy(part: GangRun, run: GangRun) -> bool:
+    """Whether a workload lacks its minimum, and might have started with the Pods of the run if it were no copy."""
+    is_first_wave = not (part.has_placed_member or _have_own_replicas(part))
+    return is_first_wave and run.is_going and run.workloads != part.workloads and _is_later_copy(part, run)

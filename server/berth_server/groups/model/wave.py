@@ -198,7 +198,7 @@ def _of_run(
 
 def _current_runs(state: ClusterState, group: Group, members: Sequence[Membership]) -> list[GangRun]:
     """Return the runs that each need the minimum of a PodGroup of the Workload API, which can outlive many."""
-    runs = runs_of(state, group.namespace, group.name, members, group.minimum, live_pods={})
+    runs = runs_of(state, group.namespace, group.name, members, group.minimum, live_pods={}, placed={})
     going = [run for run in runs if any(member.is_live for member in run.members)] or runs[-1:]
     whole = GangRun()
     for run in going:

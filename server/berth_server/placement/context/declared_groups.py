@@ -21,6 +21,7 @@ from berth_server.groups.model.declared import (
     earlier_run_name,
     membership_of,
     run_uid,
+    stored_key,
     stored_minimum,
     uid_of,
 )
@@ -30,7 +31,7 @@ from berth_server.objects.declarations import FOREIGN_KINDS, Declaration
 from berth_server.objects.gang_owners import JOB, WATCHED_KINDS, GangOwner, JobProgress, WorkloadStart, progress_of
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
-from berth_server.objects.resources import BasePod
+from berth_server.objects.resources import BaseNode, BasePod
 from berth_server.objects.workload import owner_of, revision_name
 from berth_server.placement.context.listings import Named
 from berth_server.state.cluster import ClusterState
@@ -51,6 +52,8 @@ class _Members:
         """Whether the runs may differ from those of the last `sample`."""
         self.uids: dict[GangOwner, set[str]] = {}
         self.live_pods: Counter[GangOwner] = Counter()
+        self.placed: dict[GangOwner, set[str]] = {}
+        """The UIDs of the live members that have a Node."""
         self.group_names: dict[GangOwner, str] = {}
         self.runs: dict[WorkloadStart, GangRun] = {}
         """The runs from which the groups were last derived, by founder."""
@@ -60,6 +63,8 @@ class _Members:
     def add(self, member: Membership, uid: str) -> None:
         self.uids.setdefault(member.owner, set()).add(uid)
         self.live_pods[member.owner] += member.is_live
+        if member.is_placed:
+            self.placed.setdefault(member.owner, set()).add(uid)
         key = member._replace(arrival=0)
         insort(self.arrivals.setdefault(key, []), member.arrival)
         self._resample(key)
@@ -67,6 +72,10 @@ class _Members:
     def remove(self, member: Membership, uid: str) -> None:
         self.uids[member.owner].remove(uid)
         self.live_pods[member.owner] -= member.is_live
+        if member.is_placed:
+            self.placed[member.owner].remove(uid)
+            if not self.placed[member.owner]:
+                del self.placed[member.owner]
         if not self.uids[member.owner]:
             del self.uids[member.owner]
             del self.live_pods[member.owner]
@@ -105,6 +114,8 @@ class DeclaredGroups:
         """The last progress of each Job. Most updates of a Job do not change it."""
         self._controllers: dict[tuple[str, ...], object] = {}
         """The UID, the parent and the replicas of each other controller of members."""
+        self._nodes: dict[Named, set[str]] = {}
+        """For each gang whose runs depend on topology domains: the Nodes whose labels were read."""
         self.is_deferring = False
         """Set while an object of a first list is applied. Each would cost a pass over all controllers of its gang."""
         self._deferred: dict[Named, None] = {}
@@ -148,6 +159,11 @@ class DeclaredGroups:
         """Handle an added, updated or deleted object of any resource."""
         if resource in FOREIGN_KINDS or resource == POD_GROUP:
             self._derive(name)
+        elif resource == BaseNode.kind:
+            # After a restart, the Pods may be listed before their Nodes.
+            _, node = name
+            for reader in [reader for reader, nodes in self._nodes.items() if node in nodes]:
+                self._derive(reader, only_changed=True)
         elif resource in WATCHED_KINDS:
             namespace, controller = name
             gangs = set(self._named_by.get((namespace, f"{resource}/{controller}"), ()))
@@ -272,6 +288,7 @@ class DeclaredGroups:
             return
         before = members.runs
         members.runs = by_founder(self._runs(namespace, gang, members), before)
+        self._watch_nodes(name, members)
         names = {founder: earlier_run_name(gang, founder) for founder in members.runs}
         if names:
             names[next(reversed(names))] = gang
@@ -291,13 +308,22 @@ class DeclaredGroups:
         if not members.arrivals:
             del self._members[name]
 
+    def _watch_nodes(self, name: Named, members: _Members) -> None:
+        if nodes := {node for run in members.runs.values() for node in run.nodes}:
+            self._nodes[name] = nodes
+        else:
+            self._nodes.pop(name, None)
+
     def _runs(self, namespace: str, gang: str, members: _Members) -> list[GangRun]:
         sample = members.sample()
         known = self._state.groups.named(POD_GROUP, namespace, gang)
         if not sample or (known is not None and not known.source):
             return []
         minimum = stored_minimum(self._state.related, namespace, gang, sample)
-        return runs_of(self._state, namespace, gang, sample, minimum, live_pods=members.live_pods)
+        key = stored_key(self._state.related, namespace, gang, sample)
+        return runs_of(
+            self._state, namespace, gang, sample, minimum, live_pods=members.live_pods, placed=members.placed, key=key
+        )
 
     def _rename(self, uid: str, name: str | None) -> None:
         """Rename a run's group, which keeps its holds and conditions. Remove it if it gets no name, or a taken one."""

@@ -13,8 +13,10 @@ from berth_server.framework.eligibility import Ineligible
 from berth_server.groups.model.absent import is_operated
 from berth_server.groups.model.assembly import (
     MAX_DEPTH,
+    Count,
     IncompleteReason,
     InvalidTree,
+    UpperBound,
     below,
     fault_of,
     is_leaving,
@@ -382,7 +384,7 @@ class GroupKeys:
         message = missing(state, top, self._most_members) or self._still_arriving(top)
         return (IncompleteReason.WAITING_FOR_MEMBERS.value, message) if message else None
 
-    def _most_members(self, leaf: Group) -> int:
+    def _most_members(self, leaf: Group) -> Count:
         """Return an upper bound of `Wave.size`. Most groups need no pass over their members for it."""
         state = self._reader.state
         size = state.groups.size(leaf)
@@ -390,8 +392,8 @@ class GroupKeys:
         waiting = self._waiting.get((leaf.namespace, leaf.name), ())
         could_have_started = 0 < len(waiting) < size
         if most < leaf.minimum and could_have_started and all(is_operated(state.items[uid]) for uid in waiting):
-            return next_wave(state, leaf).size  # the run may do without some members
-        return most
+            return next_wave(state, leaf)  # the run may do without some members
+        return UpperBound(most)
 
     def _still_arriving(self, top: Group) -> str:
         """Return a message if a part of a wave could start while the rest is being created."""

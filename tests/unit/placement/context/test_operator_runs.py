@@ -70,11 +70,17 @@ def waves(way):
     yield "half-replaced", ray("a", 2, **RUNNING), ray("b", 2)
     yield "head-of-another-kind", ray("a", 4, **RUNNING), ray("b", 1, kind="Head")
     yield "head-of-another-size", ray("a", 4, cpu="2", **RUNNING), ray("b", 1)
+    evaluator = ray("b", 1, labels={"example.com/evaluates": "a"})
+    yield "small-workload-with-other-labels", ray("a", 4, **RUNNING), evaluator
+    for role in ("app.kubernetes.io/component", "volcano.sh/task-spec"):
+        trainers = ray("a", 4, labels={role: "trainer"}, **RUNNING)
+        yield f"small-workload-of-another-{role.partition('/')[2]}", trainers, ray("b", 1, labels={role: "evaluator"})
     yield "third-half", [*ray("a", 2, **RUNNING), *ray("b", 2, **RUNNING)], ray("c", 1)
     sets = [stateful_set("s", 4, way), *shards("s", 4, **RUNNING)]
     yield "small-stateful-set", [*sets, stateful_set("t", 1, way)], shards("t", 1)
     if way is not None:  # different workloads in one PodGroup of the Workload API are one gang
         yield "second-cluster", ray("a", 4, **RUNNING), ray("b", 4)
+        yield "second-cluster-with-other-labels", ray("a", 4, **RUNNING), ray("b", 4, labels={"new": "label"})
         yield "second-cluster-of-another-size", ray("a", 4, cpu="2", **RUNNING), ray("b", 4)
         yield "second-cluster-beside-a-shrunk-one", ray("a", 2, **RUNNING), ray("b", 4)
         yield "replacements-beside-a-twin", [*ray("a", 2, **RUNNING), *ray("b", 4, **RUNNING)], ray("a", 2)
@@ -132,6 +138,10 @@ INCOMPLETE = {
     "first-wave": pods("a", 3),
     "next-step": [*pods("a", 4, ended=50, **SUCCEEDED), *pods("a", 2)],
     "second-cluster": [*pods("a", 4, **RUNNING), *pods("b", 2)],
+    "second-cluster-whose-labels-name-it": [
+        *pods("a", 4, labels={"cluster": "a", "added-later": "yes"}, **RUNNING),
+        *pods("b", 2, labels={"cluster": "b"}),
+    ],
     "restart-after-failure": [*pods("a", 4, ended=5, **FAILED), *pods("a", 3)],
     "restart-beside-a-success": [*pods("a", 3, ended=5, **FAILED), *pods("a", 1, ended=9, **SUCCEEDED), *pods("a", 2)],
     "next-step-after-a-retry": [
@@ -198,6 +208,69 @@ async def test_each_cluster_has_its_own_domain():
     assert started(harness) == 8
 
 
+IN_ONE_RACK = {"metadata": {"annotations": {TOPOLOGY_KEY: RACK}}}
+
+
+def in_one_rack(thing, way):
+    """Put the topology key on the PodGroup if the gang has one, and otherwise on the Pods and their templates."""
+    if (way is VOLCANO) != (thing["kind"] not in ("Pod", "StatefulSet", "Job")):
+        return thing
+    return merge_patch(thing, {"spec": {"template": IN_ONE_RACK}} if "template" in thing["spec"] else IN_ONE_RACK)
+
+
+def two_racks(way):
+    """Yield a name, workloads in the racks a and b, and a replacement for the second workload."""
+    for kind in ("RayCluster", "StatefulSet", "Job"):
+        of_kind = partial(pods, way=way, kind=kind)
+        for older, newer in ((2, 4), (4, 2), (2, 2)):
+            if kind == "Job" and newer < 4:
+                continue  # the Pods of a Job need the whole minimum
+            controllers = {
+                "RayCluster": [],
+                "StatefulSet": [stateful_set("s", older, way), stateful_set("t", newer, way)],
+                "Job": [job_json("s", older, 4, way), job_json("t", newer, 4, way, age=50)],
+            }
+            in_a = of_kind("s", older, on="a", phase="Running")
+            in_b = of_kind("t", newer - 1, on="b", phase="Running", age=50)
+            yield f"{kind}-{older}-{newer}", [*controllers[kind], *in_a, *in_b], of_kind("t", 1)[0]
+
+
+@pytest.mark.one_in(3)
+@pytest.mark.parametrize(
+    ("things", "replacement"),
+    [
+        pytest.param(
+            [in_one_rack(thing, way) for thing in (*GROUPS[way], *things)],
+            in_one_rack(replacement, way),
+            id=f"{name}-{way.name}",
+        )
+        for way in (LABEL, VOLCANO)
+        for name, things, replacement in two_racks(way)
+    ],
+)
+@pytest.mark.parametrize("order", ["watched", "listed", "nodes-last"])
+async def test_workloads_in_two_domains_are_two_runs(things, replacement, order, tmp_path):
+    nodes = [node_json(name, cpu="9", labels={RACK: name}) for name in "ab"]
+    listed, watched = {
+        "watched": (nodes, [*things, replacement]),
+        "listed": ([*nodes, *things, replacement], []),
+        "nodes-last": ([*things, replacement], nodes),
+    }[order]
+    harness = await start(*listed)
+    for thing in watched:
+        harness.put(thing)
+    await arrive(harness)
+    assert Pods().placed(harness).get(replacement["metadata"]["name"]) == "b"
+    assert (await check_replay(harness, tmp_path))["identical"]
+
+
+async def test_halves_in_one_domain_stay_one_run():
+    halves = [*pods("a", 2, on="a", phase="Running"), *pods("b", 2, on="b", phase="Running", age=50)]
+    nodes = [node_json(name, cpu="9", labels={RACK: "one"}) for name in "ab"]
+    harness = await start(*nodes, *(in_one_rack(pod, LABEL) for pod in halves))
+    assert {item.group for item in harness.service.state.items.values()} == {"g"}
+
+
 async def test_the_head_of_a_shrunk_cluster_preempts():
     cluster = [*pods("a", 1, priority=9, **RUNNING), *pods("a", 1, priority=9)]
     harness = await start(node_json("a", cpu="1"), pod_json("low", on="a"), *cluster)
@@ -242,6 +315,64 @@ async def test_why_names_the_edit_that_starts_a_cluster_without_survivors(way, w
     harness.pump()
     await arrive(harness)
     assert started(harness) == 1
+
+
+async def assert_says(harness, pod, want):
+    name = pod["metadata"]["name"]
+    assert want in harness.condition(name)["message"]
+    assert want in repr(await harness.inspector.explain(ExplainRequest(named(name))))
+
+
+@pytest.mark.parametrize("way", [LABEL, VOLCANO], ids=["label", "volcano"])
+async def test_why_names_the_edit_that_starts_a_small_workload_that_looks_like_a_copy(way):
+    [small] = pods("b", 1, way)
+    harness = await start(node_json("a"), *GROUPS[way], *pods("a", 4, way, **RUNNING), small)
+    await arrive(harness)
+    field = f"the annotation {MIN_COUNT}" if way is LABEL else "minMember"
+    cause = "RayCluster/b looks like a copy of RayCluster/a, so it needs a minimum of its own"
+    await assert_says(harness, small, f"has 1 of 4 members; {cause}: if it has all its Pods, lower {field}")
+    if way is LABEL:
+        await harness.change("Pod", small["metadata"]["name"], {"metadata": {"annotations": {MIN_COUNT: "1"}}})
+    else:
+        await harness.change(VOLCANO.kind, "g", {"spec": {"minMember": 1}})
+    harness.pump()
+    await arrive(harness)
+    assert started(harness) == 1
+
+
+@pytest.mark.parametrize("way", GROUPS, ids=["label", "volcano", "workload-api"])
+@pytest.mark.parametrize("after_failover", [False, True], ids=["watched", "listed"])
+async def test_why_counts_only_the_members_that_exist(way, after_failover):
+    [new] = pods("s", 1, way, kind="StatefulSet")
+    things = [*GROUPS[way], stateful_set("s", 3, way), *pods("s", 1, way, kind="StatefulSet", **RUNNING)]
+    harness = await start(node_json("a"), *things, *([new] if after_failover else []))
+    await arrive(harness, *([] if after_failover else [new]))
+    await assert_says(harness, new, "has 2 of 4 members, and needs 3 because it has started; if the missing 1 will not")
+    assert harness.condition(new["metadata"]["name"])["message"].endswith(" to 2")
+    edits = {
+        LABEL: ("StatefulSet", "s", {"spec": {"template": {"metadata": {"annotations": {MIN_COUNT: "2"}}}}}),
+        VOLCANO: (VOLCANO.kind, "g", {"spec": {"minMember": 2}}),
+        None: ("PodGroup", "g", {"spec": {"schedulingPolicy": {"gang": {"minCount": 2}}}}),
+    }
+    await harness.change(*edits[way])
+    harness.pump()
+    await arrive(harness)
+    assert started(harness) == 1
+
+
+@pytest.mark.parametrize(
+    ("other", "want_end"),
+    [
+        pytest.param("Job", "has 2 of 4 members", id="job"),
+        pytest.param("StatefulSet", "of the waiting Pods and of their template to 2", id="stateful-set"),
+    ],
+)
+@pytest.mark.parametrize("names", ["ab", "ba", "cd", "dc", "ef", "fe"])
+async def test_the_hint_does_not_depend_on_the_order_of_the_members(other, want_end, names):
+    members = [*pods(names[0], 1), *pods(names[1], 1, kind=other)]
+    harness = await start(node_json("a"), *members)
+    await arrive(harness)
+    assert harness.condition(members[0]["metadata"]["name"])["message"].endswith(want_end)
 
 
 def sub_groups(**workers):
