@@ -71,6 +71,13 @@ async def test_the_gate_stops_only_an_upgrade_that_gets_stuck(bare_cluster_of, t
                 kubectl create role helm --verb get,list,create,update,patch --resource deployments,secrets
                 kubectl create rolebinding helm --role helm --serviceaccount default:ci
             """)
+            unchecked = await terminal.run(gate)
+            assert (unchecked.returncode, "allow this account to create Pods" in unchecked.stderr) == (4, True)
+            await terminal.output(f"""
+                export KUBECONFIG={admin}
+                kubectl create role dry-runs --verb create --resource pods
+                kubectl create rolebinding dry-runs --role dry-runs --serviceaccount default:ci
+            """)
             assert "The rollout completes" in await terminal.output(gate)
 
 
