@@ -16,7 +16,7 @@ from berth.application.helm_needs import NAMED_BY, needs, required_configuration
 from berth.application.values import JSON, get, mapping, pod_count, put, sequence, template_of, text
 from berth_server.app.embedded.helm_daemons import selects
 from berth_server.app.embedded.helm_defaults import without_old_defaults
-from berth_server.app.embedded.helm_rules import Stage
+from berth_server.app.embedded.helm_rules import AdmissionStage
 from berth_server.app.embedded.helm_unchecked import ENFORCE, Unchecked
 from berth_server.kube.client.about import json_object
 from berth_server.kube.client.api_errors import status_of
@@ -128,14 +128,14 @@ class PodChecks:
         """Hand the returned Pod to the simulation, unless the Pod will look different after the upgrade."""
         admitted = without_old_defaults(pod, sent, returned, changes)
         switched = await self._unchecked.switched(pod, changes)
-        if any(rule.stage is Stage.MUTATION for rule in switched.off):
+        if any(rule.stage is AdmissionStage.MUTATION for rule in switched.off):
             cause = "the release turns one of them off"
         elif admitted is None:
             cause = "the release changes their LimitRange or class"
         else:
             return replace(workload, body=admitted_pods.annotated(workload.body, sent=pod, returned=admitted))
         gap = f"what webhooks and policies change in its Pods is unknown, as {cause}"
-        return await self._unchecked.report(workload, pod, changes, gap, [Stage.MUTATION])
+        return await self._unchecked.report(workload, pod, changes, gap, [AdmissionStage.MUTATION])
 
     async def _with_refusal(
         self, workload: TriedObject, pod: JSON, answer: Response, changes: list[TriedObject], *, is_stand_in: bool
@@ -149,23 +149,23 @@ class PodChecks:
         if _QUOTA_IS_FULL.search(message):
             # Quotas come last in admission, so all else has passed. The forecast knows what the old Pods give back.
             gap = "what webhooks and policies change in its Pods is unknown while a quota is full"
-            return await self._unchecked.report(workload, pod, changes, gap, [Stage.MUTATION])
+            return await self._unchecked.report(workload, pod, changes, gap, [AdmissionStage.MUTATION])
         # The name is random, and would make each answer differ.
         reason = re.sub(r'^pods? "[^"]*" is forbidden: ', "", message, flags=re.IGNORECASE)
         problem = f"the API server refuses its Pods: {reason}"
         if f'namespaces "{namespace}" not found' in message:  # the code 404 is not enough, as a webhook may choose it
             gap = "the namespace is new, so no webhook or policy has seen its Pods"
-            stages = [Stage.MUTATION, Stage.POLICIES, Stage.WEBHOOKS]
+            stages = [AdmissionStage.MUTATION, AdmissionStage.POLICIES, AdmissionStage.WEBHOOKS]
             return await self._unchecked.report(workload, pod, changes, gap, stages)
         if lifting := await self._lifting(pod, message, changes):
             stages = _hidden_by(_stage_of(message, changes))
-            if Stage.POD_SECURITY in stages and _OF_LIMITS.search(message):
+            if AdmissionStage.POD_SECURITY in stages and _OF_LIMITS.search(message):
                 # Pod Security ignores resources, so a Pod without them gets past the LimitRange to the true answer.
                 second = await self._send(_without_resources(pod))
                 if second.code in _REFUSED and _POD_SECURITY in _message(second):
                     return await self._with_refusal(workload, pod, second, changes, is_stand_in=is_stand_in)
-                if second.code not in _REFUSED or _stage_of(_message(second), changes) > Stage.POD_SECURITY:
-                    stages.remove(Stage.POD_SECURITY)
+                if second.code not in _REFUSED or _stage_of(_message(second), changes) > AdmissionStage.POD_SECURITY:
+                    stages.remove(AdmissionStage.POD_SECURITY)
             lifted = replace(workload, note=f"until the upgrade has changed {lifting}, {problem}")
             gap = "a refusal that the upgrade lifts hides what other webhooks and policies do with its Pods"
             return await self._unchecked.report(lifted, pod, changes, gap, stages)
@@ -179,7 +179,7 @@ class PodChecks:
         """Return the title of the object whose change may lift a refusal, or "" if the refusal lasts."""
         namespace = pod["metadata"]["namespace"]
         switched = await self._unchecked.switched(pod, changes)
-        may_be_repaired = any(rule.stage is Stage.MUTATION for rule in switched.on)
+        may_be_repaired = any(rule.stage is AdmissionStage.MUTATION for rule in switched.on)
         if may_be_repaired or any(rule.mention in message for rule in switched.off):
             return f"Namespace {namespace}"
         return next((one.title for one in changes if _may_lift(one, message, namespace)), "")
@@ -220,26 +220,30 @@ def _message(answer: Response) -> str:
     return status_of(answer.body).message or f"HTTP {answer.code}"
 
 
-def _stage_of(message: str, changes: list[TriedObject]) -> Stage:
+def _stage_of(message: str, changes: list[TriedObject]) -> AdmissionStage:
     """Return the earliest stage of admission that a refusal can come from."""
     if "ValidatingAdmissionPolicy" in message:
-        return Stage.POLICIES
+        return AdmissionStage.POLICIES
     if "webhook" in message:
         # The message does not say whether the webhook is a mutating one, but the release may know it.
         validating = [one for one in changes if one.body["kind"] == "ValidatingWebhookConfiguration"]
-        return Stage.WEBHOOKS if any(_has_refused(one, message) for one in validating) else Stage.MUTATION
+        return (
+            AdmissionStage.WEBHOOKS
+            if any(_has_refused(one, message) for one in validating)
+            else AdmissionStage.MUTATION
+        )
     if _POD_SECURITY in message:
-        return Stage.POD_SECURITY
+        return AdmissionStage.POD_SECURITY
     if _OF_QUOTA.search(message) or _QUOTA_IS_FULL.search(message):
-        return Stage.QUOTAS
-    return Stage.LIMITS if _OF_LIMITS.search(message) else Stage.MUTATION
+        return AdmissionStage.QUOTAS
+    return AdmissionStage.LIMITS if _OF_LIMITS.search(message) else AdmissionStage.MUTATION
 
 
-def _hidden_by(refusing: Stage) -> list[Stage]:
+def _hidden_by(refusing: AdmissionStage) -> list[AdmissionStage]:
     """Return the stages whose result a refusal hides. No Pod comes back, so that includes the mutations."""
-    hidden = [stage for stage in Stage if stage >= refusing or stage is Stage.MUTATION]
-    if refusing is Stage.POD_SECURITY:  # a namespace has only one level
-        hidden.remove(Stage.POD_SECURITY)
+    hidden = [stage for stage in AdmissionStage if stage >= refusing or stage is AdmissionStage.MUTATION]
+    if refusing is AdmissionStage.POD_SECURITY:  # a namespace has only one level
+        hidden.remove(AdmissionStage.POD_SECURITY)
     return hidden
 
 

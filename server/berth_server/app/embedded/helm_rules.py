@@ -26,7 +26,7 @@ _RESOURCES: Final = {
 _VERSIONS: Final = ("v1", "v1beta1", "v1alpha1")
 
 
-class Stage(IntEnum):
+class AdmissionStage(IntEnum):
     """The steps of admission, in the API server's order. It stops at the first one that refuses."""
 
     MUTATION = 1
@@ -51,7 +51,7 @@ class Rule(Frozen):
     title: str
     mention: str
     """How the API server names it in a refusal."""
-    stage: Stage
+    stage: AdmissionStage
     scopes: Sequence[JSON]
     """Each has selectors and resource rules, and all must match: a binding narrows its policy."""
     expressions: str = ""
@@ -126,13 +126,13 @@ def _rules_of(objects: dict[tuple[str, str], JSON]) -> Iterator[Rule]:
         for webhook in sequence(body, "webhooks"):
             if resource_rules := sequence(webhook, "rules"):
                 name = text(webhook, "name")
-                stage = Stage.MUTATION if is_mutating else Stage.WEBHOOKS
+                stage = AdmissionStage.MUTATION if is_mutating else AdmissionStage.WEBHOOKS
                 yield Rule(f"webhook {name}", f'"{name}"', stage, [webhook | {"resourceRules": resource_rules}])
         # A policy has no effect without a binding, and one that only warns or audits refuses nothing.
         if kind.endswith("Binding") and (is_mutating or "Deny" in sequence(body, "spec", "validationActions")):
             name = text(body, "spec", "policyName")
             if policy := objects.get((kind.removesuffix("Binding"), name)):
-                stage = Stage.MUTATION if is_mutating else Stage.POLICIES
+                stage = AdmissionStage.MUTATION if is_mutating else AdmissionStage.POLICIES
                 scopes = [mapping(policy, "spec", "matchConstraints"), mapping(body, "spec", "matchResources")]
                 yield Rule(f"policy {name}", f"'{name}'", stage, scopes, str(policy.get("spec")))
 

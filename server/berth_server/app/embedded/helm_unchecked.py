@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from berth.application.helm import TriedObject
 from berth.application.values import JSON, mapping, sequence, text
-from berth_server.app.embedded.helm_rules import ClusterRules, Rule, Stage, Write
+from berth_server.app.embedded.helm_rules import AdmissionStage, ClusterRules, Rule, Write
 from berth_server.kube.dry_run import DryRunClient
 
 ENFORCE: Final = "pod-security.kubernetes.io/enforce"
@@ -32,13 +32,18 @@ class Unchecked:
         self._rules = ClusterRules(client)
 
     async def report(
-        self, workload: TriedObject, pod: JSON, changes: Sequence[TriedObject], gap: str, stages: Sequence[Stage]
+        self,
+        workload: TriedObject,
+        pod: JSON,
+        changes: Sequence[TriedObject],
+        gap: str,
+        stages: Sequence[AdmissionStage],
     ) -> TriedObject:
         """Add `gap`, which says why the result of these stages of admission is not known for the Pod."""
         labels = await self._labels(pod["metadata"]["namespace"], changes)
         rules = [rule for rule in await self._rules.after(changes) if rule.stage in stages]
         titles = [rule.title for rule in rules if rule.applies(Write(pod, "pods"), labels)]
-        if Stage.POD_SECURITY in stages and (level := text(labels, ENFORCE)) not in ("", "privileged"):
+        if AdmissionStage.POD_SECURITY in stages and (level := text(labels, ENFORCE)) not in ("", "privileged"):
             titles.append(f"the Pod Security level {level}")
         if titles:
             return workload.doubting(f"{gap}; that concerns {_listed(titles)}")
