@@ -140,8 +140,10 @@ class Question(Frozen):
         Only the PersistentVolume shows whether that is allowed, and the remedy is rehearsed on all Nodes.
         """
         waiting = list(filter(may_wait_for_volume, self._asked(state)))
+        if not waiting:
+            return False
         nodes: dict[object, set[str]] = {use: set() for pod in waiting for use in volumes_of(pod)}
-        for item in state.items.values() if waiting else ():
+        for item in state.items.values():
             if item.kind == POD and item.namespace == self.namespace and item.stage is Stage.ACTIVE:
                 for use in volumes_of(item) & nodes.keys():
                     nodes[use].add(item.assigned_name)

@@ -120,9 +120,11 @@ class PlacementContext:
         """Add up these members' costs of `framework.steering`. The members must not be in the trial."""
         standings = self._state.holds.all_standings
         wanted = {uid for standing in standings for _, uid in (*standing.assignments, *standing.gathered)}
+        if not wanted:
+            return 0
         total = 0
         mark = self.trial.mark()
-        for member in placed if wanted else ():
+        for member in placed:
             if member.candidate not in wanted:
                 continue
             await self.pause()
