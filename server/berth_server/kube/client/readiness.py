@@ -1,7 +1,7 @@
 """Tells whether the API server is still starting.
 
-An API server serves requests before it has read its roles and keys, and denies them all in those seconds. A denial is
-final for whoever gets it, so the code that receives one asks here first.
+An API server serves requests before it has read its roles and keys, and denies them all in those seconds. A denial
+would end a caller's hold, so Berth checks whether the API server has finished starting before it trusts a denial.
 """
 
 from enum import Enum, auto

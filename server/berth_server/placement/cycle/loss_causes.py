@@ -1,4 +1,4 @@
-"""Finds out why a filter rejects a place that it once accepted, so that the holder is told the real cause.
+"""Finds out why a filter rejects a place that it once accepted, so that the error names the real cause.
 
 "Insufficient cpu" alone does not say who is responsible: another scheduler, the resize of a neighbour, or a Node that
 offers less. An item is blamed only if the reservation would still fit without it.

@@ -1,4 +1,4 @@
-"""A holder is told the real cause of a loss, for every ID that has ended, also by a new leader."""
+"""The error of a lost reservation names the real cause, for every ID that has ended, also after a failover."""
 
 import pytest
 
