@@ -287,6 +287,11 @@ test-neighbours: apiserver ## Build Kueue, Karpenter, JobSet, LeaderWorkerSet an
 test-upstream: upstream-suite helm ## Kubernetes' own [sig-scheduling] e2e specs, with Berth as the only scheduler (6 minutes)
 	@$(BIN)/pytest -v -n 7 tests/cluster/test_upstream.py
 
+# ONLY reaches the shell as a variable, because its regular expressions may contain any character.
+.PHONY: test-integration
+test-integration: apiserver ## Kubernetes' own integration tests with Berth as the scheduler, or those in ONLY; CONTROL=1 runs kube-scheduler
+	@$(BIN)/python -m testkit.cluster.integration $(if $(CONTROL),--control) $(if $(JOBS),--jobs $(JOBS)) "$${ONLY:-}"
+
 .PHONY: test-programs
 test-programs: venv ## Print which programs of test-all are missing, then build or install them
 	@$(BIN)/python -m testkit.prepare
@@ -306,6 +311,10 @@ apiserver-1.34: venv ## Install Kubernetes 1.34 from conda-forge with micromamba
 .PHONY: upstream-suite
 upstream-suite: apiserver ## Build the [sig-scheduling] specs of Kubernetes' e2e suite with Go
 	@$(BIN)/python -m testkit.cluster.upstream
+
+.PHONY: integration-suite
+integration-suite: apiserver ## Build Kubernetes' integration tests of its scheduler with Go
+	@$(BIN)/python -m testkit.cluster.integration --build
 
 .PHONY: helm
 helm: venv ## Install helm and kubectl from conda-forge with micromamba, or find them on the PATH

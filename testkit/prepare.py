@@ -13,6 +13,8 @@ from testkit.cache import UnavailableError
 from testkit.chart import binaries as chart
 from testkit.cluster import upstream
 from testkit.cluster.binaries import ASSETS, CONDA_PACKAGES, OLDEST, RELEASE, is_complete, version
+from testkit.cluster.integration import expectations
+from testkit.cluster.integration.program import Program
 from testkit.node import binaries as node
 from testkit.node.launch import missing_on_host
 
@@ -41,6 +43,8 @@ def steps() -> Iterator[Step]:
         yield Step("apiserver", "go", action)
     if not upstream.program().is_file():
         yield Step("upstream-suite", "go", "build the scheduling specs of Kubernetes' e2e suite (about 2 minutes)")
+    if not Program(expectations.load()).path.is_file():
+        yield Step("integration-suite", "go", "build Kubernetes' integration tests of its scheduler (about 2 minutes)")
     if not missing_on_host() and not all(node.program(name).is_file() for name in node.PACKAGES):
         yield Step("node-tools", "go", "build kubelet and kube-proxy (about 3 minutes)")
 

@@ -11,7 +11,7 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -158,21 +158,24 @@ def build(programs: Mapping[str, str], release: str, alternative: str = "") -> P
             raise UnavailableError(f"cannot build {', '.join(absent)} of Kubernetes {release}: {fix}")
         folder.mkdir(exist_ok=True)
         for name in absent:
-            _build(folder / name, programs[name], release)
+            go_build(folder / name, programs[name], release)
     return folder
 
 
-def _build(target: Path, package: str, release: str) -> None:
-    """Build one program. It gets its name only when it is complete."""
+def go_build(
+    target: Path, package: str, release: str, *, module: Path | None = None, flags: Sequence[str] = ()
+) -> None:
+    """Build one program in the release's Go module, or in a copy of it. It gets its name only when it is complete."""
     new, title = target.with_suffix(".new"), f"{target.name} for Kubernetes {version(release)}"
     stamp = f"-X k8s.io/component-base/version.gitVersion={version(release)}"
-    command = ["go", "build", "-v", *GO_FLAGS, "-ldflags", f"-s -w {stamp}", "-o", str(new), package]
+    command = ["go", "build", "-v", *GO_FLAGS, *flags, "-ldflags", f"-s -w {stamp}", "-o", str(new), package]
     last: list[str] = []
     started = printed = time.monotonic()
     terminal = sys.stderr.isatty()
     print(f"building {title}", file=sys.stderr, flush=True)
     env = os.environ | GO_ENVIRONMENT
-    with subprocess.Popen(command, cwd=MODULES / release, env=env, stderr=subprocess.PIPE, text=True) as process:
+    folder = module or MODULES / release
+    with subprocess.Popen(command, cwd=folder, env=env, stderr=subprocess.PIPE, text=True) as process:
         for count, line in enumerate(process.stderr, 1):
             last = [*last[-4:], line.strip()]
             now = time.monotonic()

@@ -15,7 +15,7 @@ import sys
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
 from itertools import islice
@@ -51,17 +51,18 @@ def free_port() -> int:
 class Process:
     """A child process. Its output goes to a log file, whose tail is included in errors."""
 
-    def __init__(self, command: list[str], log: Path) -> None:
+    def __init__(self, command: list[str], log: Path, env: Mapping[str, str] | None = None) -> None:
         self._command = command
+        self._env = env
         self.log = log
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
-        """Start the process without waiting. Call on the main thread: it dies with the thread that started it."""
+        """Start the process without waiting. It dies with the thread that started it, so that thread must last."""
         assert self._process is None
         with self.log.open("ab") as output:
             self._process = subprocess.Popen(
-                [sys.executable, "-Sc", _LAUNCHER, *self._command], stdout=output, stderr=output
+                [sys.executable, "-Sc", _LAUNCHER, *self._command], stdout=output, stderr=output, env=self._env
             )
 
     @property
@@ -75,6 +76,14 @@ class Process:
             self._process.kill()
             self._process.wait()
             self._process = None
+
+    def wait(self, seconds: float) -> int | None:
+        """Return the exit code, or None if the process still runs after `seconds`."""
+        assert self._process is not None
+        try:
+            return self._process.wait(seconds)
+        except subprocess.TimeoutExpired:
+            return None
 
     def wait_until(self, ready: Callable[[], bool], seconds: float = READY_SECONDS) -> None:
         """Wait until `ready()`. Raises RuntimeError with the log's tail if the process exits or time runs out."""
@@ -113,10 +122,14 @@ class Cluster:
 
     def start(self) -> None:
         """Start both and wait until they serve."""
-        self.etcd.start()
-        self.etcd.wait_until(self._etcd_ready)
+        self.start_etcd()
         self.apiserver.start()
         self.wait_ready()
+
+    def start_etcd(self) -> None:
+        """Start only etcd, and wait until it serves."""
+        self.etcd.start()
+        self.etcd.wait_until(self._etcd_ready)
 
     def wait_ready(self, seconds: float = READY_SECONDS) -> None:
         self.apiserver.wait_until(self._ready, seconds)
