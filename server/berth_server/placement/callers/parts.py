@@ -16,6 +16,7 @@ from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.cycle.validity import fingerprint_of
 from berth_server.placement.groups.holds import GroupHolds
+from berth_server.placement.preemption.evicted_priority import evicted_priority
 from berth_server.placement.preemption.parts import PreemptionParts
 from berth_server.placement.queueing.work_queue import WorkQueue
 from berth_server.placement.status.reporter import Reporter
@@ -82,12 +83,8 @@ class CallerParts:
     def _evicted_for(self, reservation: Reservation) -> int | None:
         """Return the highest priority that the item's preemption has removed for this place, or None."""
         ongoing = self._preemption.ongoing(reservation.item.uid)
-        if ongoing is None or all(member.candidate != reservation.candidate.uid for member in ongoing.plan.placed):
-            return None
-        removed = (*ongoing.plan.items, *ongoing.plan.awaited)
-        priorities = map(self._context.state.groups.priority_of, removed)
-        # An item of the same or a higher priority was leaving anyway.
-        return max((priority for priority in priorities if priority < ongoing.plan.priority), default=None)
+        plan = ongoing.plan if ongoing else None
+        return evicted_priority(self._context.state, reservation.item, reservation.candidate.uid, plan)
 
     def _held_again(self, reservation: Reservation) -> None:
         self._context.reservations.renew(reservation, self._context.reader.clock.monotonic() + reservation.term)

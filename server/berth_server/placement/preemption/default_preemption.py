@@ -29,6 +29,7 @@ from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.preemption.actuator import DID_NOT_FIT, Actuator, Ongoing, subject_of
 from berth_server.placement.preemption.bind_check import BindCheck
 from berth_server.placement.preemption.departures import Departures
+from berth_server.placement.preemption.evicted_priority import evicted_priority
 from berth_server.placement.preemption.evictor import EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
 from berth_server.placement.preemption.planner import POLICY_NEVER, PreemptionPlanner
@@ -39,6 +40,7 @@ from berth_server.placement.preemption.search.units import InFlight
 from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.status.reporter import Reporter
+from berth_server.placement.status.victim_note import VictimNote
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.queue.wait import PREEMPTION_LEAD, WaitReason
 
@@ -343,7 +345,7 @@ class DefaultPreemption(PostFilter):
             place = "cluster"
             related = ObjectRef(subject.kind, subject.namespace, subject.name, subject.uid)
             text = f"found a placement for podgroup, {victims}"
-        message = request.message + _suffix(request, text)
+        message = request.message + _suffix(request, text) + self._victim_note(request, plan)
         result = Result((), Diagnosis(0, 0, (), message), self._described(request, plan))
         basis = Basis.SNAPSHOT if is_exact else Basis.INTERLEAVED
         decision_id = self._decisions.record(subject, result, request.owner, request.profile, basis)
@@ -354,6 +356,15 @@ class DefaultPreemption(PostFilter):
                 "preempting", preemptor=subject.title, victims=len(plan.items), decision_id=decision_id
             )
         return _while(ongoing, text)
+
+    def _victim_note(self, request: PostFilterRequest, plan: Preemption) -> str:
+        """Return the note that a later transfer reads. Only a single item whose caller waits in line needs one."""
+        item = request.preemptor
+        if not isinstance(item, Item) or item.uid not in self._reader.waiters:
+            return ""
+        candidate = self._reader.state.candidates[plan.placed[0].candidate]
+        priority = evicted_priority(self._reader.state, item, candidate.uid, plan)
+        return "" if priority is None else str(VictimNote(candidate.name, priority))
 
     def _described(self, request: PostFilterRequest, plan: Preemption) -> Preempted:
         candidates = self._reader.state.candidates

@@ -29,6 +29,7 @@ from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.groups.trees import Trees
+from berth_server.placement.status.victim_note import note_in, without_note
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import WriteRequest, note_item, ref_of
@@ -158,7 +159,14 @@ class Reporter:
     def _text(self, item: Item, waiting: _Waiting) -> str:
         """Return the message for the item's status."""
         will_show_rejection = bool(waiting.message) and (not waiting.reason or item.kind != POD)
-        return waiting.message + NO_CALLER if will_show_rejection and self._lacks_caller(item) else waiting.message
+        if not will_show_rejection:
+            return waiting.message
+        if self._lacks_caller(item):
+            return without_note(waiting.message) + NO_CALLER
+        if item.uid not in self._reader.waiters:
+            return waiting.message
+        note = note_in(waiting.message) or note_in(item.message)
+        return without_note(waiting.message) + str(note or "")
 
     def _lacks_caller(self, item: Item) -> bool:
         """Whether the item is left to a caller, and no caller has a turn for it."""

@@ -84,23 +84,46 @@ async def leader_changes(h, call):
     return h
 
 
-@pytest.mark.parametrize(
-    ("interrupt", "is_victim_gone"),
-    [
-        pytest.param(call_breaks, False, id="a broken call while the victim terminates"),
-        pytest.param(call_breaks, True, id="the victim goes between two calls"),
-        pytest.param(leader_changes, False, id="a new leader while the victim terminates"),
-    ],
-)
-async def test_an_eviction_counts_also_if_the_wait_was_interrupted(interrupt, is_victim_gone):
-    h = await Preempting(node_json(), *OnePod().objects(), running(3), real(3)).start()
+async def leader_changes_twice(h, call):
+    h = await leader_changes(h, call)
+    await h.run_for(3)
+    return await successor(h)
+
+
+async def leader_changes_between_calls(h, call):
+    return await successor(await call_breaks(h, call))
+
+
+@pytest.mark.parametrize("real_priority", [3, 4], ids=["the victim's priority", "a higher one"])
+@pytest.mark.parametrize("victim_goes", ["between the calls", "during the second call"])
+@pytest.mark.parametrize("interrupt", [call_breaks, leader_changes, leader_changes_twice, leader_changes_between_calls])
+async def test_an_eviction_counts_also_if_the_wait_was_interrupted(interrupt, victim_goes, real_priority):
+    h = await Preempting(node_json(), *OnePod().objects(), running(3), real(real_priority)).start()
     await h.drive()
     h = await interrupt(h, await waiting(h))
-    if is_victim_gone:
+    if victim_goes == "between the calls":
         await h.terminate("running")
+        await h.run_for(3)
     call = await waiting(h)
-    if not is_victim_gone:
+    if victim_goes == "during the second call":
         await h.terminate("running")
+    await h.run_for(2)
+    held = call.result().reservations[0]
+    if real_priority == 3:
+        assert (await error_of(transfer(h, held.id))).metadata["why"] == "PriorityTooLow"
+    else:
+        assert (await transfer(h, held.id)).name == "real"
+
+
+async def test_an_eviction_counts_also_if_the_victim_was_gone_before_the_new_leader_came():
+    h = await Preempting(node_json(), *OnePod().objects(), running(3), real(3)).start()
+    await h.drive()
+    await call_breaks(h, await waiting(h))
+    await h.terminate("running")
+    await h.run_for(3)
+    h = await successor(h)
+    await h.run_for(3)
+    call = await waiting(h)
     await h.run_for(2)
     held = call.result().reservations[0]
     assert (await error_of(transfer(h, held.id))).metadata["why"] == "PriorityTooLow"
