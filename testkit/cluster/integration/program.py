@@ -33,10 +33,16 @@ class Program:
         self.folder = folder_for("integration", content + repr(self._packages_not_run).encode())
         self.path = self.folder / "integration-tests"
 
-    @property
-    def environment(self) -> dict[str, str]:
-        """The variables with which a test API server that was built with -trimpath finds its certificates."""
-        return {"TEST_SRCDIR": str(self.folder), "TEST_WORKSPACE": "data"}
+    def provide_certificates(self, scratch: Path) -> dict[str, str]:
+        """Copy the certificates of test API servers to `scratch`, and return the variables that lead there.
+
+        The API server looks for them beside its source file, whose path -trimpath has made relative.
+        """
+        workspace = scratch / "workspace"
+        shutil.copytree(
+            self.folder / "certificates", workspace / f"k8s.io/kubernetes@{version(RELEASE)}" / _CERTIFICATES
+        )
+        return {"TEST_SRCDIR": str(scratch), "TEST_WORKSPACE": workspace.name}
 
     def tests(self) -> list[str]:
         """Return all top-level tests, also those of the packages that are not in the program."""
@@ -62,8 +68,8 @@ class Program:
             go_build(self.path, "./integration", RELEASE, module=module, flags=_GO_FLAGS)
 
     def _copy_certificates(self, kubernetes: Path) -> None:
-        target = self.folder / "data" / f"k8s.io/kubernetes@{version(RELEASE)}" / _CERTIFICATES
-        target.mkdir(parents=True)
+        target = self.folder / "certificates"
+        target.mkdir()
         for path in (kubernetes / _CERTIFICATES).iterdir():
             shutil.copyfile(path, target / path.name)  # without the module cache's read-only mode
 

@@ -118,4 +118,4 @@ class Runner:
             "TMPDIR": str(cluster.folder),
             "GOGC": "300",
         }
-        return os.environ | self._program.environment | own
+        return os.environ | self._program.provide_certificates(cluster.folder) | own
