@@ -32,34 +32,34 @@ type instance struct {
 }
 
 // start does nothing if it was called before.
-func (this *instance) start() {
-	if this.started {
+func (inst *instance) start() {
+	if inst.started {
 		return
 	}
-	this.started = true
+	inst.started = true
 	folder, err := os.MkdirTemp(*logs, "scheduler-")
 	must(err)
 	log, err := os.OpenFile(filepath.Join(folder, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	must(err)
-	this.t.Logf("the scheduler's log: %s", log.Name())
-	fmt.Fprintln(log, this.t.Name())
-	this.observer.start(this.ctx, this.cluster, log)
+	inst.t.Logf("the scheduler's log: %s", log.Name())
+	fmt.Fprintln(log, inst.t.Name())
+	inst.observer.start(inst.ctx, inst.cluster, log)
 	if IsBerth() {
-		this.runBerth(folder, log)
+		inst.runBerth(folder, log)
 	}
 }
 
-func (this *instance) stop() {
-	this.cancel()
-	this.running.Wait()
+func (inst *instance) stop() {
+	inst.cancel()
+	inst.running.Wait()
 }
 
 // runBerth returns when Berth serves.
-func (this *instance) runBerth(folder string, log *os.File) {
-	command := exec.CommandContext(this.ctx, *server, "serve",
-		"--kubeconfig", writeKubeconfig(folder, this.cluster),
-		"--config", writeBerthConfig(folder, this.profiles),
-		"--scheduler-config", writeSchedulerConfig(folder, this.profiles),
+func (inst *instance) runBerth(folder string, log *os.File) {
+	command := exec.CommandContext(inst.ctx, *server, "serve",
+		"--kubeconfig", writeKubeconfig(folder, inst.cluster),
+		"--config", writeBerthConfig(folder, inst.profiles),
+		"--scheduler-config", writeSchedulerConfig(folder, inst.profiles),
 		"--listen", "127.0.0.1:0", "--metrics-listen", "off", "--leader-elect", "off", "--log-decisions", "on")
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // a test that panics runs no clean-up
 	command.Stderr = log
@@ -68,11 +68,11 @@ func (this *instance) runBerth(folder string, log *os.File) {
 	must(command.Start())
 
 	serving := make(chan struct{})
-	this.running.Go(func() {
+	inst.running.Go(func() {
 		copyLog(output, log, sync.OnceFunc(func() { close(serving) }))
 		err := command.Wait()
 		// Without a scheduler, a test that expects a Pod to stay unbound would pass.
-		if this.ctx.Err() == nil {
+		if inst.ctx.Err() == nil {
 			must(fmt.Errorf("Berth ended by itself (%v): see %s", err, log.Name()))
 		}
 	})

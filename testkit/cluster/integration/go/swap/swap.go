@@ -83,33 +83,33 @@ func New(
 	recorders profile.RecorderFactory,
 	options ...scheduler.Option,
 ) (*scheduler.Scheduler, error) {
-	this := &instance{t: t, cluster: cluster}
+	inst := &instance{t: t, cluster: cluster}
 	if IsBerth() {
 		client = readOnlyClient(cluster)
 		recorders = func(string) events.EventRecorderLogger { return &events.FakeRecorder{} }
 	}
 	options = append(options, scheduler.WithBuildFrameworkCapturer(func(each config.KubeSchedulerProfile) {
-		this.profiles = append(this.profiles, each)
+		inst.profiles = append(inst.profiles, each)
 	}))
 	sched, err := scheduler.New(ctx, client, factory, dynamicFactory, recorders, options...)
 	if err != nil {
 		return nil, err
 	}
 	if IsBerth() {
-		sched.SchedulingQueue = observedQueue{sched.SchedulingQueue, this}
+		sched.SchedulingQueue = observedQueue{sched.SchedulingQueue, inst}
 	}
-	this.ctx, this.cancel = context.WithCancel(ctx)
-	instances.Store(sched, this)
+	inst.ctx, inst.cancel = context.WithCancel(ctx)
+	instances.Store(sched, inst)
 	t.Cleanup(func() {
-		this.stop()
+		inst.stop()
 		instances.Delete(sched)
 	})
 	return sched, nil
 }
 
 func instanceOf(sched *scheduler.Scheduler) *instance {
-	this, _ := instances.Load(sched)
-	return this.(*instance)
+	inst, _ := instances.Load(sched)
+	return inst.(*instance)
 }
 
 // Start replaces `go sched.Run(ctx)`. It returns when Berth serves, so that no time-out of a test includes the start.
@@ -146,7 +146,16 @@ func BeforeStep(sched *scheduler.Scheduler, expectsWaitingPods, readsQueueIntern
 	if expectsWaitingPods {
 		AfterCycle()
 	}
-	return !readsQueueInternals || !instanceOf(sched).started
+	if !readsQueueInternals {
+		return true
+	}
+	if instanceOf(sched).started {
+		return false
+	}
+	// The test is lining up Pods for the first cycle. Berth has not started, so it will know their order only from
+	// their creation times, which have whole seconds.
+	time.Sleep(time.Second)
+	return true
 }
 
 // Nominations maps the name of a Pod to the nomination that it had when it was bound. A bind plugin of the test fills
