@@ -52,7 +52,7 @@ _RETIRED: Final = ("AzureDiskLimits", "CinderLimits", "EBSLimits", "GCEPDLimits"
 _IN_TREE: Final = frozenset((*_SAME_NAME, *_VOLUME_CHECKS, _PREEMPTION, _RESIZES, *_ALWAYS_ON, *_RETIRED))
 _SKIPPED_ARGUMENTS: Final = {
     "VolumeBinding": ("bindTimeoutSeconds",),
-    "DynamicResources": ("filterTimeout", "bindingTimeout"),
+    "DynamicResources": ("filterTimeout",),
 }
 
 

@@ -36,6 +36,8 @@ class Await(Frozen):
     """The UIDs of related objects."""
     devices: Sequence[DeviceName] = ()
     """The devices that are at fault if the wait times out."""
+    timeout: float = 0.0
+    """The plugin's own limit for this wait, in seconds. PreBind does not give up earlier."""
 
 
 class Fail(Frozen):

@@ -204,6 +204,8 @@ def test_an_error_names_the_file_and_the_field(write, content, want):
         (FIT, {"scoringstrategy": {}}, "scoringstrategy: unknown argument"),
         ("VolumeBinding", {"shape": [{"utilization": 5}, {"utilization": 5}]}, "shape: needs points with rising"),
         ("InterPodAffinity", {"hardPodAffinityWeight": 101}, "hardPodAffinityWeight: must be an integer, 0 to 100"),
+        ("DynamicResources", {"bindingTimeout": "0.5s"}, "bindingTimeout: must be a duration of at least 1s"),
+        ("DynamicResources", {"bindingTimeout": 600}, "bindingTimeout: must be a duration of at least 1s"),
         ("NodeAffinity", {"addedAffinity": {"nodeAffinity": {}}}, "addedAffinity.nodeAffinity: is not known"),
         ("NodeResourcesBalancedAllocation", {"resources": [{"name": "cpu", "weight": 2}]}, "resources: all"),
     ],

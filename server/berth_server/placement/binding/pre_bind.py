@@ -35,7 +35,7 @@ from berth_server.state.reservations import End, Reservation, Reservations, Stat
 
 T = TypeVar("T")
 TIMEOUT_SECONDS: Final = 600.0
-"""How long an item waits for its claims. This is also kube-scheduler's default."""
+"""How long an item waits for its claims, unless a plugin asks for longer. This is also kube-scheduler's default."""
 NOMINATE_SECONDS: Final = 1.0
 """An item that waits longer is nominated to its candidate, which autoscalers and the next leader respect."""
 _FORBIDDEN: Final = 403
@@ -155,6 +155,7 @@ class PreBinder:
     async def _until_ready(self, reservation: Reservation) -> Fail | None:
         """Return None when all plugins are done or the reservation has ended, otherwise the failure."""
         clock = self._reader.clock
+        began = reservation.held_until - TIMEOUT_SECONDS
         last = None
         while self._is_open(reservation):
             steps = [step for step in self._steps(reservation, reservation.pre_bound) if step is not None]
@@ -167,8 +168,10 @@ class PreBinder:
             waits = [step for step in steps if isinstance(step, Await)]
             writes = self._writes(reservation, [step for step in steps if isinstance(step, Send)])
             reservation.waiting_for = self._writer.describe(writes) if writes else waits[0].message
+            # A profile may give devices longer than TIMEOUT_SECONDS, for example to attach them through a fabric.
+            reservation.held_until = max([reservation.held_until, *(began + step.timeout for step in waits)])
             if clock.monotonic() >= reservation.held_until:
-                return _timed_out(reservation, waits, is_refusal=not writes)
+                return _timed_out(reservation, reservation.held_until - began, waits, is_refusal=not writes)
             # If the same writes come twice in a row, they had no effect on the view, so pause before the next try.
             if writes and writes != last:
                 last = writes
@@ -243,8 +246,8 @@ def waiting_for_claims(title: str) -> PlacementError:
     return PlacementError(Reason.BIND_IN_PROGRESS, message, metadata={"state": State.PRE_BINDING.value})
 
 
-def _timed_out(reservation: Reservation, waits: list[Await], *, is_refusal: bool) -> Fail:
-    message = f"timed out after {TIMEOUT_SECONDS:.0f} s waiting for {reservation.waiting_for}"
+def _timed_out(reservation: Reservation, seconds: float, waits: list[Await], *, is_refusal: bool) -> Fail:
+    message = f"timed out after {seconds:.0f} s waiting for {reservation.waiting_for}"
     devices = [device for step in waits for device in step.devices]
     return Fail(message, is_refusal=is_refusal, devices=devices)
 

@@ -30,8 +30,6 @@ from berth_server.objects.writes import CreateObject, DeleteObject, ExactPatch, 
 from berth_server.state.view import View
 
 FINALIZER: Final = "resource.kubernetes.io/delete-protection"
-BINDING_TIMEOUT_SECONDS: Final = 600
-"""How long after its allocation a device may take to meet its binding conditions. This is kube-scheduler's default."""
 _POD_STATUS: Final = "extendedResourceClaimStatus"
 _FINALIZERS: Final = (1, 14)
 """The protobuf field numbers of `metadata.finalizers`."""
@@ -40,8 +38,11 @@ _RESERVED_FOR: Final = (3, 2)
 _specs: Final = msgspec.json.Decoder(ExtendedClaim)
 
 
-def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int) -> PreBindStep:
-    """Return the next step of PreBind: write all claims first, then wait for their binding conditions."""
+def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int, timeout: float) -> PreBindStep:
+    """Return the next step of PreBind: write all claims first, then wait for their binding conditions.
+
+    A device has `timeout` seconds from its allocation to meet those conditions.
+    """
     own = pod_claims(item, view)
     row = view.columns.row_of_name.get(node)
     if isinstance(own, DeviceRefusal):
@@ -50,9 +51,9 @@ def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int
         return Fail(f"Node {node} is gone")
     by_key = {pod_claim.claim.key: pod_claim for pod_claim in own}
     steps = [
-        _extended_step(item, row, assumption, view, wall)
+        _extended_step(item, row, assumption, view, wall, timeout)
         if assumption.claim not in by_key and not devices_of(assumption).uid
-        else _step(item, row, by_key.get(assumption.claim), assumption, view, wall)
+        else _step(item, row, by_key.get(assumption.claim), assumption, view, wall, timeout)
         for assumption in assumed
     ]
     sends = [step for step in steps if isinstance(step, Send)]
@@ -102,7 +103,9 @@ def deleted(claim: Claim) -> list[ObjectWrite]:
     return unprotect if claim.stored.deleting else [*unprotect, DeleteObject(*_target(claim))]
 
 
-def _step(item: Item, row: int, own: PodClaim | None, assumption: Assumption, view: View, wall: int) -> PreBindStep:
+def _step(
+    item: Item, row: int, own: PodClaim | None, assumption: Assumption, view: View, wall: int, timeout: float
+) -> PreBindStep:
     assumed = devices_of(assumption)
     if own is None or not own.claim.is_meant_by(assumed.uid):
         return Fail(f"claim {'/'.join(assumption.claim)} was replaced")
@@ -122,14 +125,14 @@ def _step(item: Item, row: int, own: PodClaim | None, assumption: Assumption, vi
     if not own.is_reserved(item):
         return Send([_reserved_for(claim, [*claim.consumers, consumer])])
     if awaited := awaited_condition(claim):
-        if wall - (micros(claim.allocation.allocation_timestamp) or wall) > BINDING_TIMEOUT_SECONDS * SECOND:
-            message = f"device binding timeout: waited {BINDING_TIMEOUT_SECONDS} s for {awaited}"
+        if wall - (micros(claim.allocation.allocation_timestamp) or wall) > timeout * SECOND:
+            message = f"device binding timeout: waited {timeout:.0f} s for {awaited}"
             return Fail(message, is_refusal=True, devices=unready_devices(claim))
-        return Await(awaited, [claim.uid], unready_devices(claim))
+        return Await(awaited, [claim.uid], unready_devices(claim), timeout)
     return None
 
 
-def _extended_step(item: Item, row: int, assumption: Assumption, view: View, wall: int) -> PreBindStep:
+def _extended_step(item: Item, row: int, assumption: Assumption, view: View, wall: int, timeout: float) -> PreBindStep:
     """Create, allocate and await the claim for extended resources, and then name it in the Pod's status."""
     assumed = devices_of(assumption)
     named = routing_of(item).extended_claim
@@ -144,7 +147,7 @@ def _extended_step(item: Item, row: int, assumption: Assumption, view: View, wal
         return Send([CreateObject(ResourceClaim.kind, *assumption.claim, "", 0, body)])
     if claim.stored.controller != item.uid or claim.stored.deleting:
         return Fail(f"{claim.title} is being deleted or belongs to another Pod")
-    step = _step(item, row, PodClaim(claim), assumption, view, wall)
+    step = _step(item, row, PodClaim(claim), assumption, view, wall, timeout)
     if step is None and named != claim.name:
         status = {"resourceClaimName": claim.name, "requestMappings": msgspec.to_builtins(spec.mappings)}
         return Send([StatusPatch({_POD_STATUS: status})])

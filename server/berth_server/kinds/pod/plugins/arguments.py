@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal
 import numpy as np
 from msgspec import Meta
 
+from berth.durations import parse_duration
 from berth.manifests.schema import SchemaError, Text, convert
 from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError
 from berth_server.objects.frozen import Frozen
@@ -51,6 +52,14 @@ def argument(name: str, value: object, schema: Any) -> Any:
         return convert(value, schema, name)
     except SchemaError as error:
         raise ArgumentError(error.faults[0]) from None
+
+
+def timeout_argument(name: str, value: object) -> float:
+    """Return the seconds of an argument such as `10m0s`. Raises ArgumentError."""
+    seconds = parse_duration(str(value))
+    if seconds is None or seconds < 1:
+        raise ArgumentError(f"{name}: must be a duration of at least 1s, such as 10m")
+    return seconds
 
 
 def interpolated(name: str, shape: Sequence[ShapePoint]) -> Int64s:

@@ -19,6 +19,7 @@ from berth_server.kinds.pod.devices.release import release
 from berth_server.kinds.pod.devices.warm_up import index_devices, warm_up
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
+from berth_server.kinds.pod.plugins.arguments import timeout_argument
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import CHANGED, GONE
 from berth_server.objects.assumptions import Assumptions
@@ -48,6 +49,11 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, _EVENTS) | {
         WORDS[DeviceReason.INSUFFICIENT][0]: _EVENTS | GONE
     }
+    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"bindingTimeout": ()}
+
+    def __init__(self, *, bindingTimeout: object = "10m") -> None:  # noqa: N803 -- kube-scheduler's name and default
+        """`bindingTimeout` is how long after its allocation a device may take to meet its binding conditions."""
+        self._binding_timeout = timeout_argument("bindingTimeout", bindingTimeout)
 
     @override
     def prepare(self, item: Item, view: View) -> Demand | None:
@@ -144,7 +150,7 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
 
     @override
     def pre_bind(self, item: Item, candidate: Candidate, assumed: Assumptions, view: View, wall: int) -> PreBindStep:
-        return claim_writes.next_step(item, candidate.name, assumed, view, wall)
+        return claim_writes.next_step(item, candidate.name, assumed, view, wall, self._binding_timeout)
 
     @override
     def roll_back(self, item: Item, assumed: Assumptions, view: View) -> Sequence[ObjectWrite]:

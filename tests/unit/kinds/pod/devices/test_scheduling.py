@@ -5,8 +5,8 @@ import pytest
 from berth_server.api.errors import PlacementError
 from berth_server.api.ports import Listing, OutcomeUnknownError, RefusedError
 from berth_server.api.requests import FilterRequest, PlanRequest
+from berth_server.config.file import Config, PluginConfig, ProfileConfig
 from berth_server.kinds.pod.devices import selectors as cel_selectors
-from berth_server.kinds.pod.devices.claim_writes import BINDING_TIMEOUT_SECONDS
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.objects.followed import Absence
 from testkit import group_objects
@@ -159,8 +159,27 @@ async def test_a_device_that_never_becomes_ready_is_freed(stage, how):
     elif how == "deletion":
         await harness.delete("Pod", "a")
     else:
-        harness.clock.advance(BINDING_TIMEOUT_SECONDS + 1)
+        harness.clock.advance(601)
     await settle(harness, 2)
+    assert devices(harness) == {"a": []}
+    assert not harness.reservations
+
+
+@pytest.mark.parametrize(("given", "seconds"), [("6s", 6), ("10m0s", 600), ("1h", 3600)])
+@pytest.mark.parametrize("is_gang", [False, True], ids=["a Pod", "a gang"])
+async def test_the_profile_says_how_long_a_device_may_take(stage, given, seconds, is_gang):
+    plugin = PluginConfig("DynamicResources", arguments={"bindingTimeout": given})
+    config = Config(profiles=(ProfileConfig("default", (plugin,)),))
+    pods = [pod_json(resourceClaims=uses("a"))]
+    if is_gang:
+        pods = [pod_group(), member_pod("a", resourceClaims=uses("a")), member_pod("without-claims")]
+    harness = await stage(device_slice("n1", **ATTACHED), device_claim("a"), *pods, config=config)
+    await settle(harness)
+    await harness.delete("ResourceSlice", "n1", "")
+    harness.clock.advance(seconds - 3)
+    await settle(harness, 1)
+    assert devices(harness) == {"a": ["n1/d0"]}
+    await settle(harness, 4)
     assert devices(harness) == {"a": []}
     assert not harness.reservations
 
