@@ -2,7 +2,7 @@
 
 The leaves are PodGroups, whose members are Pods or Runs, and the inner nodes are CompositePodGroups. An invalid tree is
 reported as in kube-scheduler 1.38. An incomplete tree waits. Every traversal has a depth limit, so a cycle of parents
-cannot cause an endless loop.
+cannot cause an endless loop. `relatives` finds the groups beyond that limit.
 """
 
 from collections import defaultdict
@@ -355,17 +355,22 @@ def _strength(state: ClusterState, group: Group, count: Callable[[Group], Count]
 def fault_of(state: ClusterState, root: Group) -> str:
     """Return why a tree is invalid, or "" if it is valid."""
     level: list[tuple[Group, Group | None]] = [(root, None)]
-    for _ in range(MAX_DEPTH):
+    for depth in range(1, MAX_DEPTH + 1):
         lower: list[tuple[Group, Group | None]] = []
         for group, parent in level:
-            fault = group.fault or _mismatch(group, root, parent)
+            fault = _too_deep(group, depth) or group.fault or _mismatch(group, root, parent)
             if fault:
                 return f"{group.title}: {fault}"
             lower.extend((child, group) for child in state.groups.children(group))
-        if not lower:
-            return ""
         level = lower
-    return f"{root.title}: its tree has more than {MAX_DEPTH} levels"
+    return ""
+
+
+def _too_deep(group: Group, depth: int) -> str:
+    """A composite on the last level is a fault even before it has children, because it could never get a member."""
+    if depth < MAX_DEPTH or group.kind == POD_GROUP:
+        return ""
+    return f"it is on level {depth}, but a tree has at most {MAX_DEPTH} levels, and the last is for PodGroups"
 
 
 def _mismatch(group: Group, root: Group, parent: Group | None) -> str:

@@ -5,6 +5,7 @@ takes precedence over Unschedulable.
 """
 
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import zip_longest
 from typing import Final
 
@@ -40,9 +41,13 @@ class _Failed(Frozen):
         return GroupFailure(UNSCHEDULABLE, f'ancestor composite pod group "{self.name}" is unschedulable', own=False)
 
 
-def failures(outcome: Outcome) -> dict[str, GroupFailure]:
-    """Return the failures of a tree's groups by UID, root first. The result is empty if all groups fit."""
-    return dict(_failures(outcome.group, outcome, None))
+def failures(outcome: Outcome, suffix: str = "") -> dict[str, GroupFailure]:
+    """Return the failures of a tree's groups by UID, root first. The result is empty if all groups fit.
+
+    `suffix` says what preemption has found. A tree preempts as a whole, so every message ends with it.
+    """
+    found = _failures(outcome.group, outcome, None)
+    return {uid: replace(failure, message=(failure.message + suffix)[:_MAX_MESSAGE]) for uid, failure in found}
 
 
 def _failures(tree: Tree, outcome: Outcome | None, above: _Failed | None) -> Iterator[tuple[str, GroupFailure]]:
@@ -64,7 +69,7 @@ def _failures(tree: Tree, outcome: Outcome | None, above: _Failed | None) -> Ite
 
 def _own(outcome: Outcome) -> GroupFailure:
     reason = SCHEDULER_ERROR if outcome.verdict is OutcomeCode.ERROR else UNSCHEDULABLE
-    return GroupFailure(reason, outcome.message[:_MAX_MESSAGE])
+    return GroupFailure(reason, outcome.message)
 
 
 def _is_error(failure: GroupFailure) -> bool:

@@ -2,13 +2,11 @@
 
 from collections.abc import Callable
 
-from berth_server.groups.model.assembly import ReadyTree
-from berth_server.groups.model.outcome import Outcome
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter
 from berth_server.placement.groups.holds import GroupHolds
-from berth_server.placement.groups.placer import GroupPlacer
+from berth_server.placement.groups.placer import GroupPlacer, OutcomeListener
 from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.trees import Trees
 
@@ -22,7 +20,7 @@ class GroupParts:
         cycle: CycleParts,
         post_filter: PostFilter,
         *,
-        decided: Callable[[ReadyTree, Outcome], None],
+        decided: OutcomeListener,
         report: Callable[[str, str, str], None],
     ) -> None:
         trees = Trees(context.reader)

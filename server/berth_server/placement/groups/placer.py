@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import InitVar, dataclass, field, replace
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 from weakref import WeakValueDictionary
 
 from berth_server.api.errors import PlacementError, Reason
@@ -60,6 +60,13 @@ TRIES: Final = 4
 """How many times a tree is evaluated before the call fails with RESERVATION_CONFLICT."""
 
 
+class OutcomeListener(Protocol):
+    """Updates the conditions of a tree's groups."""
+
+    def __call__(self, ready: ReadyTree, outcome: Outcome, suffix: str = "") -> None:
+        """Take the outcome of an attempt. `suffix` is what PostFilter adds to the messages."""
+
+
 @dataclass(eq=False)
 class GroupPlacer:
     """Implements ReserveGroup. One tree reserves at a time, so two gangs never keep a part of the capacity each."""
@@ -68,8 +75,7 @@ class GroupPlacer:
     cycle: InitVar[CycleParts]
     _planner: GroupPlanner
     _holds: GroupHolds
-    _decided: Callable[[ReadyTree, Outcome], None]
-    """Called with the outcome of each tree, to update its conditions."""
+    _decided: OutcomeListener
     _report: Callable[[str, str, str], None]
     """Called with a tree's UID and a reason and message if it could not be evaluated, else empty strings."""
     _post_filter: PostFilter
@@ -347,7 +353,7 @@ class GroupPlacer:
         if MEMBER_BLOCKED in wait.reasons:
             plan = replace(plan, blocked_message=wait.message)
         if plan.outcome is not GroupOutcome.SCHEDULED:
-            self._decided(ready, replace(outcome, message=outcome.message + post_filter.suffix))
+            self._decided(ready, outcome, post_filter.suffix)
         return CycleResult(wait, ReserveGroupResult(plan), decision_id=decision_id)
 
     def _held_by(

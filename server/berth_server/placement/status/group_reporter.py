@@ -9,16 +9,9 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Final
 
-from berth_server.groups.model.assembly import (
-    IncompleteTree,
-    InvalidTree,
-    ReadyTree,
-    below,
-    fault_of,
-    members_below,
-    root_of,
-)
+from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree, fault_of, root_of
 from berth_server.groups.model.outcome import Outcome
+from berth_server.groups.model.relatives import all_below, top_of
 from berth_server.groups.model.succeeded import condition_for, has_succeeded
 from berth_server.groups.status.conditions import INITIALLY_SCHEDULED, SCHEDULED_IN_V1ALPHA2, invalid, wanted
 from berth_server.groups.status.failures import GroupFailure, failures
@@ -41,10 +34,7 @@ ELSEWHERE_SECONDS: Final = 5.0
 
 
 class GroupReporter:
-    """Reconciles the conditions of a whole tree at a time.
-
-    A group whose tree has no valid root is reconciled separately.
-    """
+    """Reconciles the conditions of a whole tree at a time, whether it is valid or not."""
 
     def __init__(self, reader: Reader, reconciler: Reconciler, telemetry: Telemetry, ingest: Ingest) -> None:
         self._reader = reader
@@ -63,9 +53,9 @@ class GroupReporter:
 
     # --- inputs ---------------------------------------------------------------------------------------------------
 
-    def decided(self, ready: ReadyTree, outcome: Outcome) -> None:
-        """Record the outcome of an attempt on a tree. Never blocks or raises."""
-        failed = failures(outcome)
+    def decided(self, ready: ReadyTree, outcome: Outcome, suffix: str = "") -> None:
+        """Record the outcome of an attempt on a tree. Never blocks or raises. See `failures` for `suffix`."""
+        failed = failures(outcome, suffix)
         for uid, group in ready.objects.items():
             failure = failed.get(uid)
             if failure is None:
@@ -97,7 +87,7 @@ class GroupReporter:
         leaf = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
         if leaf is not None and self._reader.kind(item).eligibility.is_ours(item) and condition_for(leaf, {item.name}):
             self._succeeded.setdefault(leaf.uid, set()).add(item.name)
-            self._look(leaf.uid, 0.0)
+            self._look(top_of(self._reader.state, leaf).uid, 0.0)
 
     def _forget(self, uid: str) -> None:
         self._conditions.forget(uid)
@@ -106,14 +96,11 @@ class GroupReporter:
         self._reconciler.forget((_WHAT, uid))
 
     def _look_above(self, group: Group | None) -> None:
-        root = None if group is None else root_of(self._reader.state, group)
-        if isinstance(root, Group):
-            self._look(root.uid)
-        elif group is not None and isinstance(root, InvalidTree):
-            self._look(group.uid)
+        if group is not None:
+            self._look(top_of(self._reader.state, group).uid)
 
     def _look(self, uid: str, seconds: float = GATHER_SECONDS) -> None:
-        """Schedule a reconcile of a group and its descendants in `seconds`, unless one is due earlier."""
+        """Schedule a reconcile of a group's whole tree in `seconds`, unless one is due earlier."""
         self._reconciler.reconcile((_WHAT, uid), partial(self._offer_all, uid), Lane.URGENT, seconds)
 
     def _offer_all(self, uid: str) -> None:
@@ -121,25 +108,23 @@ class GroupReporter:
         group = self._reader.state.groups.get(uid)
         if not self._reader.replica.leader:
             self._look(uid, ELSEWHERE_SECONDS)
-        elif group is not None and self._is_ours(group):
-            for subject, conditions in list(self._wanted(group)):
+            return
+        top = None if group is None else top_of(self._reader.state, group)
+        if top is not None and self._is_ours(top):
+            for subject, conditions in list(self._wanted(top)):
                 self._conditions.offer(subject, [*conditions, *self._record(subject)])
 
     # --- desired conditions ---------------------------------------------------------------------------------------
 
-    def _wanted(self, group: Group) -> Iterable[tuple[Group, list[OwnCondition]]]:
+    def _wanted(self, top: Group) -> Iterable[tuple[Group, list[OwnCondition]]]:
         state = self._reader.state
-        root = root_of(state, group)
-        if isinstance(root, InvalidTree):
-            return invalid(below(state, group), root.message, self._words)
+        root = root_of(state, top)
         if isinstance(root, IncompleteTree):
             return ()
-        if root is not group:
-            self._look(root.uid, 0.0)
-            return ()
-        fault = fault_of(state, root) or self._mixed_schedulers(root)
-        if fault:
-            return invalid(below(state, root), fault, self._words)
+        if isinstance(root, InvalidTree):
+            return invalid(all_below(state, top), root.message, self._words)
+        if fault := fault_of(state, root) or self._mixed_schedulers(root):
+            return invalid(all_below(state, root), fault, self._words)
         return wanted(state, root, self._failures, self._words)
 
     def _record(self, group: Group) -> list[OwnCondition]:
@@ -152,7 +137,7 @@ class GroupReporter:
         return [] if condition is None else [condition]
 
     def _is_ours(self, group: Group) -> bool:
-        if any(other.uid in self._succeeded for other in below(self._reader.state, group)):
+        if any(other.uid in self._succeeded for other in all_below(self._reader.state, group)):
             return True
         return any(self._reader.kind(item).eligibility.is_ours(item) for item in self._members(group))
 
@@ -166,4 +151,5 @@ class GroupReporter:
         return f"{root.title}: its members must all name the same scheduler" if len(owners) > 1 else ""
 
     def _members(self, group: Group) -> Iterator[Item]:
-        return map(self._reader.state.items.__getitem__, members_below(self._reader.state, group))
+        state = self._reader.state
+        return (state.items[uid] for other in all_below(state, group) for uid in state.groups.linked(other))

@@ -244,10 +244,13 @@ def test_five_levels() -> None:
     assert found.tree.uid == root.uid
 
 
-def test_a_deep_tree_seen_from_above() -> None:
+@pytest.mark.parametrize("is_last_empty", [False, True], ids=["six levels", "an empty composite on the fifth"])
+def test_a_deep_tree_seen_from_above(*, is_last_empty: bool) -> None:
     """When assembly starts at the root, the descent must detect that the tree is too deep."""
-    state = world(*chain(6))
+    *composites, leaf, pod = chain(6)
+    state = world(*composites, pod_group("g", 1, parent="c0") if is_last_empty else leaf, pod)
     root = state.groups.named("CompositePodGroup", "ns", "c0")
     assert root is not None
     found = assemble(state, root, takes_part=lambda _: True, is_gated=lambda _: False)
-    assert found == InvalidTree("CompositePodGroup ns/c0: its tree has more than 5 levels")
+    fault = "it is on level 5, but a tree has at most 5 levels, and the last is for PodGroups"
+    assert found == InvalidTree(f"CompositePodGroup ns/c4: {fault}")

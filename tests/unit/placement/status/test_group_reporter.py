@@ -16,7 +16,8 @@ from berth_server.state.trial import Trial
 from testkit.builders import Json, runtime_pod
 from testkit.group_objects import composite, member_pod, member_run, pod_group, stage
 from testkit.harness import Harness
-from testkit.pods import node_json
+from testkit.pods import node_json, pod_json
+from testkit.preempting import Preempting
 
 POD = runtime_pod("p1", capacity={"runs": 1})
 LEAF = "PodGroupInitiallyScheduled"
@@ -203,14 +204,54 @@ async def test_a_tree_that_is_not_valid(minor: int, leaf: str, tree: str, monkey
     assert harness.store.written == 2
 
 
-async def test_a_circle_of_parents() -> None:
-    """The tree has no root, but its groups still report the error."""
-    harness = await stage(composite("c", 1, parent="c"), pod_group("g", 1, parent="c"), member_run("a"))
+TOO_DEEP = "CompositePodGroup ns/c4: it is on level 5, but a tree has at most 5 levels, and the last is for PodGroups"
+CYCLE = "its tree has more than 5 levels, or a cycle of parents"
+
+
+@pytest.mark.parametrize(
+    ("count", "above_first", "above_leaf", "message"),
+    [
+        pytest.param(5, "", "c4", TOO_DEEP, id="six levels"),
+        pytest.param(12, "", "c11", TOO_DEEP, id="thirteen levels"),
+        pytest.param(5, "", "c0", TOO_DEEP, id="an empty composite on the fifth level"),
+        pytest.param(12, "", "c0", TOO_DEEP, id="a long empty branch"),
+        pytest.param(1, "c0", "c0", CYCLE, id="its own parent"),
+        pytest.param(12, "c11", "c3", CYCLE, id="a long cycle"),
+        pytest.param(12, "c1", "c11", CYCLE, id="a long branch below a cycle"),
+    ],
+)
+@pytest.mark.parametrize("is_first_late", [False, True], ids=["at the start", "the first composite comes last"])
+async def test_every_group_of_a_tree_without_an_end_shows_the_error(
+    count: int, above_first: str, above_leaf: str, message: str, *, is_first_late: bool
+) -> None:
+    """The composites c0, c1, ... are each the parent of the next. The only member is not placed."""
+    first = composite("c0", 1, parent=above_first)
+    others = [composite(f"c{number}", 1, parent=f"c{number - 1}") for number in range(1, count)]
+    things = [POD, *others, pod_group("g", 1, parent=above_leaf), member_run("a")]
+    harness = await stage(*things, *([] if is_first_late else [first]))
+    if is_first_late:
+        await quiet(harness)
+        harness.put(first)
+    await harness.drive()
     await quiet(harness)
-    message = "its tree has more than 5 levels, or a cycle of parents"
+    assert harness.placements() == {}
     assert conditions(harness) == {LEAF: ("False", "PodGroupError", message)}
     want = {"CompositePodGroupInitiallyScheduled": ("False", "CompositePodGroupError", message)}
-    assert conditions(harness, "c", "CompositePodGroup") == want
+    assert [conditions(harness, f"c{number}", "CompositePodGroup") for number in range(count)] == [want] * count
+
+
+async def test_every_group_of_a_preempting_tree_says_so() -> None:
+    """Of the PodGroups, x fails itself, and y is never tried."""
+    composites = [composite("c", 1, priority=100), composite("d", 2, parent="c", priority=100)]
+    leaves = [pod_group(name, 1, parent="d", priority=100) for name in "xy"]
+    members = [member_pod(name, name) for name in "xy"]
+    victim = pod_json("victim", cpu="2", on="n1")
+    harness = await Preempting(node_json(), victim, *composites, *leaves, *members).start()
+    await harness.run_for(2)
+    found = [conditions(harness, name)[LEAF] for name in "xy"]
+    found += [conditions(harness, name, "CompositePodGroup")[f"Composite{LEAF}"] for name in "cd"]
+    endings = [message.partition(", pod group preemption: ")[2] for _, _, message in found]
+    assert endings == ["found a placement for podgroup, preempting 1 victims"] * 4
 
 
 async def test_many_groups_cost_no_more_than_the_budget() -> None:

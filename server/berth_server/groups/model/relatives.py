@@ -1,0 +1,38 @@
+"""Finds all groups that their parents link together, however deep they are nested, and even if they form a cycle.
+
+`assembly` stops at the greatest depth of a valid tree. But every group of an invalid tree must show the error: a
+controller watches the root of six levels, while the only Pods are on the sixth.
+"""
+
+from collections.abc import Iterator
+
+from berth_server.objects.group import Group
+from berth_server.state.cluster import ClusterState
+
+
+def top_of(state: ClusterState, group: Group) -> Group:
+    """Return the topmost existing ancestor of a group, or the group itself. All its relatives have the same top.
+
+    If the parents form a cycle, the top is the group with the least UID in that cycle.
+    """
+    path: dict[str, Group] = {}
+    at = group
+    while at.uid not in path:
+        path[at.uid] = at
+        parent = state.groups.parent(at)
+        if parent is None:
+            return at
+        at = parent
+    uids = list(path)
+    cycle = uids[uids.index(at.uid) :]
+    return path[min(cycle)]
+
+
+def all_below(state: ClusterState, top: Group) -> Iterator[Group]:
+    """Yield a group and all its descendants, each once, parents first."""
+    stack = [top]
+    while stack:
+        group = stack.pop()
+        yield group
+        # A group has one parent, so a cycle can only lead back to the group at which the descent began.
+        stack += [child for child in state.groups.children(group) if child.uid != top.uid]
