@@ -19,7 +19,7 @@ from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
 from berth_server.framework.steering import steering_of
 from berth_server.groups.model.outcome import Placed, Region
-from berth_server.groups.model.tree import Leaf, Tree, leaves, seats
+from berth_server.groups.model.tree import Tree, leaves, seats
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
 from berth_server.state.domains import topology_value
@@ -179,16 +179,19 @@ class PlacementContext:
             values = {pinned} if pinned in values or not views else set()
         return [(*region, (group.key, value)) for value in sorted(values)]
 
-    def nominated(self, leaf: Leaf, places: Sequence[Region]) -> Region | None:
-        """Return the entry of `places` that contains the members' nominated candidates, or None unless it is unique."""
-        regions: set[Region] = set()
-        for pool, name in {(item.pool, item.nominated) for item in leaf.pending}:
+    def nominated(self, group: Tree, places: Sequence[Region]) -> Region | None:
+        """Return the one of a group's `places` to which members below it are nominated, or None if not exactly one."""
+        # A place also has the keys of the ancestors. Rack 1 of zone a is not rack 1 of zone b.
+        keys = [key for key, _ in places[0]]
+        members = (item for leaf in leaves(group) for item in leaf.pending)
+        nominations = {(item.pool, item.nominated) for item in members if item.nominated}
+        nominated_to = set()
+        for pool, name in nominations:
             candidate = self._state.candidate_named(pool, name)
-            value = None if candidate is None else topology_value(candidate, leaf.key, self._state.related)
-            if value is not None:
-                regions.add(((leaf.key, value),))
-        regions.intersection_update(places)
-        return regions.pop() if len(regions) == 1 else None
+            if candidate is not None:
+                nominated_to.add(tuple((key, topology_value(candidate, key, self._state.related)) for key in keys))
+        matching = [place for place in places if place in nominated_to]
+        return matching[0] if len(matching) == 1 else None
 
     def _pinned(self, group: Tree) -> str | None:
         """Return the domain of the scheduled members, or None if no member is scheduled."""

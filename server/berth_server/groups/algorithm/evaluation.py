@@ -115,23 +115,9 @@ class _Evaluation:
     async def root(self, root: Tree) -> Outcome:
         """Evaluate a tree, and undo its placements in the trial."""
         mark = self._context.trial.mark()
-        outcome = await self._nominated(root) or await self.group(root, (), keep=False)
+        outcome = await self.group(root, (), keep=False)
         await self._undo(mark)
         return outcome
-
-    async def _nominated(self, root: Tree) -> Outcome | None:
-        """Try a root PodGroup in the domain of its nominated candidates. If it fits there, scores do not matter."""
-        if not (isinstance(root, Leaf) and root.key and any(item.nominated for item in root.pending)):
-            return None
-        place = self._context.nominated(root, self._context.placements(root, ()))
-        mark = self._context.trial.mark()
-        outcome = None if place is None else await self._within(root, place)
-        if outcome is None or not outcome.placed:
-            return None
-        if self._context.count_refused(outcome.placed):
-            await self._undo(mark)
-            return None
-        return replace(outcome, tried=_tried([outcome], {}))
 
     async def group(self, group: Tree, region: Region, *, keep: bool = True) -> Outcome:
         """Evaluate one group within a region. With `keep`, its placements stay in the trial."""
@@ -141,7 +127,9 @@ class _Evaluation:
             return await self._within(group, region)
         if not places:
             return failed(group, NOWHERE)
-        taken = await self._in_all_places(group, places) if isinstance(group, Leaf) else None
+        taken = await self._in_nominated_place(group, places)
+        if taken is None and isinstance(group, Leaf):
+            taken = await self._in_all_places(group, places)
         if taken is None:
             # A composite, or members that affect each other's filters, must be tried in the trial, place by place.
             if not group.key:
@@ -153,6 +141,20 @@ class _Evaluation:
                 for member in some:
                     self._context.trial.place(member.item, member.candidate, member.assumed)
         return taken
+
+    async def _in_nominated_place(self, group: Tree, places: list[Region]) -> Outcome | None:
+        """Try a group in the domain to which its members are nominated. Return None if it must be tried everywhere.
+
+        If the group fits there, scores do not matter. For example, a preemption has emptied that rack for the group,
+        and its victims would have gone in vain if the group then took a fuller rack.
+        """
+        place = self._context.nominated(group, places) if len(places) > 1 else None
+        if place is None:
+            return None
+        outcome, _ = await self._tentative(group, place)
+        if not outcome.placed or self._context.count_refused(outcome.placed):
+            return None
+        return replace(outcome, tried=_tried([outcome], {}))
 
     async def _in_all_places(self, leaf: Leaf, places: list[Region]) -> Outcome | None:
         """Evaluate a leaf in all places at once, without the trial. Return None if members must be tried one by one."""

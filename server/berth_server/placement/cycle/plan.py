@@ -20,6 +20,7 @@ from berth_server.framework.eligibility import (
     Member,
 )
 from berth_server.framework.recheck import unjudged
+from berth_server.groups.model.assembly import IncompleteReason
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
@@ -32,7 +33,7 @@ from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.cycle.descriptions import check_owner, group_not_found, not_eligible, reservation_info
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.dry_run import answered, dry_run
-from berth_server.placement.cycle.evaluation import Evaluation, unschedulable, verdict_of_settled
+from berth_server.placement.cycle.evaluation import MEMBER_OF_GROUP, Evaluation, unschedulable, verdict_of_settled
 from berth_server.placement.cycle.left_to_callers import (
     caller_wait,
     handed_to,
@@ -202,7 +203,9 @@ class Planner:
             error = not_eligible(cycle.item, why)
             # The driver plans a member alone only while its PodGroup does not exist.
             message = group_not_found(self._reader, cycle.item)
-            return CycleResult(Wait(WaitReason.NOT_ELIGIBLE, message, reasons=("MemberOfGroup",)), error)
+            # The item's status shows the first reason. Programs that call ListPending may look for the second.
+            reasons = (IncompleteReason.GROUP_NOT_FOUND.value, MEMBER_OF_GROUP)
+            return CycleResult(Wait(WaitReason.NOT_ELIGIBLE, message, reasons=reasons), error)
         verdict = verdict_of_settled(cycle.item, why)
         answer = answered(self._reader, cycle, EMPTY_DIAGNOSIS, why, verdict)
         if isinstance(why, Ineligible):

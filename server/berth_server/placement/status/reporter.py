@@ -2,7 +2,8 @@
 
 Autoscalers and other components act on the condition's reason and generation, and on the nomination. So an item's first
 message and a change of those are *urgent*: they go before other texts, and wait only a second after the item's
-last write. A nomination that cannot come true is withdrawn with the message that says why.
+last write. A nomination that cannot come true is withdrawn with the message that says why. One whose item only waits
+for its group lasts for `GROUP_WAIT_SECONDS` first.
 
 Any other message is written at most once a minute per item, and only if its reasons or their order have changed.
 
@@ -19,6 +20,7 @@ from typing import Final
 
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.recheck import recheck
+from berth_server.groups.model.assembly import IncompleteReason
 from berth_server.kinds.pod.eligibility import why_declined
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.writes import RESERVED_BY_CALLER, shows_reason, shows_rejection
@@ -44,6 +46,17 @@ WAITING_FOR_CLAIMS: Final = "WaitingForClaims"
 _WITHDRAWN: Final = Hold("", HoldCause.WITHDRAWN)
 NOTE_PAUSE_SECONDS: Final = 60.0
 _URGENT_PAUSE_SECONDS: Final = 1.0
+_EXPIRY: Final = "the end of a nomination"
+GROUP_WAIT_SECONDS: Final = 60.0
+"""How long a member keeps its nomination while its tree is incomplete.
+
+A controller creates the Pods and groups of a tree in any order, so a nominated Pod may be seen before its PodGroup. But
+a nomination keeps capacity from other Pods, and the PodGroup may never come.
+"""
+_WAITS_FOR_GROUP: Final = frozenset(
+    reason.value
+    for reason in (IncompleteReason.GROUP_NOT_FOUND, IncompleteReason.WAITING_FOR_MEMBERS, IncompleteReason.GATED)
+)
 
 
 class _Waiting(Frozen):
@@ -137,6 +150,7 @@ class Reporter:
         )
         if self._reader.state.holds.is_preempting(item.uid):
             return  # the preemption writes the item's status
+        self._time_nomination(item, waiting)
         if self._ends_nomination(item, waiting):
             self.withdraw(item.uid, waiting.message, waiting.reason)
             return
@@ -154,7 +168,8 @@ class Reporter:
         is_first = bool(waiting.message) and not item.message
         has_new_reason = not shows_reason(item, waiting.reason)
         has_new_turn = item.message.endswith(NO_CALLER) != self._text(item, waiting).endswith(NO_CALLER)
-        return is_first or has_new_reason or has_new_turn or waiting.is_owed or bool(item.nominated and waiting.reason)
+        rules_out_nomination = bool(item.nominated and waiting.reason) and waiting.reason not in _WAITS_FOR_GROUP
+        return is_first or has_new_reason or has_new_turn or waiting.is_owed or rules_out_nomination
 
     def _text(self, item: Item, waiting: _Waiting) -> str:
         """Return the message for the item's status."""
@@ -193,12 +208,28 @@ class Reporter:
         if not item.nominated:
             return False
         if waiting.reason:
-            return True
+            return waiting.reason not in _WAITS_FOR_GROUP
         return not (waiting.drains if item.group else fits_after_termination(self._reader, item))
+
+    def _time_nomination(self, item: Item, waiting: _Waiting) -> None:
+        """Schedule the end of a nomination that waits for a group. A later message does not postpone that end."""
+        key = (_EXPIRY, item.uid)
+        if item.nominated and waiting.reason in _WAITS_FOR_GROUP:
+            expire = partial(self._expire_nomination, item.uid, waiting)
+            self._reconciler.reconcile(key, expire, Lane.URGENT, GROUP_WAIT_SECONDS)
+        else:
+            self._reconciler.forget(key)
+
+    def _expire_nomination(self, uid: str, waiting: _Waiting) -> None:
+        state = self._reader.state
+        # The tree may have become complete since the message. A reservation or a preemption then owns the nomination.
+        if uid not in state.reserved and not state.holds.is_preempting(uid):
+            self.withdraw(uid, waiting.message, waiting.reason)
 
     def forget(self, uid: str) -> None:
         """Forget an item that is no longer pending."""
         self._drop(uid)
+        self._reconciler.forget((_EXPIRY, uid))
         self._noted_at.pop(uid, None)
         self._unreported.pop(uid, None)
 

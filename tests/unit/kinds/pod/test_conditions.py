@@ -25,7 +25,7 @@ async def condition(harness: Harness) -> Json:
         pytest.param({"labels": RUNTIME}, "RuntimePod", "kinds.pod.runtimePods", id="label runtime"),
         pytest.param({"cpu": "much"}, "InvalidResources", "cpu", id="invalid"),
         pytest.param(
-            {"schedulingGroup": {"podGroupName": "g"}}, "MemberOfGroup", "PodGroup ns/g", id="its group is missing"
+            {"schedulingGroup": {"podGroupName": "g"}}, "GroupNotFound", "PodGroup ns/g", id="its group is missing"
         ),
     ],
 )

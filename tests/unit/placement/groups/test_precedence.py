@@ -42,11 +42,11 @@ async def test_room_is_kept_for_a_member_at_the_priority_of_its_group() -> None:
         pytest.param(("wide", ""), "", "wide", id="one domain"),
         pytest.param(("small", ""), "", "tight", id="one that is too small"),
         pytest.param(("wide", "small"), "", "tight", id="two domains"),
-        pytest.param(("wide", ""), "c", "tight", id="below a composite"),
+        pytest.param(("wide", ""), "c", "wide", id="below a composite"),
     ],
 )
 async def test_the_nominated_domain_comes_first(nominated: tuple[str, str], parent: str, want: str) -> None:
-    """As in kube-scheduler 1.38, this applies to a PodGroup without a parent whose nominations agree."""
+    """As in kube-scheduler 1.38, this applies to a group whose nominations agree."""
     nodes = [
         node_json(name, cpu=cpu, labels={RACK: name}) for name, cpu in (("small", "1"), ("tight", "2"), ("wide", "8"))
     ]
