@@ -87,7 +87,7 @@ class GroupReporter:
         leaf = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
         if leaf is not None and self._reader.kind(item).eligibility.is_ours(item) and condition_for(leaf, {item.name}):
             self._succeeded.setdefault(leaf.uid, set()).add(item.name)
-            self._look(top_of(self._reader.state, leaf).uid, 0.0)
+            self._look(leaf.uid, 0.0)
 
     def _forget(self, uid: str) -> None:
         self._conditions.forget(uid)
@@ -109,8 +109,13 @@ class GroupReporter:
         if not self._reader.replica.leader:
             self._look(uid, ELSEWHERE_SECONDS)
             return
-        top = None if group is None else top_of(self._reader.state, group)
-        if top is not None and self._is_ours(top):
+        if group is None:
+            return
+        top = top_of(self._reader.state, group)
+        if top is not group:
+            # The delayed messages of a hundred children become due together, and then share one pass over the tree.
+            self._look(top.uid, 0.0)
+        elif self._is_ours(top):
             for subject, conditions in list(self._wanted(top)):
                 self._conditions.offer(subject, [*conditions, *self._record(subject)])
 
