@@ -1,9 +1,17 @@
-"""Makes the objects of a cluster from files readable for tests."""
+"""For tests that load a cluster from files: the kinds that a default server reads, and the objects in readable form."""
 
 from dataclasses import replace
 
+from berth_server.app.wiring import groups_of, kinds_of
+from berth_server.config.file import Config
+from berth_server.config.settings import Settings
+from berth_server.framework.kinds import Kinds
 from berth_server.kube.memory.manifests import LoadedCluster
 from berth_server.kube.memory.verbatim import Verbatim
+from berth_server.kube.scheme import Scheme
+
+SERVER_KINDS = Kinds(kinds_of(Settings(cluster="-"), Config()), groups_of(Settings(cluster="-"), Config()))
+SERVER_SCHEME = Scheme(SERVER_KINDS.followed, SERVER_KINDS.decoder)
 
 
 def whole(cluster: LoadedCluster) -> LoadedCluster:

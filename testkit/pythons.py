@@ -16,7 +16,7 @@ OLDEST: Final = (3, 11)
 ROOT: Final = Path(__file__).parents[1]
 FAST: Final = "not (slow or cluster or programs or e2e)"
 
-SAMPLE: Final = ("-p", "testkit.first_cases", "tests/unit", "tests/contract", "tests/compat")
+SAMPLE: Final = ("-p", "testkit.first_cases", "tests/unit", "tests/compat")
 """What CI has time for. It leaves out the random tests, which check algorithms and not the interpreter."""
 
 Minor = tuple[int, int]

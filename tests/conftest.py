@@ -2,7 +2,6 @@
 
 import gc
 import os
-import secrets
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import nullcontext
@@ -11,19 +10,15 @@ from unittest.mock import patch
 import pytest
 from hypothesis import HealthCheck, settings
 
-SEED_VARIABLE = "BERTH_SEED"
-DEFAULT_SEED = 1
+from testkit.seeds import SEED_VARIABLE, base_seed
+
 YOUNG = 50_000
 """The allocations between two garbage collections. Imports and large worlds create many objects that stay alive."""
 MARKER_OF_FIXTURE = {"binaries": "cluster", "bare_cluster_of": "cluster", "tools": "programs", "grpcurl": "programs"}
 
 
-def base_seed() -> int:
-    """Return the seed of this run: BERTH_SEED, else a fixed one. `random` draws one, which child processes inherit."""
-    if os.environ.get(SEED_VARIABLE) == "random":
-        os.environ[SEED_VARIABLE] = str(secrets.randbits(32))
-    return int(os.environ.get(SEED_VARIABLE) or DEFAULT_SEED)
-
+# pytest shows the values of a failed assertion only in test files, and in the modules that are named here.
+pytest.register_assert_rewrite("testkit.contracts")
 
 # No limit on the wall clock: a busy machine must not fail a property.
 settings.register_profile(

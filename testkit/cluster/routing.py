@@ -6,7 +6,7 @@ from typing import Final
 import yaml
 
 from testkit.cluster.processes import Cluster
-from testkit.markdown import ROOT
+from testkit.paths import ROOT
 
 ALL_PODS: Final = yaml.safe_load((ROOT / "examples/helm/all-pods.yaml").read_text())
 _PATIENCE: Final = 120

@@ -5,7 +5,7 @@ import subprocess
 from pathlib import Path
 
 from testkit import needs
-from testkit.e2e.process import ROOT
+from testkit.paths import ROOT
 
 
 def build(package: str, folder: Path) -> Path:

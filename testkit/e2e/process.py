@@ -16,9 +16,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from testkit.paths import QUICKSTART, ROOT
+
 COMMAND = str(Path(sys.executable).parent / "berth-server")
-ROOT = Path(__file__).parents[2]
-QUICKSTART = ROOT / "examples" / "quickstart.yaml"
 ANY_PORT = "127.0.0.1:0"
 DEADLINE = 60
 """In seconds, like all deadlines here. It is generous, so that only a hang reaches it."""

@@ -10,7 +10,7 @@ import msgspec
 import yaml
 
 from testkit.generators import feature_gates
-from testkit.markdown import ROOT
+from testkit.paths import ROOT
 
 TABLE: Final = Path(__file__).with_suffix(".yaml")
 PAGE: Final = ROOT / "docs" / "generated" / "scheduler-rules.md"

@@ -31,8 +31,8 @@ from testkit.cluster.kube_scheduler import scheduling
 from testkit.cluster.kubelet import Kubelet, fake_kubelet
 from testkit.cluster.processes import Cluster, running
 from testkit.cluster.realistic.objects import Objects
-from testkit.markdown import ROOT
 from testkit.neighbours.programs import KARPENTER_APIS, KUEUE_API, Operator, karpenter, kueue, operating
+from testkit.paths import ROOT
 
 T = TypeVar("T")
 SCHEDULERS: Final = ("berth", "default-scheduler")

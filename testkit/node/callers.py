@@ -5,9 +5,9 @@ from typing import Final
 import yaml
 
 from testkit.cluster.api import JSON
-from testkit.markdown import ROOT
 from testkit.node.commands import sh
 from testkit.node.launch import VERSION
+from testkit.paths import ROOT
 
 TEAM: Final = "team-a"
 """The namespace of examples/controller-rbac.yaml."""

@@ -7,8 +7,8 @@ from pathlib import Path
 import yaml
 
 from testkit.image import building
-from testkit.markdown import ROOT
 from testkit.node.launch import REPOSITORY, main
+from testkit.paths import ROOT
 from tools.compat import RELEASES
 
 

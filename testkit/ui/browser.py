@@ -14,7 +14,8 @@ from selenium.common import WebDriverException
 from selenium.webdriver.support.wait import WebDriverWait
 
 from testkit import needs
-from testkit.e2e.process import DEADLINE, ROOT, environment, short_directory
+from testkit.e2e.process import DEADLINE, environment, short_directory
+from testkit.paths import ROOT
 
 _BERTH = Path(sys.executable).parent / "berth"
 _HINT = "run `make packages`, or install Chromium and ChromeDriver"

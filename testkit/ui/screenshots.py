@@ -5,7 +5,8 @@ from io import BytesIO
 from PIL import Image
 
 from berth.ui.pages.what_if import link
-from testkit.e2e.process import ROOT, serving
+from testkit.e2e.process import serving
+from testkit.paths import ROOT
 from testkit.ui import racks
 from testkit.ui.browser import chromium, ui
 

@@ -15,7 +15,7 @@ from testkit.cluster.kube_scheduler import extended, scheduling
 from testkit.cluster.processes import running
 from testkit.needs import skip
 from testkit.property.scheduler_configs import random_profile
-from tests.conftest import base_seed
+from testkit.seeds import base_seed
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(900)]
 

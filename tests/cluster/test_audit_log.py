@@ -7,8 +7,8 @@ from http.client import HTTPSConnection
 from pathlib import Path
 
 from testkit.cluster.processes import READY_SECONDS, unverified
-from testkit.markdown import ROOT
 from testkit.node.audit import AuditLog
+from testkit.paths import ROOT
 
 POLICY = ROOT / "testkit/node/config/audit-policy.yaml"
 

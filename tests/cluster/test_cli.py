@@ -17,7 +17,7 @@ from testkit.cluster.gates import workload_flags
 from testkit.cluster.kruntimes import add_pod, alive, run_manifest
 from testkit.cluster.processes import CRDS, running
 from testkit.cluster.proxy import passing, proxying
-from testkit.e2e.process import ROOT
+from testkit.paths import ROOT
 from tests.e2e.test_terminal import on_terminal
 from tests.unit.cli.asking import berth
 

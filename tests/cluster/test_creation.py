@@ -25,7 +25,7 @@ from testkit.cluster.realistic.worlds import WORKLOAD
 from testkit.fakes.clock import no_pause
 from testkit.oracle.pods.worlds import world
 from testkit.pods import stage
-from tests.conftest import base_seed
+from testkit.seeds import base_seed
 
 MANIFESTS = int(os.environ.get("BERTH_CREATED_MANIFESTS") or 100)
 

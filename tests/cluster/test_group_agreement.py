@@ -23,7 +23,7 @@ from testkit.cluster.kube_scheduler import scheduling
 from testkit.cluster.processes import running
 from testkit.needs import skip
 from testkit.property.group_worlds import no_search
-from tests.conftest import base_seed
+from testkit.seeds import base_seed
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(900)]
 

@@ -9,7 +9,7 @@ from examples.job_controller.client import Client
 from testkit.cluster.binaries import Binaries
 from testkit.cluster.gates import workload_flags
 from testkit.cluster.processes import Cluster, running
-from tests.contract.controller_contract import ControllerContract, Place
+from testkit.contracts.controller import ControllerContract, Place
 
 pytestmark = pytest.mark.cluster
 

@@ -22,9 +22,9 @@ from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.kubelet import fake_kubelet
 from testkit.cluster.processes import running
 from testkit.cluster.realistic.objects import Objects, eventually
-from testkit.markdown import ROOT
 from testkit.neighbours.programs import kuberay
 from testkit.neighbours.site import Site
+from testkit.paths import ROOT
 
 pytestmark = [pytest.mark.cluster, pytest.mark.neighbours, pytest.mark.timeout(900)]
 NODE = {"kind": "Node", "metadata": {"name": "only"}}

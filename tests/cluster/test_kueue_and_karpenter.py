@@ -10,8 +10,8 @@ from berth_server.config.queue import QueueConfig
 from berth_server.kube.memory.mergepatch import merge_patch
 from testkit.cluster.berth import until
 from testkit.cluster.terminal import Terminal
-from testkit.markdown import ROOT
 from testkit.neighbours.site import CONFIG, SCHEDULERS, example, site
+from testkit.paths import ROOT
 from testkit.pods import pod_json
 
 pytestmark = [

@@ -14,9 +14,9 @@ from testkit.cluster.api import Api, admin
 from testkit.cluster.binaries import marks_of, require
 from testkit.cluster.gates import workload_flags
 from testkit.cluster.processes import Cluster, running
-from tests.unit.lint.linting import findings
-from tests.unit.lint.test_typos import POD_GROUP, WORKLOAD, typos
-from tests.unit.workload.builders import leaf, node, pod_group, tree, workload
+from testkit.workload.linting import findings
+from testkit.workload.objects import composite_template, leaf, pod_group, tree, workload
+from testkit.workload.typos import POD_GROUP, WORKLOAD, typos
 
 pytestmark = pytest.mark.cluster
 
@@ -51,7 +51,7 @@ async def answer(api: Api, body: dict[str, Any], namespace: str) -> int:
     [
         pytest.param(WORKLOAD, id="workload"),
         pytest.param(POD_GROUP, id="pod-group"),
-        pytest.param({**tree(node("root", leaf())), "apiVersion": V1ALPHA3}, id="tree"),
+        pytest.param({**tree(composite_template("root", leaf())), "apiVersion": V1ALPHA3}, id="tree"),
         pytest.param({**pod_group(), "apiVersion": V1BETA1, "kind": "CompositePodGroup"}, id="composite-in-v1beta1"),
         pytest.param({**workload(), "apiVersion": "scheduling.k8s.io/v1alpha2"}, id="gone"),
         pytest.param({**workload(), "apiVersion": "scheduling.k8s.io/v1"}, id="too-new"),

@@ -14,9 +14,9 @@ import yaml
 from berth.manifests.gangs import LABEL, MIN_COUNT, TOPOLOGY_KEY
 from berth_server.kube.memory.mergepatch import merge_patch
 from testkit.cluster.berth import serving
-from testkit.markdown import ROOT
 from testkit.neighbours.programs import JOB_SET, LEADER_WORKER_SET
 from testkit.neighbours.site import CONFIG, site
+from testkit.paths import ROOT
 
 pytestmark = [pytest.mark.cluster, pytest.mark.neighbours, pytest.mark.timeout(900)]
 SIZE = 4

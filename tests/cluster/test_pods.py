@@ -17,10 +17,10 @@ from berth_server.objects.clock import SystemClock
 from testkit.cluster.api import JSON, Api, admin
 from testkit.cluster.berth import serving, until
 from testkit.cluster.processes import Cluster
+from testkit.contracts.bind import BindContract, BindSubject
 from testkit.fakes.log import NullLog
 from testkit.harness import new_metrics
 from tests.cluster.test_lifecycle import until_told
-from tests.contract.bind_contract import BindContract, BindSubject
 
 pytestmark = pytest.mark.cluster
 

@@ -19,7 +19,7 @@ from testkit.cluster.processes import running
 from testkit.cluster.realistic.objects import Objects, eventually
 from testkit.fakes.clock import no_pause
 from testkit.pods import node_json, stage
-from tests.conftest import base_seed
+from testkit.seeds import base_seed
 
 MANIFESTS = int(os.environ.get("BERTH_REFUSED_MANIFESTS") or 600)
 NAMESPACES = [f"n{number}" for number in range(40)]

@@ -8,7 +8,7 @@ import pytest
 from testkit.cluster.api import WritableKubernetesStore, admin
 from testkit.cluster.kruntimes import run_manifest
 from testkit.cluster.processes import Cluster
-from tests.contract.store_contract import StoreContract, Subject
+from testkit.contracts.store import StoreContract, Subject
 
 pytestmark = pytest.mark.cluster
 

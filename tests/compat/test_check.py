@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from testkit.markdown import ROOT
+from testkit.paths import ROOT
 from testkit.sampling import sampled
 from tools.compat.snapshot import REQUIRED, breaking_changes
 

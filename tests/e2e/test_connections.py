@@ -7,7 +7,8 @@ import pytest
 
 import berth
 from testkit.crowds import greeting, many_files
-from testkit.e2e.process import ANY_PORT, DEADLINE, QUICKSTART, process
+from testkit.e2e.process import ANY_PORT, DEADLINE, process
+from testkit.paths import QUICKSTART
 
 pytestmark = pytest.mark.e2e
 IDLE = 1500

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from testkit.e2e.process import ROOT, environment
+from testkit.e2e.process import environment
+from testkit.paths import ROOT
 
 
 @pytest.fixture

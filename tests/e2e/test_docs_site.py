@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from testkit.markdown import ROOT
+from testkit.paths import ROOT
 from testkit.ui.browser import chromium
 
 pytestmark = pytest.mark.programs

@@ -22,7 +22,7 @@ from berth.v1.inspection_service_pb2 import RunSummary
 from berth_server.driver.loop import BATCH, MAX_BINDS
 from testkit.e2e.load import write_cluster
 from testkit.e2e.process import ANY_PORT, DEADLINE, Process, process
-from tests.conftest import base_seed
+from testkit.seeds import base_seed
 
 KILLS = int(os.environ.get("BERTH_KILLS", "10"))
 MOST_CALLS = 24

@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 
 from testkit import needs
-from testkit.e2e.process import ANY_PORT, DEADLINE, ROOT, process, serving
+from testkit.e2e.process import ANY_PORT, DEADLINE, process, serving
+from testkit.paths import ROOT
 from testkit.pods import node_json, pod_json
 
 

@@ -11,7 +11,8 @@ import pytest
 
 from berth import embedded
 from testkit import markdown, needs
-from testkit.e2e.process import QUICKSTART, ROOT, serving
+from testkit.e2e.process import serving
+from testkit.paths import QUICKSTART, ROOT
 from tests.e2e.test_grpcurl import run_in_shell
 
 _PROMPTED: Final = re.compile(r"^\$ ((?:'[^']*'|\\\n|[^'\n])*)", re.MULTILINE)

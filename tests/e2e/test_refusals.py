@@ -10,7 +10,8 @@ import grpc
 import pytest
 
 from testkit import needs
-from testkit.e2e.process import ANY_PORT, QUICKSTART, Process, process, serving
+from testkit.e2e.process import ANY_PORT, Process, process, serving
+from testkit.paths import QUICKSTART
 from testkit.sampling import sampled
 from tests.e2e.test_serving import check_health
 

@@ -15,7 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from testkit.e2e.process import DEADLINE, QUICKSTART, environment, process, serving
+from testkit.e2e.process import DEADLINE, environment, process, serving
+from testkit.paths import QUICKSTART
 from tests.unit.cli.asking import berth
 
 CYAN = b"\x1b[36m"

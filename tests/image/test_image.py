@@ -8,8 +8,8 @@ from importlib.metadata import version
 
 import pytest
 
-from testkit.e2e.process import ROOT
 from testkit.image.building import Image, build, build_on_top, missing
+from testkit.paths import ROOT
 from testkit.plugins import EXAMPLE
 
 pytestmark = [pytest.mark.slow, pytest.mark.programs, pytest.mark.timeout(900)]

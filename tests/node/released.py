@@ -9,11 +9,11 @@ from functools import partial
 
 import pytest
 
-from testkit.markdown import ROOT
 from testkit.node.callers import TEAM, marked, start_controller
 from testkit.node.commands import PATIENCE, sh, until_prints
 from testkit.node.launch import VERSION
 from testkit.node.release import container_id, idle_pod
+from testkit.paths import ROOT
 from tests.node.routing import SMALL_JOB, until_pods
 from tests.node.scenario import BERTH as OF_THE_CHECKOUT
 from tests.node.scenario import WAIT, follow_the_notes, node, release

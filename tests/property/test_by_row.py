@@ -15,8 +15,8 @@ from berth_server.kinds.pod.model.node import NODES, candidate_of
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.objects.item import Stage
 from berth_server.state.cluster import ClusterState
-from tests.conftest import base_seed
-from tests.unit.kinds.pod.nodes_builders import node, pod, state_of
+from testkit.decoded import node, pod, state_of
+from testkit.seeds import base_seed
 
 WORLDS = 60
 AMOUNTS = ("0", "1", "100m", "2", "3", "7", "32", "1Ki", "8Gi", "15999Gi", "17Ti", "4Ei", "8E")

@@ -26,7 +26,7 @@ from testkit.builders import (
 )
 from testkit.oracle.worlds import random_world
 from testkit.property.engine_worlds import reader_of
-from tests.conftest import base_seed
+from testkit.seeds import base_seed
 
 STEPS = 2500
 CLASSES: list[dict[str, Any]] = [

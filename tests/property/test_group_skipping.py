@@ -13,7 +13,7 @@ from testkit.members import Pods
 from testkit.pods import pod_json
 from testkit.property.group_worlds import dependent_gangs, no_shapes, pods_context, where
 from testkit.sampling import sampled
-from tests.conftest import base_seed
+from testkit.seeds import base_seed
 
 WORLDS = 100
 chunks = pytest.mark.parametrize("chunk", sampled(range(8), 1))

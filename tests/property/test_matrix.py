@@ -16,7 +16,7 @@ from testkit.oracle.worlds import random_world
 from testkit.pods import stage
 from testkit.property.engine_worlds import reader_of
 from testkit.property.pod_service import objects_of
-from tests.conftest import base_seed
+from testkit.seeds import base_seed
 from tests.property.test_oracle import oracle_verdict
 
 WORLDS = 250

@@ -14,9 +14,9 @@ from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.model.node import candidate_of
 from berth_server.kinds.pod.plugins.node_resources_fit import NodeResourcesFit
+from testkit.decoded import PROFILE, node, pod, state_of
 from testkit.property.scheduler_configs import config_of, random_profile
-from tests.conftest import base_seed
-from tests.unit.kinds.pod.nodes_builders import PROFILE, node, pod, state_of
+from testkit.seeds import base_seed
 
 if TYPE_CHECKING:
     from berth_server.objects.item import Item

@@ -17,7 +17,7 @@ from testkit.oracle.scores import PodScore
 from testkit.oracle.worlds import REQUIRED_FEATURES, World, features, random_world
 from testkit.property.engine_worlds import micros, reader_of
 from testkit.sampling import sampled
-from tests.conftest import base_seed
+from testkit.seeds import base_seed
 
 CHUNKS = int(os.environ.get("BERTH_ORACLE_CHUNKS", "20"))
 WORLDS_A_CHUNK = 260

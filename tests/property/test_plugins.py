@@ -24,7 +24,7 @@ from berth_server.state.trial import Trial
 from testkit import builders
 from testkit.pods import node_json, pod_json
 from testkit.sampling import sampled
-from tests.conftest import base_seed
+from testkit.seeds import base_seed
 from tests.unit.plugins.staging import wired, with_metadata
 
 REASONS = ("First", "Second")

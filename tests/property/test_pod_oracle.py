@@ -11,7 +11,7 @@ from testkit.oracle.pods.worlds import add_services, nominate, world
 from testkit.pods import POD_PROFILE
 from testkit.property.pod_service import PodService, objects_of
 from testkit.sampling import sampled
-from tests.conftest import base_seed
+from testkit.seeds import base_seed
 
 CHUNKS, WORLDS_A_CHUNK = 8, 50
 NEVER_ON_AN_API_SERVER = {"OtherNode", "InvalidNode", "ClaimNotFound"}

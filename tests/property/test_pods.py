@@ -13,7 +13,7 @@ from testkit.harness import Harness
 from testkit.invariants import check_judged, check_one, check_same, misses
 from testkit.pods import node_json, node_of, pod_json, stage
 from testkit.property.pod_weather import PodWeather, random_node, random_pod, related
-from tests.conftest import base_seed
+from testkit.seeds import base_seed
 
 STEPS = 60
 HINTS = 30

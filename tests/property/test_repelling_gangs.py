@@ -12,10 +12,10 @@ from berth_server.groups.algorithm.shapes import Shapes
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import Composite, Leaf, leaves
 from berth_server.placement.groups.nearest_miss import refusal_of
+from testkit.decoded import node, pod, state_of
 from testkit.property.group_worlds import PODS, no_shapes, pods_context
 from testkit.sampling import sampled
-from tests.conftest import base_seed
-from tests.unit.kinds.pod.nodes_builders import node, pod, state_of
+from testkit.seeds import base_seed
 
 WORLDS = 150
 REQUIRED, PREFERRED = (f"{each}DuringSchedulingIgnoredDuringExecution" for each in ("required", "preferred"))

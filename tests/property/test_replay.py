@@ -26,7 +26,7 @@ from testkit.property.pod_weather import PodWeather
 from testkit.property.weather import Weather
 from testkit.replays import check_replay, dump_of
 from testkit.sampling import sampled
-from tests.conftest import base_seed
+from testkit.seeds import base_seed
 from tests.property.test_pods import _move, _start
 
 WORLDS, STEPS = 12, 50

@@ -17,7 +17,7 @@ from berth_server.state.pool import NOT_ADVERTISED, Pool
 from testkit.builders import DEFAULT_PROFILE, avoids, item, joins, selector, term
 from testkit.property.same_world import LABELS, NAMESPACES, POD_NAMES, ChangingCluster
 from testkit.sampling import sampled
-from tests.conftest import base_seed
+from testkit.seeds import base_seed
 
 STEPS = 250
 WORLDS = 3

@@ -15,9 +15,10 @@ import trustme
 
 from berth.cli import main as cli
 from berth_server.__main__ import main as server
+from testkit.paths import QUICKSTART, ROOT
 from testkit.sampling import sampled
-from tests.unit.cli.asking import NO_FILE, QUICKSTART, berth
-from tests.unit.test_sizes import ROOT, SOURCES, written
+from testkit.source_files import SOURCES, handwritten
+from tests.unit.cli.asking import NO_FILE, berth
 
 CLI = [
     "get nodes --cluster {big}",
@@ -197,7 +198,7 @@ def unbounded_reads(code):
 @pytest.mark.costly
 def test_only_the_shared_reader_opens_files():
     """Use `read_bytes` of berth.manifests.limits, `load_yaml` of settings_yaml, or `files` of sources."""
-    reads = {path.relative_to(ROOT).as_posix(): unbounded_reads(path.read_bytes()) for path in written(SOURCES)}
+    reads = {path.relative_to(ROOT).as_posix(): unbounded_reads(path.read_bytes()) for path in handwritten(SOURCES)}
     assert {path: names for path, names in reads.items() if names} == ALLOWED
 
 

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from testkit.markdown import ROOT
+from testkit.paths import ROOT
 
 pytestmark = pytest.mark.programs
 FILES = ("pyproject.toml", "README.md", "LICENSE", "client/berth/revision.py", "tools/stamp_revision.py")

@@ -5,16 +5,11 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from testkit.paths import ROOT
+from testkit.source_files import SOURCES, handwritten
+
 MAX_SOURCE_LINES, MAX_TEST_LINES, MAX_FUNCTION_LINES = 600, 600, 80
-GENERATED = ROOT / "client" / "berth" / "v1"
-SOURCES = [path for folder in ("client", "server") for path in sorted((ROOT / folder).rglob("*.py"))]
 TESTS = [path for folder in ("tests", "testkit") for path in sorted((ROOT / folder).rglob("*.py"))]
-
-
-def written(paths: list[Path]) -> list[Path]:
-    """Return the paths that are not generated code."""
-    return [path for path in paths if GENERATED not in path.parents]
 
 
 def too_long(paths: list[Path], most: int) -> dict[str, int]:
@@ -38,7 +33,7 @@ def long_functions(path: Path, most: int) -> dict[str, int]:
 @pytest.mark.parametrize(
     ("paths", "most"),
     [
-        pytest.param(written(SOURCES), MAX_SOURCE_LINES, id="sources"),
+        pytest.param(handwritten(SOURCES), MAX_SOURCE_LINES, id="sources"),
         pytest.param(TESTS, MAX_TEST_LINES, id="tests"),
     ],
 )
@@ -52,7 +47,7 @@ def test_files_are_short(paths: list[Path], most: int) -> None:
 def test_functions_are_short() -> None:
     """A longer function does more than one thing."""
     found: dict[str, int] = {}
-    for path in written(SOURCES):
+    for path in handwritten(SOURCES):
         found |= long_functions(path, MAX_FUNCTION_LINES)
     assert found == {}
 

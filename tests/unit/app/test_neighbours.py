@@ -14,7 +14,7 @@ from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from testkit.devices import allocated, device_claim
-from testkit.markdown import ROOT
+from testkit.paths import ROOT
 from testkit.pods import node_json, pod_json
 from testkit.preempting import Preempting
 from tests.unit.placement.preemption.test_right_victim import owned

@@ -7,9 +7,7 @@ from typing import Any
 from click.testing import CliRunner, Result
 
 from berth.cli import main
-from testkit.markdown import ROOT
 
-QUICKSTART = ROOT / "examples" / "quickstart.yaml"
 NO_FILE = {
     "BERTH_CONFIG": None,
     "BERTH_CONTEXT": None,

@@ -8,7 +8,7 @@ import yaml
 from testkit.declared_gangs import COSCHEDULING, LABEL, MIN_COUNT, SOURCES, TOPOLOGY_KEY, VOLCANO
 from testkit.gang_owners import job_json as stored_job
 from testkit.gang_owners import pods_of
-from testkit.markdown import ROOT
+from testkit.paths import ROOT
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster
 

@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from testkit.cluster.routing import ALL_PODS
-from testkit.markdown import ROOT
+from testkit.paths import ROOT
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import berth
 

@@ -4,7 +4,7 @@ import pytest
 
 from berth.embedded import serving
 from testkit.fakes.relay import FUTURE_VALUE, newer
-from tests.unit.cli.asking import QUICKSTART
+from testkit.paths import QUICKSTART
 from tests.unit.cli.test_writes import Terminal
 
 

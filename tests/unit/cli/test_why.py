@@ -15,8 +15,9 @@ from berth_server.api.explanation import ExplainRequest
 from berth_server.rpc.codec.responses import encoded
 from testkit.builders import ago, run, runtime_pod
 from testkit.harness import Harness
+from testkit.paths import QUICKSTART
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import QUICKSTART, Cluster
+from tests.unit.cli.asking import Cluster
 
 FAR = {
     "runAffinity": {

@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from berth.cli import main
-from tests.unit.lint.linting import manifest
-from tests.unit.workload.builders import leaf, node, pod_group, tree, workload
+from testkit.workload.linting import manifest
+from testkit.workload.objects import composite_template, leaf, pod_group, tree, workload
 
 
 def _lint(*arguments: str, text: str | None = None, **environment: Any) -> Result:
@@ -87,7 +87,7 @@ def test_wrong_command_lines(arguments: list[str]) -> None:
 
 def test_rule_sets_and_single_rules() -> None:
     """An older release also gets the next release's rules, unless `--rules server` or `--skip` disables them."""
-    both = manifest(tree(node("a", leaf(), disruptionMode={"all": {}})))
+    both = manifest(tree(composite_template("a", leaf(), disruptionMode={"all": {}})))
     older = ("-", "--kubernetes-version", "1.37")
     found = _lint(*older, text=both).stdout
     assert (len(found.splitlines()), found.count("; Kubernetes 1.38 refuses it")) == (2, 2)

@@ -22,7 +22,7 @@ import pytest
 from berth.embedded import serving
 from berth_server.objects import steps
 from testkit import markdown
-from testkit.markdown import ROOT
+from testkit.paths import ROOT
 from testkit.sampling import sampled
 from tests.unit.cli.asking import berth
 

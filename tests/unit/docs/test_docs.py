@@ -33,7 +33,7 @@ from berth_server.rpc.errors import TABLE
 from berth_server.rpc.method_rights import RIGHTS
 from berth_server.state.reservations import State
 from testkit import markdown
-from testkit.markdown import ROOT
+from testkit.paths import ROOT
 from tools import reference
 
 DOCS = ROOT / "docs"

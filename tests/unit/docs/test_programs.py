@@ -4,8 +4,8 @@ import pytest
 
 from berth.channel import DEFAULT_TARGET
 from berth.testing import Cluster
-from testkit.markdown import ROOT, blocks
-from tests.unit.cli.asking import QUICKSTART
+from testkit.markdown import blocks
+from testkit.paths import QUICKSTART, ROOT
 
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 TUTORIAL = (ROOT / "docs" / "tutorials" / "controller.md").read_text(encoding="utf-8")

@@ -4,7 +4,7 @@ import os
 import re
 import tomllib
 
-from testkit.markdown import ROOT
+from testkit.paths import ROOT
 
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
 NUMBER = r"\d+\.\d+\.\d+"

@@ -11,8 +11,8 @@ from berth.workload import PodGroup, PriorityClass, read_part
 from berth.workload.models import Pod
 from examples.job_controller.__main__ import main
 from testkit.fakes.api_server import FakeApiServer
-from tests.unit.examples.documented import WORKLOAD
-from tests.unit.examples.served import api_server
+from testkit.job_controller.documented import WORKLOAD
+from testkit.job_controller.http_api import api_server
 
 ROOT = Path(__file__).parents[3]
 TRAINING = yaml.safe_load((ROOT / "examples" / "job_controller" / "training.yaml").read_text(encoding="utf-8"))

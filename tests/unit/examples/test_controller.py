@@ -34,7 +34,7 @@ from examples.job_controller.discovery import (
 from examples.job_controller.job import Job
 from examples.job_controller.scheduling import builder_of
 from testkit.fakes.api_server import FakeApiServer, FakeClient
-from tests.unit.examples.jobs import TEMPLATE, gang, job, rack, role, tree
+from testkit.job_controller.jobs import TEMPLATE, gang, job, rack, role, tree
 
 FLAT = {"parallelism": 2, "scheduling": {"schedulingPolicy": gang(), "schedulingConstraints": rack()}}
 ALL_ROLES: dict[str, Any] = {"schedulingPolicy": {"gang": {}}}

@@ -7,7 +7,7 @@ from examples.demo import CLUSTER, GOLDEN, WIDTH, differences
 from testkit.builders import SCHEME
 from testkit.loading import whole
 from testkit.oracle.rules import judge
-from tests.unit.examples.test_quickstart import Outcome
+from testkit.quickstart import Outcome
 
 
 def rows_below(heading: str) -> dict[str, str]:

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from berth.workload import ObjectMeta, PodGroup, WorkloadReference
 from examples.job_controller.client import ApiError
 from examples.job_controller.groups import create_groups
+from testkit.contracts.controller import ControllerContract, Place, stored_workload
 from testkit.fakes.api_server import FakeApiServer, FakeClient
-from tests.contract.controller_contract import ControllerContract, Place, stored_workload
 
 
 class TestInMemory(ControllerContract):

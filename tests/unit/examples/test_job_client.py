@@ -11,8 +11,8 @@ from berth.workload.models import Pod, PodSpec
 from examples.job_controller.client import ApiError, Client, Conflict, NotFound
 from examples.job_controller.controller import Controller
 from testkit.fakes.api_server import FakeApiServer, FakeClient
-from tests.unit.examples.jobs import job, role, tree
-from tests.unit.examples.served import Handler, api_server
+from testkit.job_controller.http_api import Handler, api_server
+from testkit.job_controller.jobs import job, role, tree
 
 TOKEN = "t0"  # noqa: S105 - of a server in this file
 

@@ -9,7 +9,7 @@ from berth_server.config.addresses import TcpAddress, UnixAddress
 from berth_server.config.resolve import resolve
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.run.kind import run_kind
-from testkit.e2e.process import ROOT
+from testkit.paths import ROOT
 
 EVERY: Final[list[dict[str, Any]]] = list(yaml.safe_load_all((ROOT / "examples" / "reader-sidecar.yaml").read_text()))
 

@@ -8,9 +8,8 @@ from berth_server.api.errors import Reason
 from berth_server.api.results import BindOutcome
 from berth_server.placement.extender.binding import WAIT_SECONDS
 from testkit.errors import error_of
+from testkit.extender import WITH_HOST_PORT, rig_of, theirs
 from testkit.pods import claim_json, class_json, node_json, node_of, pod_json
-from tests.unit.extender.rig import rig_of, theirs
-from tests.unit.extender.test_guard import PORT
 
 NODES = (node_json("n1"), node_json("n2"))
 
@@ -88,7 +87,9 @@ async def test_a_bind_waits_for_the_view(late, arrives):
         pytest.param([pod_json("p")], "its schedulerName selects Berth", id="Berth's own Pod"),
         pytest.param([theirs(terminating=True)], "it is terminating", id="terminating"),
         pytest.param([theirs(), pod_json("o", on="n1", cpu="2")], "insufficient cpu", id="Berth has filled the Node"),
-        pytest.param([theirs(**PORT), pod_json("o", on="n1", **PORT)], "ports", id="Berth has taken the port"),
+        pytest.param(
+            [theirs(**WITH_HOST_PORT), pod_json("o", on="n1", **WITH_HOST_PORT)], "ports", id="Berth has taken the port"
+        ),
     ],
 )
 async def test_what_is_not_bound(things, want):

@@ -8,15 +8,14 @@ from berth_server.placement.extender.guard import CONFLICTS, RESERVED
 from berth_server.placement.extender.waker import MIN_SAMPLE
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS
 from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND
+from testkit.extender import WITH_HOST_PORT, Rig, rig_of, theirs
 from testkit.pods import node_json, pod_json
-from tests.unit.extender.rig import Rig, rig_of, theirs
 from tests.unit.placement.test_holds import NEEDS, ON_N2, nominate, retry, wait_long, waiting
 
 NODES = (node_json("n1", labels={"zone": "a"}), node_json("n2", labels={"zone": "a"}), node_json("n3"))
 HELD = pod_json("held")
 TERM = {"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": "x"}}}
 REPELS = {"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [TERM]}}}
-PORT = {"containers": [{"name": "main", "image": "main:1", "ports": [{"containerPort": 80, "hostPort": 80}]}]}
 X = {"labels": {"app": "x"}}
 ZONE_A = {"n1": CONFLICTS, "n2": CONFLICTS}
 
@@ -34,7 +33,7 @@ def asking(**requests):
         pytest.param({}, {"cpu": "9"}, [], {"n1": RESERVED}, id="other Nodes are kube-scheduler's to judge"),
         pytest.param({}, asking(memory="9Gi"), [], {}, id="so are resources that are not held"),
         pytest.param({}, asking(**{"example.com/gpu": "1"}), [], {}, id="and those that no Node advertises"),
-        pytest.param(PORT, PORT, [], {"n1": CONFLICTS}, id="a host port"),
+        pytest.param(WITH_HOST_PORT, WITH_HOST_PORT, [], {"n1": CONFLICTS}, id="a host port"),
         pytest.param(REPELS, X, [], ZONE_A, id="the reserved Pod repels it"),
         pytest.param(X, REPELS, [], ZONE_A, id="it repels the reserved Pod"),
         pytest.param({}, REPELS, [theirs("o", on="n2", **X)], {}, id="it repels only a bound Pod"),
@@ -74,7 +73,9 @@ async def test_filter_and_bind_guard_every_hold_against_equal_priorities(need, h
     assert rig.filter(node) == {}
 
 
-@pytest.mark.parametrize(("spec", "want"), [({"cpu": "2"}, RESERVED), (PORT, CONFLICTS)], ids=["capacity", "port"])
+@pytest.mark.parametrize(
+    ("spec", "want"), [({"cpu": "2"}, RESERVED), (WITH_HOST_PORT, CONFLICTS)], ids=["capacity", "port"]
+)
 async def test_a_nomination_holds_if_kube_scheduler_sees_the_victim_go_first(spec, want):
     nominated = pod_json("held", status={"nominatedNodeName": "n1"}, **spec)
     rig = await rig_of(*NODES, nominated, theirs("victim", on="n1", terminating=True, **spec), theirs(**spec))

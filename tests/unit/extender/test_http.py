@@ -20,10 +20,10 @@ from berth_server.objects.access import User
 from berth_server.observability.exposition import Pair
 from berth_server.placement.extender.guard import RESERVED
 from berth_server.rpc.admission import CallLimiter
+from testkit.extender import rig_of, theirs
 from testkit.fakes.log import NullLog
 from testkit.fakes.reviewer import FakeReviewer, access_control
 from testkit.pods import node_json, node_of, pod_json
-from tests.unit.extender.rig import rig_of, theirs
 from tests.unit.rpc.test_tls import Files
 
 NODES = [node_json("n1"), node_json("n2")]

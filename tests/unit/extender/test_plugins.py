@@ -9,8 +9,8 @@ from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import parse_config
 from berth_server.config.settings import Settings
 from berth_server.placement.extender.checks import UNKNOWN
+from testkit.extender import Rig, theirs
 from testkit.pods import node_json
-from tests.unit.extender.rig import Rig, theirs
 from tests.unit.plugins.staging import installed, stage, with_metadata
 
 REJECTED = "node(s) were rejected by Berth's plugin SameTier (OtherTier)"

@@ -8,9 +8,9 @@ from berth_server.api.ports import ObjectRef, ThrottledError
 from berth_server.kube.cluster import BUSY_SECONDS, BUSY_WRITES, KubernetesStore
 from testkit.builders import SCHEME
 from testkit.fakes.clock import FakeClock
+from testkit.fakes.connection import FakeConnection
 from testkit.fakes.log import NullLog
 from testkit.harness import new_metrics
-from tests.unit.kube.test_recorder import FakeConnection
 
 
 @pytest.mark.parametrize(

@@ -1,16 +1,13 @@
 """The Event recorder merges repeated Events into a series, holds a burst, and never blocks."""
 
 import asyncio
-import json
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, cast
 
 import pytest
 from prometheus_client import CollectorRegistry
 
 from berth_server.api.ports import ObjectRef
-from berth_server.kube.client.api_errors import UnavailableError
-from berth_server.kube.client.exchange import Response
 from berth_server.kube.recorder import (
     GIVE_UP_SECONDS,
     MAX_SERIES,
@@ -21,27 +18,12 @@ from berth_server.kube.recorder import (
 )
 from berth_server.observability.metrics import Metrics
 from testkit.builders import SCHEME
+from testkit.fakes.connection import FakeConnection
 
 if TYPE_CHECKING:
     from berth_server.kube.client.connection import Connection
 
 WHOLE_SECOND = datetime(2026, 1, 1, tzinfo=UTC)
-
-
-class FakeConnection:
-    """Records requests and responds with `codes`, then with 201. Code 0 simulates a lost connection."""
-
-    def __init__(self) -> None:
-        self.sent: list[tuple[str, str, dict[str, Any]]] = []
-        self.codes: list[int] = []
-
-    async def request(self, method: str, path: str, *, body: bytes, **_: Any) -> Response:
-        """See Connection."""
-        self.sent.append((method, path, json.loads(body)))
-        code = self.codes.pop(0) if self.codes else 201
-        if not code:
-            raise UnavailableError("lost")
-        return Response(code, b"{}")
 
 
 class Bench:

@@ -6,8 +6,8 @@ import pytest
 
 from berth.lint.target import Target
 from berth.workload import Gate
-from tests.unit.lint.linting import findings, lines, manifest
-from tests.unit.workload.builders import leaf, node, pod_group, stored_pod_group, tree, workload
+from testkit.workload.linting import findings, lines, manifest
+from testkit.workload.objects import composite_template, leaf, pod_group, stored_pod_group, tree, workload
 
 GROUP = """\
 apiVersion: scheduling.k8s.io/v1beta1
@@ -143,7 +143,7 @@ def test_closed_gates_drop_fields_with_a_warning() -> None:
     assert [line.partition("PodGroup/")[2] for line in lines(text, target)] == [
         "workers-0: spec.schedulingConstraints: is silently dropped: its feature gate is disabled"
     ]
-    assert lines(manifest(tree(node("a", leaf()))), target)[0].startswith("f:1: Workload/training: spec")
+    assert lines(manifest(tree(composite_template("a", leaf()))), target)[0].startswith("f:1: Workload/training: spec")
 
 
 def test_kinds_of_closed_gates_are_not_served() -> None:

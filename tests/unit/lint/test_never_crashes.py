@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from berth.lint.report import line_for_github, line_of_text
-from tests.unit.lint.linting import findings
+from testkit.workload.linting import findings
 
 FIELDS = [
     *("apiVersion", "kind", "metadata", "name", "namespace", "labels", "resourceVersion", "spec", "status", "items"),

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from tests.unit.lint.linting import findings, manifest
-from tests.unit.workload.builders import leaf, node, pod_group, tree, workload
+from testkit.workload.linting import findings, manifest
+from testkit.workload.objects import composite_template, leaf, pod_group, tree, workload
 
 
 def pod(group: str) -> dict[str, Any]:
@@ -42,8 +42,9 @@ def ref(workload_name: str, template: str, **spec: Any) -> dict[str, Any]:
         pytest.param([pod_group({"name": "", "generateName": "a-"})] * 2, [], id="two-generated-names"),
         pytest.param([workload(), ref("training", "drivers")], ["error spec.workloadRef.templateName"],
                      id="no-template"),
-        pytest.param([tree(node("root", leaf("workers"))), ref("training", "workers")], [], id="template-in-a-tree"),
-        pytest.param([tree(node("root", leaf("workers"))), ref("training", "root")],
+        pytest.param([tree(composite_template("root", leaf("workers"))), ref("training", "workers")], [],
+                     id="template-in-a-tree"),
+        pytest.param([tree(composite_template("root", leaf("workers"))), ref("training", "root")],
                      ["error spec.workloadRef.templateName"], id="template-of-the-other-kind"),
         pytest.param([workload(), ref("training", "workers", schedulingPolicy={"basic": {}})],
                      ["warning spec.schedulingPolicy"], id="other-policy"),
@@ -54,7 +55,7 @@ def ref(workload_name: str, template: str, **spec: Any) -> dict[str, Any]:
         pytest.param([workload(), ref("training", "workers", disruptionMode={"single": {}})], [], id="filled-in"),
         pytest.param([{**workload(), "metadata": {"name": "training", "namespace": "ml"}}, ref("training", "workers")],
                      ["warning spec.workloadRef.workloadName"], id="other-namespace"),
-        pytest.param([tree(node("root", leaf("workers"))),
+        pytest.param([tree(composite_template("root", leaf("workers"))),
                       ref("training", "workers", parentCompositePodGroupName="root")],
                      ["warning spec.parentCompositePodGroupName"], id="no-parent"),
         pytest.param([pod_group(), pod("workers-0")], [], id="pod"),

@@ -1,7 +1,5 @@
 """Every one-letter typo in a kind, group or version is an error, so nothing passes that a server would not find."""
 
-import string
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -10,23 +8,10 @@ from berth.lint.identity import Identity, Mistake, identify
 from berth.lint.spelling import distance, nearest
 from berth.lint.target import Target
 from berth.workload import RELEASES
-from tests.unit.lint.linting import findings, manifest
-from tests.unit.workload.builders import pod_group, workload
+from testkit.workload.linting import findings, manifest
+from testkit.workload.typos import POD_GROUP, WORKLOAD, typos
 
-WORKLOAD = {**workload(), "apiVersion": "scheduling.k8s.io/v1beta1"}
-POD_GROUP = {**pod_group(), "apiVersion": "scheduling.k8s.io/v1alpha3"}
 POD = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": {"schedulingGroup": {"podGroupName": "g"}}}
-
-
-def typos(word: str) -> Iterator[str]:
-    """Yield every variant of `word` with one letter deleted, inserted, replaced or transposed."""
-    letters = string.ascii_letters + string.digits + "./-_ "
-    yield from {
-        *(word[:at] + word[at + 1 :] for at in range(len(word))),
-        *(word[:at] + letter + word[at:] for at in range(len(word) + 1) for letter in letters),
-        *(word[:at] + letter + word[at + 1 :] for at in range(len(word)) for letter in letters),
-        *(word[:at] + word[at : at + 2][::-1] + word[at + 2 :] for at in range(len(word) - 1)),
-    } - {word}
 
 
 @pytest.mark.one_in(5)

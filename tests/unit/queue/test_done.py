@@ -9,8 +9,8 @@ from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_O
 from berth_server.queue.events import ClusterEvent
 from berth_server.queue.key import KeyState
 from berth_server.queue.wait import Wait
+from testkit.queue_keys import FOREIGN, FULL, LONELY, NOW, RELEASED, attempt, event, fail, key, queue_in, queue_of
 from testkit.waits import delayed, failed, not_eligible, rejected
-from tests.unit.queue.rig import FOREIGN, FULL, LONELY, NOW, RELEASED, attempt, event, fail, key, queue_in, queue_of
 
 ACTIVE, BACKOFF, UNSCHEDULABLE = KeyState.ACTIVE, KeyState.BACKOFF, KeyState.UNSCHEDULABLE
 RETRY_DELAY = KeyState.RETRY_DELAY

@@ -6,8 +6,8 @@ import pytest
 
 from berth_server.queue.precedence import BURST_SECONDS, SHARE, Precedence
 from berth_server.queue.wait import Wait, WaitReason
+from testkit.queue_keys import FULL, NOW, RELEASED, attempt, drain, fail, key, pool_of, queue_of
 from testkit.waits import failed
-from tests.unit.queue.rig import FULL, NOW, RELEASED, attempt, drain, fail, key, pool_of, queue_of
 
 
 def woken(first, outcome=FULL):

@@ -18,9 +18,9 @@ from berth_server.config.settings import Settings
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import build_server
 from testkit.fakes.log import NullLog
+from testkit.paths import QUICKSTART
 from testkit.pods import pod_json
 
-QUICKSTART = Path(__file__).parents[3] / "examples" / "quickstart.yaml"
 WAITING = "data/etl-orders"
 OWNER = "me"
 

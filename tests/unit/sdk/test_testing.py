@@ -14,8 +14,8 @@ from berth.channel import DEFAULT_TARGET, SERVICE_CONFIG
 from berth.embedded import EmbeddedError
 from berth.testing import Cluster
 from testkit.group_objects import RACK, member_pod, pod_group
-from testkit.markdown import ROOT, blocks
-from tests.unit.cli.asking import QUICKSTART
+from testkit.markdown import blocks
+from testkit.paths import QUICKSTART, ROOT
 
 RUN = {"kind": "Run", "metadata": {"name": "a"}, "spec": {"runtime": "py"}}
 *PROGRAMS, TEST = blocks((ROOT / "docs" / "reference" / "sdk.md").read_text(encoding="utf-8"), "python")

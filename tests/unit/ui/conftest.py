@@ -14,7 +14,7 @@ from berth.cli.settings import Settings
 from berth.offline import OfflineClient
 from berth.ui import server
 from berth.ui.source import Source
-from testkit.e2e.process import QUICKSTART
+from testkit.paths import QUICKSTART
 
 
 @dataclass

@@ -8,7 +8,7 @@ import pytest
 from berth.ui.pages import decisions
 from berth.ui.pages.what_if import link
 from berth.v1 import history_pb2
-from testkit.e2e.process import QUICKSTART
+from testkit.paths import QUICKSTART
 from testkit.pods import node_json, pod_json
 
 GPU = "nvidia.com/gpu"

@@ -14,7 +14,7 @@ from aiohttp import BytesIOPayload
 from berth.errors import BerthError
 from berth.items import pod, pod_group
 from berth.ui.pages.what_if import link
-from testkit.e2e.process import ROOT
+from testkit.paths import ROOT
 from testkit.ui import racks
 
 SAYS = {

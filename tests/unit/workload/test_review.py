@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from berth.workload import ALL, RELEASES, Gate, ObjectMeta, PodGroup, PodGroupSpec, PriorityClass, gang, review
-from tests.unit.workload.builders import condition, leaf, node, pod_group, stored_pod_group, tree, workload
+from testkit.workload.objects import composite_template, condition, leaf, pod_group, stored_pod_group, tree, workload
 
 GENERIC = ("GenericWorkload",)
 
@@ -179,8 +179,8 @@ RULES_THAT_MEET = [
         id="a-frozen-field-hides-its-format",
     ),
     pytest.param(
-        tree(node("c", leaf("c"))),
-        tree(node("c", leaf("c"))),
+        tree(composite_template("c", leaf("c"))),
+        tree(composite_template("c", leaf("c"))),
         [("spec.compositePodGroupTemplates[0].podGroupTemplates[0].name", "Duplicate")],
         id="the-tree-is-judged-again-though-nothing-changed",
     ),

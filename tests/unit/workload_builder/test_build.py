@@ -35,7 +35,7 @@ from berth.workload.builder import (
     default_min_count,
     walk_templates,
 )
-from tests.unit.workload_builder.items import OWNER, blocks, default, leaf, node, options
+from testkit.workload.items import OWNER, blocks, composite_item, default, leaf, options
 
 CLAIMS = (claim("gpu", claim_name="a"), claim("nic", template_name="b"))
 
@@ -89,9 +89,9 @@ def test_a_leaf_becomes_one_leaf_template(item: WorkloadItem, want: PodGroupTemp
 
 def test_a_tree_becomes_one_composite_template() -> None:
     """Leaf and composite children go into separate lists, in the order given."""
-    root = node(
+    root = composite_item(
         "root",
-        node("inner", leaf("c")),
+        composite_item("inner", leaf("c")),
         leaf("a", input=blocks(gang(8))),
         leaf("b"),
         input=blocks(composite_gang(), topology("zone"), single()),
@@ -151,27 +151,45 @@ def test_the_workload_is_compiled_once() -> None:
     assert len(calls) == ran > 0
 
 
-TOO_DEEP = node("1", node("2", node("3", node("4", node("5", leaf("6"), path="spec.deep")))))
+TOO_DEEP = composite_item(
+    "1", composite_item("2", composite_item("3", composite_item("4", composite_item("5", leaf("6"), path="spec.deep"))))
+)
 
 
 @pytest.mark.parametrize(
     ("root", "fields", "want"),
     [
         pytest.param(leaf(""), {}, "no name", id="no-name"),
-        pytest.param(node("a", leaf("b"), node("c", leaf("a"))), {}, "two items are named 'a'", id="name-twice"),
-        pytest.param(node("a", None), {}, "must not be None", id="child-is-none"),  # type: ignore[arg-type]
-        pytest.param(node("a", leaf(), input=blocks(gang(1))), {}, "policy of a leaf", id="leaf-policy-on-composite"),
-        pytest.param(node("a", leaf(), input=blocks(claims=CLAIMS)), {}, "has resource claims", id="composite-claims"),
+        pytest.param(
+            composite_item("a", leaf("b"), composite_item("c", leaf("a"))),
+            {},
+            "two items are named 'a'",
+            id="name-twice",
+        ),
+        pytest.param(composite_item("a", None), {}, "must not be None", id="child-is-none"),  # type: ignore[arg-type]
+        pytest.param(
+            composite_item("a", leaf(), input=blocks(gang(1))), {}, "policy of a leaf", id="leaf-policy-on-composite"
+        ),
+        pytest.param(
+            composite_item("a", leaf(), input=blocks(claims=CLAIMS)), {}, "has resource claims", id="composite-claims"
+        ),
         pytest.param(leaf(input=blocks(composite_gang(1))), {}, "of a composite", id="composite-policy-on-leaf"),
         pytest.param(leaf(input=blocks(gang())), {}, "no minCount", id="gang-without-count"),
-        pytest.param(node("a", leaf(), input=blocks(composite_gang())), {}, "no minGroupCount", id="composite-gang"),
+        pytest.param(
+            composite_item("a", leaf(), input=blocks(composite_gang())), {}, "no minGroupCount", id="composite-gang"
+        ),
         pytest.param(leaf(), {"owner": None}, "needs an owner", id="no-owner"),
         pytest.param(leaf(), {"owner": OwnerReference(api_version="a/b/c")}, "apiVersion 'a/b/c'", id="owner-version"),
         pytest.param(leaf("Workers"), {}, "lower case", id="name-is-no-label"),
         pytest.param(leaf("a" * 64), {}, "63 bytes", id="name-too-long"),
-        pytest.param(node("r", *[leaf(f"l{n}") for n in range(9)]), {}, "at most 8 children", id="nine-leaves"),
         pytest.param(
-            node("r", *[node(f"n{n}", leaf(f"l{n}")) for n in range(9)]), {}, "at most 8", id="nine-composites"
+            composite_item("r", *[leaf(f"l{n}") for n in range(9)]), {}, "at most 8 children", id="nine-leaves"
+        ),
+        pytest.param(
+            composite_item("r", *[composite_item(f"n{n}", leaf(f"l{n}")) for n in range(9)]),
+            {},
+            "at most 8",
+            id="nine-composites",
         ),
         pytest.param(TOO_DEEP, {}, 'spec.deep: Invalid value: "5": templates may be at most 5', id="six-levels"),
         pytest.param(leaf(input=blocks(claims=CLAIMS * 3)), {}, "at most 4", id="six-claims"),
@@ -179,7 +197,7 @@ TOO_DEEP = node("1", node("2", node("3", node("4", node("5", leaf("6"), path="sp
             leaf(input=blocks(claims=CLAIMS[:1] * 2)), {}, r"resourceClaims\[1\]: Duplicate", id="claim-twice"
         ),
         pytest.param(
-            node("r", leaf(), default_config=default(resource_claims=CLAIMS)),
+            composite_item("r", leaf(), default_config=default(resource_claims=CLAIMS)),
             {},
             "no resource claims",
             id="default-claims",
@@ -195,9 +213,9 @@ def test_what_stands_in_the_way_is_raised(root: WorkloadItem, fields: dict[str, 
 def test_the_largest_tree_that_fits() -> None:
     """The API server accepts eight leaves and eight composites under one parent, five levels and four claims."""
     claims = [claim(f"c{n}", claim_name="x") for n in range(4)]
-    deep = node("n0", node("c", node("d", leaf("e", input=blocks(claims=claims)))))
-    others = [node(f"n{n}", leaf(f"m{n}")) for n in range(1, 8)]
-    root = node("r" * 63, *[leaf(f"l{n}") for n in range(8)], deep, *others)
+    deep = composite_item("n0", composite_item("c", composite_item("d", leaf("e", input=blocks(claims=claims)))))
+    others = [composite_item(f"n{n}", leaf(f"m{n}")) for n in range(1, 8)]
+    root = composite_item("r" * 63, *[leaf(f"l{n}") for n in range(8)], deep, *others)
     workload = Builder(root, options()).build_workload()
     assert Builder(root, options()).validate() == []
     assert review("create", workload, version="v1beta1").causes == ()
@@ -205,10 +223,12 @@ def test_the_largest_tree_that_fits() -> None:
 
 
 def _tree() -> Builder:
-    root = node(
+    root = composite_item(
         "root",
         leaf("driver", input=blocks(gang(1))),
-        node("inner", leaf("workers", input=blocks(gang(8), topology("rack"), whole(), CLAIMS)), path="spec.inner"),
+        composite_item(
+            "inner", leaf("workers", input=blocks(gang(8), topology("rack"), whole(), CLAIMS)), path="spec.inner"
+        ),
         default_config=default(priority_class_name="high"),
     )
     return Builder(root, options())

@@ -17,7 +17,7 @@ from berth.workload import (
     review,
 )
 from berth.workload.builder import Builder, BuilderError, BuildOptions
-from tests.unit.workload_builder.items import blocks, default, leaf, node, options, shown
+from testkit.workload.items import blocks, composite_item, default, leaf, options, shown
 
 
 def _class(name: str, **fields: Any) -> PriorityClass:
@@ -47,7 +47,7 @@ def test_what_the_class_says_is_written_into_every_template(
 ) -> None:
     """The policy must be set at build time, because it is immutable once the template is stored."""
     config = default(priority_class_name=name, preemption_policy=said)
-    root = node("root", leaf(default_config=config), default_config=config)
+    root = composite_item("root", leaf(default_config=config), default_config=config)
     known = None if classes is None else PriorityClasses(classes)
     builder = Builder(root, options(priority_classes=known))
     assert builder.validate() == []
@@ -96,7 +96,7 @@ def test_a_quiet_class_needs_its_policy_in_the_groups(*, given: bool) -> None:
     """If the builder does not know that the class has policy Never, a v1.37 server rejects its groups."""
     config = default(priority_class_name="quiet")
     child = leaf(default_config=config, input=blocks(gang(1)))
-    root = node("root", child, default_config=config, input=blocks(composite_gang(1)))
+    root = composite_item("root", child, default_config=config, input=blocks(composite_gang(1)))
     builder = Builder(root, options(priority_classes=PriorityClasses([QUIET]) if given else None))
     workload = builder.build_workload()
     assert review("create", workload, version="v1beta1", classes=[QUIET]).accepted

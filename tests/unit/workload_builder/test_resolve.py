@@ -27,7 +27,7 @@ from berth.workload.builder import (
     default_min_count,
     resolve,
 )
-from tests.unit.workload_builder.items import blocks, default, leaf, node
+from testkit.workload.items import blocks, composite_item, default, leaf
 
 DEFAULT = default(
     policy=gang(8),
@@ -84,7 +84,7 @@ def test_a_composite_resolves_in_the_shape_of_a_leaf(
     policy: CompositePodGroupSchedulingPolicy, want: PodGroupSchedulingPolicy | None
 ) -> None:
     """This lets the same defaults and callbacks serve both leaves and composites."""
-    assert resolve(node("root", leaf(), input=blocks(policy))).policy == want
+    assert resolve(composite_item("root", leaf(), input=blocks(policy))).policy == want
 
 
 def test_callbacks_have_the_last_word_in_order() -> None:

@@ -32,7 +32,7 @@ from berth.workload.builder import (
     WorkloadItem,
     default_min_count,
 )
-from tests.unit.workload_builder.items import blocks, default, leaf, node, options, shown
+from testkit.workload.items import blocks, composite_item, default, leaf, options, shown
 
 BOTH_POLICIES = PodGroupSchedulingPolicy(basic=Empty(), gang=gang(3).gang)
 BOTH_MODES = DisruptionMode(single=Empty(), all=Empty())
@@ -60,7 +60,7 @@ CREATE = [
         id="two-keys-of-a-default",
     ),
     pytest.param(
-        node("root", leaf(default_config=default(policy=gang(0))), leaf("other", path="spec.other")),
+        composite_item("root", leaf(default_config=default(policy=gang(0))), leaf("other", path="spec.other")),
         {},
         [("spec.scheduling.schedulingPolicy.gang.minCount", "Required")],
         id="no-count-of-a-default",
@@ -72,9 +72,9 @@ CREATE = [
         id="class-and-policy-of-a-default",
     ),
     pytest.param(
-        node(
+        composite_item(
             "root",
-            node("part", leaf(), leaf("gang", path="spec.gang", input=blocks(gang(1))), path="spec.part"),
+            composite_item("part", leaf(), leaf("gang", path="spec.gang", input=blocks(gang(1))), path="spec.part"),
             input=blocks(composite_gang(1)),
         ),
         {},
@@ -85,7 +85,7 @@ CREATE = [
         id="basic-anywhere-below-a-gang",
     ),
     pytest.param(
-        node(
+        composite_item(
             "root",
             leaf(input=blocks(gang(1), mode=whole())),
             leaf("single", path="spec.single", input=blocks(gang(1))),
@@ -96,13 +96,13 @@ CREATE = [
         id="single-below-all",
     ),
     pytest.param(
-        node("root", leaf(default_config=default(priority_class_name="high")), path="spec.x"),
+        composite_item("root", leaf(default_config=default(priority_class_name="high")), path="spec.x"),
         {},
         [("spec.x", "Invalid")],
         id="two-classes",
     ),
     pytest.param(
-        node("root", leaf(default_config=default(preemption_policy="Never")), path="spec.x"),
+        composite_item("root", leaf(default_config=default(preemption_policy="Never")), path="spec.x"),
         {},
         [("spec.x", "Invalid")],
         id="two-preemption-policies",
@@ -191,13 +191,17 @@ CREATE = [
     ),
     pytest.param(leaf(input=blocks(gang(2), mode=whole())), {}, [], id="gang-and-all"),
     pytest.param(
-        node("root", leaf(input=blocks(gang(1), mode=whole())), input=blocks(composite_basic(), mode=whole())),
+        composite_item(
+            "root", leaf(input=blocks(gang(1), mode=whole())), input=blocks(composite_basic(), mode=whole())
+        ),
         {},
         [("spec.disruptionMode", "Invalid")],
         id="basic-and-all-of-a-composite",
     ),
     pytest.param(
-        node("root", leaf("a", path="spec.roles[0]", input=blocks(gang(0))), input=blocks(composite_gang(-1))),
+        composite_item(
+            "root", leaf("a", path="spec.roles[0]", input=blocks(gang(0))), input=blocks(composite_gang(-1))
+        ),
         {},
         [
             ("spec.schedulingPolicy.gang.minGroupCount", "Invalid"),
@@ -206,13 +210,18 @@ CREATE = [
         id="parents-before-children-each-at-its-path",
     ),
     pytest.param(
-        node("Root", *[leaf(f"l{n}", path=f"spec.roles[{n}]") for n in range(9)]),
+        composite_item("Root", *[leaf(f"l{n}", path=f"spec.roles[{n}]") for n in range(9)]),
         {"declarative_validation": False},
         [("spec", "Invalid"), ("spec", "TooMany")],
         id="limits-at-the-item",
     ),
     pytest.param(
-        node("1", node("2", node("3", node("4", node("5", leaf("6"), path="spec.x"))))),
+        composite_item(
+            "1",
+            composite_item(
+                "2", composite_item("3", composite_item("4", composite_item("5", leaf("6"), path="spec.x")))
+            ),
+        ),
         {},
         [("spec.x", "Invalid")],
         id="six-levels",
@@ -224,7 +233,7 @@ CREATE = [
         id="too-many-claims-hide-that-they-are-the-same",
     ),
     pytest.param(
-        node("root", leaf(), default_config=default(resource_claims=(GPU,))),
+        composite_item("root", leaf(), default_config=default(resource_claims=(GPU,))),
         {},
         [("spec.resourceClaims", "Forbidden")],
         id="claims-of-a-composite",
@@ -356,29 +365,29 @@ UPDATE = [
         id="claims-are-matched-by-name",
     ),
     pytest.param(
-        node("root", leaf(input=blocks(gang(1))), input=blocks(composite_gang(1))),
-        node("root", leaf(input=blocks(gang(1))), input=blocks(composite_gang(2))),
+        composite_item("root", leaf(input=blocks(gang(1))), input=blocks(composite_gang(1))),
+        composite_item("root", leaf(input=blocks(gang(1))), input=blocks(composite_gang(2))),
         {},
         [],
         id="the-group-count-is-open",
     ),
     pytest.param(
-        node("root", leaf(input=blocks(gang(1))), input=blocks(composite_gang(1))),
-        node("root", leaf(input=blocks(gang(1))), input=blocks(composite_gang(0))),
+        composite_item("root", leaf(input=blocks(gang(1))), input=blocks(composite_gang(1))),
+        composite_item("root", leaf(input=blocks(gang(1))), input=blocks(composite_gang(0))),
         {"frozen": FROZEN | {Frozen.MIN_GROUP_COUNT}},
         [("spec.schedulingPolicy.gang.minGroupCount", "Invalid")],
         id="the-group-count-can-be-frozen",
     ),
     pytest.param(
-        node("root", leaf("a", input=blocks(gang(0)))),
-        node("root", leaf("a", input=blocks(gang(0)))),
+        composite_item("root", leaf("a", input=blocks(gang(0)))),
+        composite_item("root", leaf("a", input=blocks(gang(0)))),
         {},
         [],
         id="an-unchanged-child-is-not-judged",
     ),
     pytest.param(
-        node("root", leaf("a", input=blocks(gang(0), topology("rack"))), node("inner", leaf("b"))),
-        node("root", node("inner", leaf("b"), leaf("a", input=blocks(gang(0), topology("zone"))))),
+        composite_item("root", leaf("a", input=blocks(gang(0), topology("rack"))), composite_item("inner", leaf("b"))),
+        composite_item("root", composite_item("inner", leaf("b"), leaf("a", input=blocks(gang(0), topology("zone"))))),
         {},
         [("spec.scheduling.schedulingPolicy.gang.minCount", "Invalid")],
         id="a-moved-child-is-new",

@@ -26,9 +26,9 @@ from berth_server.driver.loop import Driver
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.candidate import CandidateRef, PoolKey
 from testkit.fakes.log import NullLog
+from testkit.paths import QUICKSTART
 from testkit.pods import node_json, pod_json
 
-QUICKSTART = Path(__file__).parents[4] / "examples" / "quickstart.yaml"
 PORT = TcpAddress("127.0.0.1", 50051)
 
 

@@ -11,8 +11,8 @@ from berth_server.api.ports import EventType, ObjectRef
 from berth_server.app.demo.play import Play
 from berth_server.kube.memory.store import EmbeddedStore
 from testkit.builders import SCHEME
+from testkit.contracts.store import following
 from testkit.fakes.clock import FakeClock, rest
-from tests.contract.store_contract import following
 
 READY = "kruntimes.io/RuntimedReady"
 BEAT = "2026-01-01T00:00:05Z"

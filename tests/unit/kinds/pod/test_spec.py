@@ -9,7 +9,7 @@ from berth_server.kinds.pod.model import spec as spec_module
 from berth_server.kinds.pod.model.objects import Pod, PodSpec, PodStatus
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.kinds.pod.model.spec import PodNeeds, parse_pod
-from tests.unit.kinds.pod.nodes_builders import decoded_pod
+from testkit.decoded import decoded_pod
 
 
 def parsed(spec: dict[str, Any], **metadata: Any) -> PodNeeds:

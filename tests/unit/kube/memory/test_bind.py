@@ -7,7 +7,7 @@ from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
-from tests.contract.bind_contract import BindContract, BindSubject
+from testkit.contracts.bind import BindContract, BindSubject
 
 
 class TestContract(BindContract):

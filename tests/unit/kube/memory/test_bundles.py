@@ -6,19 +6,11 @@ from pathlib import Path
 import pytest
 import yaml
 
-from berth_server.app.wiring import groups_of, kinds_of
-from berth_server.config.file import Config
-from berth_server.config.settings import Settings
-from berth_server.framework.kinds import Kinds
 from berth_server.kube.memory import bundles
 from berth_server.kube.memory.bundles import LoadReporter
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.manifests import load_cluster
-from berth_server.kube.scheme import Scheme
-from testkit.loading import whole
-
-KINDS = Kinds(kinds_of(Settings(cluster="-"), Config()), groups_of(Settings(cluster="-"), Config()))
-SCHEME = Scheme(KINDS.followed, KINDS.decoder)
+from testkit.loading import SERVER_SCHEME, whole
 
 
 def thing(name, kind="", **metadata):
@@ -43,7 +35,7 @@ def load(request, tmp_path, monkeypatch):
             Path(name).write_bytes(text.encode() if isinstance(text, str) else text)
         notes = []
         first, *more = sources or ["."]
-        loaded = load_cluster(first, SCHEME, *more, reporter=LoadReporter(note=notes.append))
+        loaded = load_cluster(first, SERVER_SCHEME, *more, reporter=LoadReporter(note=notes.append))
         return whole(loaded).objects, notes
 
     return write_and_load

@@ -16,8 +16,8 @@ from berth_server.kube.memory.split import split
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.memory.verbatim import Verbatim
 from testkit import large_dump
-from tests.unit.cli.asking import QUICKSTART
-from tests.unit.kube.memory.test_bundles import SCHEME
+from testkit.loading import SERVER_SCHEME
+from testkit.paths import QUICKSTART
 
 OBJECTS = [
     *list(large_dump.objects(1))[:3],
@@ -52,13 +52,13 @@ def unsplit(*_):
 
 def loaded(text, monkeypatch, reader=split, **options):
     monkeypatch.setattr(bundles, "split", reader)
-    return load_cluster("-", SCHEME, stdin=io.BytesIO(text.encode()), **options)
+    return load_cluster("-", SERVER_SCHEME, stdin=io.BytesIO(text.encode()), **options)
 
 
 async def content(cluster):
-    store = EmbeddedStore(SCHEME)
+    store = EmbeddedStore(SERVER_SCHEME)
     store.load(cluster.objects)
-    resources = [one for kind in SCHEME.followed async for page in store.list(kind) for one in page.resources]
+    resources = [one for kind in SERVER_SCHEME.followed async for page in store.list(kind) for one in page.resources]
     refs = (ObjectRef(each.kind, each.metadata.namespace, each.metadata.name) for each in resources)
     # A Pod keeps some fields as JSON, in the file's layout.
     values = [json.loads(msgspec.json.encode(each)) if each.kind == "Pod" else each for each in resources]
@@ -99,7 +99,7 @@ def test_both_readers_word_an_error_alike(text, monkeypatch):
 
 
 async def test_writes_and_watches(monkeypatch):
-    store = EmbeddedStore(SCHEME)
+    store = EmbeddedStore(SERVER_SCHEME)
     store.load(loaded(TEXTS["json"], monkeypatch).objects)
     ref, listed = ObjectRef("Pod", "default", "bare"), store.version
     await store.bind(ref, "n", version=(await store.read(ref)).metadata.version)

@@ -19,10 +19,10 @@ from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.scheme import Scheme
 from berth_server.rpc.codec.history import decisions_responses
 from testkit.loading import whole
+from testkit.paths import QUICKSTART
 from testkit.pods import node_json, pod_json
 from testkit.preempting import KINDS, Preempting
 from testkit.replays import check_replay, dump_of
-from tests.unit.examples.test_quickstart import QUICKSTART
 from tests.unit.placement.preemption.test_actuation import full, gang, high
 
 

@@ -15,9 +15,9 @@ from berth_server.kinds.pod.model.objects import Node
 from berth_server.kinds.pod.model.pod import item_of
 from berth_server.objects.decode import Decoder
 from berth_server.state.cluster import ClusterState
+from testkit.decoded import decoded_pod
 from testkit.devices import RECORDED, recorded
 from testkit.pods import node_json, pod_json
-from tests.unit.kinds.pod.nodes_builders import decoded_pod
 
 VECTORS = Path(__file__).parents[4] / "vectors"
 SELECTORS = json.loads((VECTORS / "selectors.json").read_text())

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from berth_server.kinds.run.plugins.rank_beside import best_beside
-from tests.conftest import base_seed
+from testkit.seeds import base_seed
 
 
 def by_ranking(loads: list[tuple[int, int]], others: list[int], weight: int) -> int:

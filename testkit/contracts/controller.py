@@ -13,8 +13,8 @@ from berth.workload.builder import with_counts
 from examples.job_controller.client import Client
 from examples.job_controller.controller import Controller
 from examples.job_controller.groups import Group, create_groups
-from tests.unit.examples.documented import WANTED_GROUPS, WORKLOAD
-from tests.unit.examples.jobs import gang, job, rack, role, tree
+from testkit.job_controller.documented import WANTED_GROUPS, WORKLOAD
+from testkit.job_controller.jobs import gang, job, rack, role, tree
 
 
 @dataclass(frozen=True)

@@ -10,7 +10,7 @@ def leaf(name: str = "workers", **fields: Any) -> dict[str, Any]:
     return {"name": name, "schedulingPolicy": GANG, **fields}
 
 
-def node(name: str = "root", *leaves: dict[str, Any], **fields: Any) -> dict[str, Any]:
+def composite_template(name: str = "root", *leaves: dict[str, Any], **fields: Any) -> dict[str, Any]:
     """A composite template with leaves below it."""
     return {"name": name, "schedulingPolicy": {"basic": {}}, "podGroupTemplates": list(leaves), **fields}
 

@@ -1,4 +1,4 @@
-"""Queue test helpers: keys, a table of queueing hints, and functions that put a key into a given state."""
+"""Builds keys and queueing hints for tests of the queue alone, and puts a key into a given state."""
 
 from collections.abc import Callable
 

@@ -10,6 +10,8 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.placement.extender.waker import ANNOTATION
 from testkit.pods import named, pod_json, stage
 
+WITH_HOST_PORT = {"containers": [{"name": "main", "image": "main:1", "ports": [{"containerPort": 80, "hostPort": 80}]}]}
+
 
 def theirs(name="p", **more):
     return pod_json(name, scheduler="default-scheduler", **more)

@@ -38,7 +38,7 @@ def leaf(name: str = "workers", *, path: str = "spec.scheduling", **fields: Any)
     return WorkloadItem(name=name, path=path, **{"input": blocks(), **fields})
 
 
-def node(name: str, *children: WorkloadItem, path: str = "spec", **fields: Any) -> WorkloadItem:
+def composite_item(name: str, *children: WorkloadItem, path: str = "spec", **fields: Any) -> WorkloadItem:
     """A composite item, which has child items."""
     return WorkloadItem(name=name, path=path, children=children, **{"input": blocks(), **fields})
 

@@ -1,4 +1,4 @@
-"""Builders of in-memory state: Nodes, Pods and related objects."""
+"""Builds Pods, Nodes and volumes as the scheduler has them after decoding, for tests of plugins without a service."""
 
 from collections.abc import Mapping
 from typing import Any
