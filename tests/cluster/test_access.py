@@ -21,7 +21,7 @@ from testkit.cluster.api import Api, admin
 from testkit.cluster.identities import add_account, grant, signed, token_of
 from testkit.cluster.processes import Cluster
 from testkit.e2e.process import Process, process
-from tests.unit.auth.test_authorizing import method_of
+from testkit.rpc.methods import method_of
 
 pytestmark = pytest.mark.cluster
 OK, DENIED, UNKNOWN = "allowed", "PERMISSION_DENIED", "UNAUTHENTICATED"

@@ -17,8 +17,8 @@ from testkit.e2e.process import serving
 from testkit.fakes.reviewer import FakeReviewer, access_control
 from testkit.pods import node_json, node_of, pod_json
 from testkit.preempting import Preempting
-from tests.unit.rpc.rig import ANY_PORT
-from tests.unit.rpc.test_tls import Files
+from testkit.rpc.rig import ANY_PORT
+from testkit.rpc.tls import TlsFolder
 
 pytestmark = [pytest.mark.programs, pytest.mark.timeout(900)]
 
@@ -51,7 +51,7 @@ def test_the_example_places_runs(program: Path) -> None:
 
 async def test_it_holds_a_pod_with_tls_and_a_token_through_faults(program: Path, tmp_path: Path) -> None:
     """It has the rights of examples/controller-rbac.yaml."""
-    files = Files(tmp_path)
+    files = TlsFolder(tmp_path)
     files.write()
     files.put("servers.crt", files.servers.cert_pem.bytes())
     (token := tmp_path / "token").write_text("secret\n")

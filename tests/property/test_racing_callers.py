@@ -31,7 +31,8 @@ from testkit.harness import Harness, new_metrics
 from testkit.invariants import Bounds, check_one, check_same, misses
 from testkit.oracle.worlds import random_world
 from testkit.property.engine_worlds import micros
-from tests.unit.rpc.rig import details_of, socket_in
+from testkit.rpc.errors import details_of
+from testkit.rpc.rig import socket_in
 
 CHUNK = 25
 CROWD = 1

@@ -1,10 +1,5 @@
 """Authorization of every RPC on a real server: the required permission, its namespace, and redaction."""
 
-import importlib
-import pkgutil
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -13,26 +8,19 @@ import pytest
 from google.protobuf.json_format import ParseDict
 from grpc_reflection.v1alpha import reflection_pb2_grpc
 
-import berth.v1
 from berth.stream import VERBS
 from berth.v1.queue_service_pb2 import DriveRequest
 from berth_server.api.requests import ReleaseGroupRequest
 from berth_server.objects.access import Right, User
 from berth_server.rpc.method_rights import RIGHTS
-from testkit.fakes.clock import FakeClock
-from testkit.fakes.log import NullLog
-from testkit.fakes.placement_service import make_reservation
-from testkit.fakes.reviewer import FakeReviewer, access_control
-from tests.unit.rpc.rig import ANY_PORT, Rig, details_of, serving, socket_in
+from testkit.rpc.errors import details_of
+from testkit.rpc.guarded import ITEM, READ, RESERVE, TOKEN, guarded
+from testkit.rpc.methods import methods
+from testkit.rpc.rig import ANY_PORT, Rig, socket_in
 
-ITEM = {"run": {"namespace": "a", "name": "train", "uid": "u"}}
 MANIFEST = {"manifest": {"kind": "Run", "metadata": {"namespace": "a"}}}
 CANDIDATE = {"name": "py-1", "uid": "uid-1"}
-OTHERS = make_reservation(id="others", namespace="a", owner="user:somebody")
-OWN = make_reservation(id="own", namespace="a", owner="user:me")
-READ, RESERVE = Right("get", "placements", "a"), Right("create", "reservations", "a")
 BIND, DELETE = Right("create", "bindings", "a"), Right("delete", "reservations", "a")
-TOKEN = (("authorization", "Bearer me"),)
 
 CALLS: tuple[tuple[str, str, dict[str, Any], Right | None], ...] = (
     ("Filter", "", {"item": ITEM}, READ),
@@ -87,68 +75,6 @@ CALLS: tuple[tuple[str, str, dict[str, Any], Right | None], ...] = (
 """Each entry is an RPC, the name of the case, the request, and the permission that it requires."""
 DRIVE = "Drive"
 """The RPC that carries other calls, each of which requires its own permission."""
-
-
-@dataclass
-class Guarded:
-    """A server with authentication and authorization enabled."""
-
-    rig: Rig
-    reviewer: FakeReviewer
-
-    def may(self, *rights: Right) -> None:
-        """Give the caller these rights, and no others."""
-        self.reviewer.rights = {("me", right) for right in rights}
-
-    async def call(self, rpc: str, request: dict[str, Any], metadata: Any = TOKEN) -> Any:
-        """Call an RPC by its name."""
-        method = method_of(rpc)
-        stubs: dict[str, Any] = {
-            "PlacementService": self.rig.placement,
-            "GroupService": self.rig.groups,
-            "QueueService": self.rig.queue,
-            "InspectionService": self.rig.inspection,
-        }
-        message = ParseDict(request, method.input_type._concrete_class())
-        said = iter([message]) if method.client_streaming else message
-        call = getattr(stubs[method.containing_service.name], rpc)(said, metadata=metadata, timeout=10)
-        # A stream does not end by itself. Its first response shows that it was authorized.
-        return await (call.read() if method.server_streaming else call)
-
-
-@asynccontextmanager
-async def guarded(**options: Any) -> AsyncIterator[Guarded]:
-    """Run a server with token authentication, by default on loopback without TLS."""
-    reviewer = FakeReviewer({"me": User("me")})
-    access = access_control(reviewer, _Forgetful(), NullLog())
-    async with serving(options.pop("address", ANY_PORT), access=access, **options) as rig:
-        rig.service.reservations = {"own": OWN, "others": OTHERS}
-        yield Guarded(rig, reviewer)
-
-
-class _Forgetful(FakeClock):
-    """A clock that advances an hour on every read, so cached reviews always expire."""
-
-    def monotonic(self) -> float:
-        """See Clock."""
-        self.advance(3600)
-        return super().monotonic()
-
-
-def methods() -> dict[str, Any]:
-    """Return every method of berth.v1, by its path."""
-    files = [
-        importlib.import_module(f"berth.v1.{each.name}")
-        for each in pkgutil.iter_modules(berth.v1.__path__)
-        if each.name.endswith("_pb2")
-    ]
-    services = [service for file in files for service in file.DESCRIPTOR.services_by_name.values()]
-    return {f"/{service.full_name}/{method.name}": method for service in services for method in service.methods}
-
-
-def method_of(rpc: str) -> Any:
-    """Return the method of that name."""
-    return next(method for path, method in methods().items() if path.endswith(f"/{rpc}"))
 
 
 def test_every_rpc_says_which_right_it_takes() -> None:

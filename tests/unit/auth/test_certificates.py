@@ -11,8 +11,8 @@ from berth_server.objects.access import Right, User
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.fakes.reviewer import FakeReviewer, access_control
-from tests.unit.rpc.rig import build
-from tests.unit.rpc.test_tls import EVERYWHERE, Files
+from testkit.rpc.rig import build
+from testkit.rpc.tls import EVERYWHERE, TlsFolder
 
 
 @pytest.mark.parametrize(
@@ -26,7 +26,7 @@ from tests.unit.rpc.test_tls import EVERYWHERE, Files
 )
 async def test_who_a_certificate_is(tmp_path: Path, certificate: str, token: str, want: str | None) -> None:
     """The caller is authorized as the mapped user. Any address is allowed, because every caller is authenticated."""
-    files = Files(tmp_path)
+    files = TlsFolder(tmp_path)
     files.write()
     everybody = {(name, Right("list", "items")) for name in ("planner", "account")}
     reviewer = FakeReviewer({"good": User("account")}, everybody)
@@ -52,7 +52,7 @@ async def test_who_a_certificate_is(tmp_path: Path, certificate: str, token: str
 
 async def test_tokens_alone_open_any_address(tmp_path: Path) -> None:
     """With TLS and token authentication, any address is allowed without client certificates."""
-    files = Files(tmp_path)
+    files = TlsFolder(tmp_path)
     files.write()
     access = access_control(FakeReviewer(), FakeClock(), NullLog())
     server = build([EVERYWHERE], certificates=files.certificates(mutual=False), access=access)

@@ -11,7 +11,7 @@ from berth_server.objects.access import User
 from berth_server.rpc import guard
 from berth_server.rpc.deadlines import CallDeadlines
 from testkit.fakes.clock import FakeClock
-from tests.unit.auth.test_authorizing import ITEM, READ, RESERVE, TOKEN, Guarded, guarded
+from testkit.rpc.guarded import ITEM, READ, RESERVE, TOKEN, Guarded, guarded
 
 OTHER = (("authorization", "Bearer other"),)
 

@@ -12,6 +12,7 @@ from berth_server.api.simulation import SimulateRequest, Step
 from berth_server.auth import rights
 from berth_server.auth.authorizing import AuthorizingInspection
 from berth_server.rpc.codec.responses import encoded
+from testkit.fakes.rights import Granting
 from testkit.pods import named, node_json, pod_json, stage
 from testkit.remedies import REQUIRED
 
@@ -20,17 +21,6 @@ EVERYBODY = {"labelSelector": {}, "namespaceSelector": {}, "topologyKey": "kuber
 REPELLING = pod_json(
     "secret-pod", namespace="other", on="secret-node", affinity={"podAntiAffinity": {REQUIRED: [EVERYBODY]}}
 )
-
-
-class Granting:
-    def __init__(self, *granted):
-        self._granted = granted
-
-    async def check(self, right):
-        pass
-
-    async def allows(self, right):
-        return right in self._granted
 
 
 @pytest.mark.parametrize(

@@ -9,9 +9,8 @@ import pytest
 from berth import BerthError
 from berth.channel import open_channel
 from berth.cli.failures import failure_of
-from tests.unit.rpc.rig import serving
-from tests.unit.rpc.test_forwarding import write
-from tests.unit.rpc.test_tls import Files
+from testkit.rpc.rig import serving
+from testkit.rpc.tls import TlsFolder, issue_for_names
 
 
 async def _http(reader, writer):
@@ -34,9 +33,9 @@ async def _http(reader, writer):
     ],
 )
 async def test_the_cause_is_named(tmp_path, server, ca, want):
-    files = Files(tmp_path)
-    write(files, "elsewhere" if server == "misnamed" else "127.0.0.1")
-    credentials = ca and (files if ca == "right" else Files(tmp_path)).caller()
+    files = TlsFolder(tmp_path)
+    issue_for_names(files, "elsewhere" if server == "misnamed" else "127.0.0.1")
+    credentials = ca and (files if ca == "right" else TlsFolder(tmp_path)).caller()
     async with AsyncExitStack() as stack:
         if server == "none":
             target = f"unix://{tmp_path}/s"

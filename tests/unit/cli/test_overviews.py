@@ -22,10 +22,10 @@ from testkit.builders import run, runtime_pod
 from testkit.group_objects import member_pod, pod_group
 from testkit.harness import new_metrics
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, node_json, pod_json
+from testkit.rpc.rig import serving
+from testkit.rpc.served_harness import served
 from tests.unit.cli.asking import Cluster, berth
 from tests.unit.cli.test_writes import Terminal
-from tests.unit.rpc.rig import serving
-from tests.unit.rpc.test_remote import served
 
 
 def test_top_sums_the_candidates_that_are_ready(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from kubernetes_asyncio.client import ApiClient, Configuration
 import berth
 from examples import placing_controller
 from examples.placing_controller import pending, place
-from tests.unit.rpc.test_error_table import wire
+from testkit.rpc.wire import wire
 
 
 def stored(name):

@@ -24,7 +24,7 @@ from testkit.extender import rig_of, theirs
 from testkit.fakes.log import NullLog
 from testkit.fakes.reviewer import FakeReviewer, access_control
 from testkit.pods import node_json, node_of, pod_json
-from tests.unit.rpc.test_tls import Files
+from testkit.rpc.tls import TlsFolder
 
 NODES = [node_json("n1"), node_json("n2")]
 POD = theirs(uid="uid", cpu="2")
@@ -213,7 +213,7 @@ async def test_a_port_in_use_is_one_sentence(served):
 
 @pytest.fixture
 def files(tmp_path):
-    found = Files(tmp_path)
+    found = TlsFolder(tmp_path)
     found.write()
     return found
 

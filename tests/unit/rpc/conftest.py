@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.rpc.rig import Rig, serving, socket_in
+from testkit.rpc.rig import Rig, serving, socket_in
 
 
 @pytest.fixture

@@ -17,7 +17,8 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ExistingItem
 from berth_server.rpc.deadlines import CallDeadlines
 from testkit.fakes.clock import FakeClock
-from tests.unit.rpc.rig import Rig, details_of, serving, socket_in
+from testkit.rpc.errors import details_of
+from testkit.rpc.rig import Rig, serving, socket_in
 
 ITEM = resources_pb2.Item(run=resources_pb2.ObjectKey(name="train", uid="u"))
 SCORE = pb.ScoreRequest(item=ITEM)

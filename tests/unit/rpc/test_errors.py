@@ -12,7 +12,8 @@ from berth_server.api.errors import FieldViolation, PlacementError, Reason
 from berth_server.api.results import Failure
 from berth_server.rpc.codec.encode import put_failure
 from berth_server.rpc.errors import of_bug
-from tests.unit.rpc.rig import Rig, details_of, violations_of
+from testkit.rpc.errors import details_of, violations_of
+from testkit.rpc.rig import Rig
 
 SCORE = pb.ScoreRequest(item=resources_pb2.Item(run=resources_pb2.ObjectKey(name="train")))
 WANT_CODES = {

@@ -22,25 +22,19 @@ from berth_server.rpc.forwarding import Forwarder
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.fakes.reviewer import FakeReviewer, access_control
-from tests.unit.rpc.rig import ANY_PORT, serving, socket_in
-from tests.unit.rpc.test_tls import Files
+from testkit.rpc.rig import ANY_PORT, serving, socket_in
+from testkit.rpc.tls import TlsFolder, issue_for_names
 
 RUN = berth.run("train", uid="u")
 NAME = "berth.berth.svc"
 TOKEN = (("authorization", "Bearer t"),)
 
 
-def write(files, *names, of=None):
-    issued = (of or files.servers).issue_cert(*names)
-    files.put("tls.crt", b"".join(pem.bytes() for pem in issued.cert_chain_pems))
-    files.put("tls.key", issued.private_key_pem.bytes())
-
-
 @pytest.fixture
 def files(tmp_path):
-    made = Files(tmp_path)
+    made = TlsFolder(tmp_path)
     made.write()
-    write(made, "localhost", NAME)
+    issue_for_names(made, "localhost", NAME)
     return made
 
 
@@ -90,7 +84,7 @@ async def plan(target, metadata=(), certificate=""):
     ],
 )
 async def test_the_leader_sees_the_callers_identity_and_deadline(replica, files, names, intermediate):
-    write(files, *names, of=files.servers.create_child_ca() if intermediate else None)
+    issue_for_names(files, *names, of=files.servers.create_child_ca() if intermediate else None)
     assert files.certificates(mutual=False).peer_trust().name == NAME
     leader = await replica(files, tokens=True)
     assert await plan(await replica(files, of=leader, tokens=True), TOKEN) == "OK"
@@ -110,8 +104,8 @@ async def test_an_identity_that_cannot_be_passed_on_is_redirected(replica, files
 
 @pytest.mark.parametrize("case", ["another-ca", "another-certificate", "plaintext"])
 async def test_no_token_goes_to_an_unverified_leader(replica, files, tmp_path_factory, case):
-    other = Files(tmp_path_factory.mktemp("other"))
-    write(other, "localhost", NAME, of=trustme.CA() if case == "another-ca" else files.servers)
+    other = TlsFolder(tmp_path_factory.mktemp("other"))
+    issue_for_names(other, "localhost", NAME, of=trustme.CA() if case == "another-ca" else files.servers)
     leader = await replica(None if case == "plaintext" else other)
     assert await plan(await replica(files, of=leader), TOKEN) == "NOT_LEADER"
     assert not leader.service.asked
@@ -119,7 +113,7 @@ async def test_no_token_goes_to_an_unverified_leader(replica, files, tmp_path_fa
 
 @pytest.mark.parametrize("first", [0, 1], ids=["leader-first", "standby-first"])
 async def test_a_renewed_certificate_reaches_the_replicas_in_any_order(replica, files, tmp_path_factory, first):
-    copies = [Files(tmp_path_factory.mktemp("copy"), servers=files.servers) for _ in range(2)]
+    copies = [TlsFolder(tmp_path_factory.mktemp("copy"), servers=files.servers) for _ in range(2)]
 
     def update(copy):
         for name in ("tls.crt", "tls.key"):
@@ -129,7 +123,7 @@ async def test_a_renewed_certificate_reaches_the_replicas_in_any_order(replica, 
         update(copy)
     standby = await replica(copies[1], of=await replica(copies[0]))
     assert await plan(standby, TOKEN) == "OK"
-    write(files, NAME)
+    issue_for_names(files, NAME)
     for copy in (copies[first], copies[1 - first]):
         update(copy)
         assert await plan(standby, TOKEN) == "OK"

@@ -1,8 +1,6 @@
 """Group calls to the real service over gRPC: the SDK's methods and the external driver."""
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 
 import grpc
 import pytest
@@ -11,39 +9,14 @@ import berth
 from berth import listing
 from berth.v1.inspection_service_pb2 import GROUP_STATE_PARTIALLY_BOUND
 from berth_server.api.ports import RefusedError
-from berth_server.driver.loop import Driver
 from berth_server.placement.binding.group_binder import AT_ONCE
-from berth_server.rpc.deadlines import CallDeadlines
-from berth_server.rpc.remote import RemotePlacing
-from berth_server.rpc.server import build_server
 from testkit.group_objects import RACK, composite, pod_group, stage
-from testkit.harness import Harness, new_metrics
 from testkit.members import KINDS, Members
+from testkit.rpc.remote_driver import CHANNELS, drive, driver_on
+from testkit.rpc.served_harness import connected
 from tests.unit.placement.groups.test_queue import gang, room
-from tests.unit.rpc.rig import ANY_PORT
-from tests.unit.rpc.test_remote import CHANNELS, LEASE, drive
 
 CALLER = "controller-1"
-
-
-@asynccontextmanager
-async def connected(harness: Harness, channel: type[berth.Client] = berth.Client) -> AsyncIterator[berth.Client]:
-    """Serve the harness on a port and yield a connected client."""
-    deadlines = CallDeadlines(clock=harness.clock)
-    server = build_server(
-        [ANY_PORT], harness.service, harness.inspector, new_metrics(), deadlines=deadlines, audit=harness.log
-    )
-    await server.start()
-    try:
-        async with channel(str(server.addresses[0]), deadline=60) as client:
-            yield client
-    finally:
-        await server.stop(0)
-
-
-def driver_on(harness: Harness, client: berth.Client) -> Driver:
-    """Build the driver that `berth-server drive` runs."""
-    return Driver(RemotePlacing(client, harness.clock, harness.log, lease=LEASE), harness.log, owner="outside")
 
 
 @pytest.mark.one_in(3)

@@ -14,8 +14,8 @@ from berth_server.rpc import inspection_servicer
 from berth_server.rpc.codec import history
 from testkit.builders import run
 from testkit.fakes.log import NullLog
-from tests.unit.auth.test_authorizing import guarded
-from tests.unit.rpc.test_error_table import wire
+from testkit.rpc.guarded import guarded
+from testkit.rpc.wire import wire
 
 
 async def test_each_message_can_be_resumed_from(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

@@ -10,7 +10,8 @@ from google.protobuf.message import Message
 
 from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import placement_service_pb2 as pb
-from tests.unit.rpc.rig import Rig, details_of, violations_of
+from testkit.rpc.errors import details_of, violations_of
+from testkit.rpc.rig import Rig
 
 RUN: Any = {"run": {"name": "train"}}
 RUN_WITH_UID: Any = {"run": {"name": "train", "uid": "run-uid"}}

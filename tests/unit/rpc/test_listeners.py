@@ -12,7 +12,7 @@ import pytest
 
 from berth_server.config.addresses import ListenAddress, TcpAddress, UnixAddress
 from berth_server.rpc.listeners import ListenError, check_addresses
-from tests.unit.rpc.rig import ANY_PORT, build, serving, socket_in
+from testkit.rpc.rig import ANY_PORT, build, serving, socket_in
 
 NOBODY = 65534
 

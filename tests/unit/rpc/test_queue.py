@@ -15,7 +15,8 @@ from berth_server.objects.timestamps import instant
 from berth_server.rpc.deadlines import CallDeadlines
 from testkit.builders import NOW
 from testkit.fakes.clock import FakeClock
-from tests.unit.rpc.rig import Rig, serving, violations_of
+from testkit.rpc.errors import violations_of
+from testkit.rpc.rig import Rig, serving
 
 
 @pytest.mark.parametrize(

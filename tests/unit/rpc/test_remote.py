@@ -8,40 +8,23 @@ from typing import Any
 
 import grpc
 import pytest
-from prometheus_client import CollectorRegistry
 
 import berth
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import BindRequest, ScoreRequest
 from berth_server.driver.loop import Driver
-from berth_server.observability.metrics import Metrics
-from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.remote import RemotePlacing
-from berth_server.rpc.server import RpcServer, build_server
+from berth_server.rpc.server import RpcServer
 from testkit.builders import run, runtime_pod
 from testkit.fakes.log import NullLog
-from testkit.harness import Harness, Json
+from testkit.harness import Harness
 from testkit.invariants import check_one
 from testkit.oracle.worlds import random_world
 from testkit.property.engine_worlds import micros
-from tests.unit.rpc.rig import ANY_PORT
+from testkit.rpc.remote_driver import CHANNELS, LEASE, drive, nothing_open
+from testkit.rpc.served_harness import served
 
-LEASE = 5.0
 DEAD = "dead"
-
-
-@asynccontextmanager
-async def served(*objects: Json, **options: Any) -> AsyncIterator[tuple[Harness, RpcServer]]:
-    """Serve a cluster of `objects` on a port."""
-    harness = await Harness(*objects, **options).start()
-    service = harness.service
-    deadlines = CallDeadlines(clock=harness.clock)
-    server = build_server([ANY_PORT], service, harness.inspector, Metrics(CollectorRegistry()), deadlines=deadlines)
-    await server.start()
-    try:
-        yield harness, server
-    finally:
-        await server.stop(0)
 
 
 @asynccontextmanager
@@ -52,27 +35,6 @@ async def remote(
     async with channel(str(server.addresses[0])) as client:
         placing = RemotePlacing(client, harness.clock, harness.log, lease=LEASE)
         yield Driver(placing, harness.log, owner=owner, pipelined=channel is berth.StreamClient)
-
-
-async def drive(harness: Harness, *drivers: Driver) -> None:
-    """Step the drivers in turn, delivering watch events after each round, until the queue is idle."""
-    while True:
-        taken = 0
-        for driver in drivers:
-            taken += await driver.step(wait=0)
-            await driver.settle()
-        await harness.service.drain()
-        if not harness.pump() and not taken:
-            return
-
-
-def nothing_open(harness: Harness) -> bool:
-    """Return whether no attempts, reservations or queue entries remain."""
-    service = harness.service
-    return not (len(service.attempts) or len(service.reservations) or len(service.queue))
-
-
-CHANNELS = pytest.mark.parametrize("channel", [berth.Client, berth.StreamClient], ids=["unary", "stream"])
 
 
 @CHANNELS

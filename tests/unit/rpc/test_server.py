@@ -13,7 +13,7 @@ from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2
 from berth_server.api import results
 from testkit.fakes.placement_service import make_pod
-from tests.unit.rpc.rig import Rig, serving, socket_in
+from testkit.rpc.rig import Rig, serving, socket_in
 
 PLACEMENT = "berth.v1.PlacementService"
 INSPECTION = "berth.v1.InspectionService"

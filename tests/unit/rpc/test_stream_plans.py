@@ -15,8 +15,8 @@ from berth_server.objects.steps import STEP_SECONDS
 from berth_server.rpc.deadlines import CallDeadlines
 from testkit.fakes.clock import FakeClock, rest
 from testkit.fakes.placement_service import make_snapshot
-from tests.unit.rpc.rig import Rig, serving
-from tests.unit.rpc.test_stream import done, plan, read
+from testkit.rpc.drive_stream import done, plan, read
+from testkit.rpc.rig import Rig, serving
 
 CODES = {code.value[0]: code.name for code in grpc.StatusCode}
 LATE = "DEADLINE_EXCEEDED"

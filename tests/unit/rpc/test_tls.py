@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
 from pathlib import Path
 
 import grpc
@@ -13,64 +12,25 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 import berth
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.config.addresses import TcpAddress
-from berth_server.config.settings import TlsFiles
 from berth_server.rpc.listeners import ListenError
 from berth_server.rpc.server import RpcServer
-from berth_server.rpc.tls import Certificates, ListenerTlsError
-from testkit.fakes.log import NullLog
+from berth_server.rpc.tls import ListenerTlsError
 from testkit.fakes.placement_service import FakeService
-from tests.unit.rpc.rig import ANY_PORT, build, socket_in
-
-EVERYWHERE = TcpAddress("0.0.0.0", 0)  # noqa: S104 -- what is tested
-
-
-@dataclass
-class Files:
-    """A server's TLS files, and the CAs that issue server and client certificates."""
-
-    folder: Path
-    servers: trustme.CA = field(default_factory=trustme.CA)
-    callers: trustme.CA = field(default_factory=trustme.CA)
-    log: NullLog = field(default_factory=NullLog)
-
-    def write(self, *, of: trustme.CA | None = None) -> None:
-        """Write a new certificate and its key."""
-        issued = (of or self.servers).issue_cert("localhost", "127.0.0.1")
-        self.put("tls.crt", issued.cert_chain_pems[0].bytes())
-        self.put("tls.key", issued.private_key_pem.bytes())
-        self.put("ca.crt", self.callers.cert_pem.bytes())
-
-    def put(self, name: str, content: bytes) -> None:
-        """Replace a file atomically."""
-        fresh = self.folder / f"{name}.new"
-        fresh.write_bytes(content)
-        fresh.rename(self.folder / name)
-
-    def certificates(self, *, mutual: bool) -> Certificates:
-        """Load the files, including the client CA if `mutual`."""
-        ca = self.folder / "ca.crt" if mutual else None
-        return Certificates(TlsFiles(self.folder / "tls.crt", self.folder / "tls.key", ca), self.log)
-
-    def caller(self, name: str = "", *, of: trustme.CA | None = None) -> grpc.ChannelCredentials:
-        """Return client credentials that trust the server CA, with a client certificate if `name` is given."""
-        trusted = self.servers.cert_pem.bytes()
-        if not name:
-            return grpc.ssl_channel_credentials(trusted)
-        issued = (of or self.callers).issue_cert("somewhere", common_name=name)
-        return grpc.ssl_channel_credentials(trusted, issued.private_key_pem.bytes(), issued.cert_chain_pems[0].bytes())
+from testkit.rpc.rig import ANY_PORT, build, socket_in
+from testkit.rpc.tls import EVERYWHERE, TlsFolder
 
 
 @pytest.fixture
-def files(tmp_path: Path) -> Files:
+def files(tmp_path: Path) -> TlsFolder:
     """A valid certificate, key and client CA."""
-    found = Files(tmp_path)
+    found = TlsFolder(tmp_path)
     found.write()
     return found
 
 
 @asynccontextmanager
 async def serving(
-    files: Files, *, mutual: bool, **options: object
+    files: TlsFolder, *, mutual: bool, **options: object
 ) -> AsyncIterator[tuple[RpcServer, FakeService, str]]:
     """Serve with TLS, and yield the server, its fake service and the target to dial."""
     service = FakeService()
@@ -93,7 +53,7 @@ async def reserve(target: str, credentials: grpc.ChannelCredentials | None) -> N
         await client.plan(berth.run("train", uid="u"))
 
 
-async def test_a_caller_is_known_by_the_name_in_its_certificate(files: Files) -> None:
+async def test_a_caller_is_known_by_the_name_in_its_certificate(files: TlsFolder) -> None:
     """The certificate's common name becomes the owner of the reservation."""
     async with serving(files, mutual=True) as (_, service, target):
         await reserve(target, files.caller("controller"))
@@ -111,7 +71,7 @@ async def test_a_caller_is_known_by_the_name_in_its_certificate(files: Files) ->
     ],
 )
 async def test_nobody_else_is_let_in(
-    files: Files, credentials: Callable[[Files], grpc.ChannelCredentials | None]
+    files: TlsFolder, credentials: Callable[[TlsFolder], grpc.ChannelCredentials | None]
 ) -> None:
     """The connection fails, and no call reaches the service."""
     async with serving(files, mutual=True) as (_, service, target):
@@ -121,7 +81,7 @@ async def test_nobody_else_is_let_in(
         assert not service.asked
 
 
-async def test_tls_alone_needs_no_certificate_of_the_caller(files: Files) -> None:
+async def test_tls_alone_needs_no_certificate_of_the_caller(files: TlsFolder) -> None:
     """The connection is encrypted, and the caller is anonymous."""
     async with serving(files, mutual=False) as (_, service, target):
         await reserve(target, files.caller())
@@ -129,7 +89,7 @@ async def test_tls_alone_needs_no_certificate_of_the_caller(files: Files) -> Non
 
 
 @pytest.mark.costly
-async def test_certificates_are_rotated_under_load(files: Files) -> None:
+async def test_certificates_are_rotated_under_load(files: TlsFolder) -> None:
     """After both CAs are rotated, only new connections with the old credentials fail."""
     async with serving(files, mutual=True) as (_, service, target):
         async with berth.Client(target, credentials=files.caller("old"), deadline=5.0) as before:
@@ -147,7 +107,7 @@ async def test_certificates_are_rotated_under_load(files: Files) -> None:
 
 
 @pytest.mark.parametrize("mutual", [pytest.param(False, id="tls"), pytest.param(True, id="mutual-tls")])
-async def test_every_port_serves_the_first_and_the_renewed_certificate(files: Files, *, mutual: bool) -> None:
+async def test_every_port_serves_the_first_and_the_renewed_certificate(files: TlsFolder, *, mutual: bool) -> None:
     """The CAs change too, so a port that kept the old files would fail the handshake."""
     service = FakeService()
     server = build([ANY_PORT, ANY_PORT], service, certificates=files.certificates(mutual=mutual))
@@ -176,7 +136,7 @@ async def test_every_port_serves_the_first_and_the_renewed_certificate(files: Fi
         pytest.param(lambda files: files.put("ca.crt", b""), id="no-authority"),
     ],
 )
-async def test_what_can_not_be_used_changes_nothing(files: Files, harm: Callable[[Files], object]) -> None:
+async def test_what_can_not_be_used_changes_nothing(files: TlsFolder, harm: Callable[[TlsFolder], object]) -> None:
     """The old certificate stays in use, the error is logged once, and the next valid certificate is loaded."""
     async with serving(files, mutual=True) as (_, _, target):
         harm(files)
@@ -196,7 +156,7 @@ async def test_what_can_not_be_used_changes_nothing(files: Files, harm: Callable
         pytest.param("ca.crt", b"x", id="no-authority"),
     ],
 )
-def test_a_start_with_files_that_can_not_be_used_is_refused(files: Files, name: str, content: bytes | None) -> None:
+def test_a_start_with_files_that_can_not_be_used_is_refused(files: TlsFolder, name: str, content: bytes | None) -> None:
     """The error names the file."""
     if content is None:
         (files.folder / name).unlink()
@@ -206,7 +166,7 @@ def test_a_start_with_files_that_can_not_be_used_is_refused(files: Files, name: 
         files.certificates(mutual=True)
 
 
-async def test_where_callers_have_certificates_every_address_may_be_listened_on(files: Files) -> None:
+async def test_where_callers_have_certificates_every_address_may_be_listened_on(files: TlsFolder) -> None:
     """Mutual TLS allows any address. Server-only TLS does not, because it authenticates no caller."""
     server = build([EVERYWHERE], certificates=files.certificates(mutual=True))
     await server.start()
@@ -215,7 +175,7 @@ async def test_where_callers_have_certificates_every_address_may_be_listened_on(
         build([EVERYWHERE], certificates=files.certificates(mutual=False))
 
 
-async def test_a_socket_is_guarded_by_its_mode_alone(files: Files, tmp_path: Path) -> None:
+async def test_a_socket_is_guarded_by_its_mode_alone(files: TlsFolder, tmp_path: Path) -> None:
     """A unix socket does not use TLS, even if the TCP listeners do."""
     server = build([socket_in(tmp_path)], certificates=files.certificates(mutual=True))
     await server.start()
@@ -225,7 +185,7 @@ async def test_a_socket_is_guarded_by_its_mode_alone(files: Files, tmp_path: Pat
         await server.stop(5)
 
 
-async def test_health_alone_is_told_without_tls(files: Files) -> None:
+async def test_health_alone_is_told_without_tls(files: TlsFolder) -> None:
     """A separate plaintext port serves health checks for the kubelet's probes, and no other service."""
     async with serving(files, mutual=True, health_address=ANY_PORT) as (server, service, _):
         target = str(server.health_address)
@@ -240,12 +200,12 @@ async def test_health_alone_is_told_without_tls(files: Files) -> None:
         assert not service.asked
 
 
-async def test_a_leader_shows_the_certificate_of_the_name_that_was_called(files: Files) -> None:
+async def test_a_leader_shows_the_certificate_of_the_name_that_was_called(files: TlsFolder) -> None:
     """The client verifies the leader against the Service name that it dialed, whatever the leader's address is."""
     issued = files.servers.issue_cert("localhost")
     files.put("tls.crt", issued.cert_chain_pems[0].bytes())
     files.put("tls.key", issued.private_key_pem.bytes())
-    other = Files(files.folder / "other", servers=files.servers)
+    other = TlsFolder(files.folder / "other", servers=files.servers)
     other.folder.mkdir()
     stranger = files.servers.issue_cert("elsewhere")
     other.put("tls.crt", stranger.cert_chain_pems[0].bytes())

@@ -29,7 +29,8 @@ from berth_server.api.requests import (
     ScoreRequest,
 )
 from berth_server.api.results import PoppedItem
-from tests.unit.rpc.rig import Rig, serving, socket_in
+from testkit.rpc.errors import not_leader
+from testkit.rpc.rig import Rig, serving, socket_in
 
 NEXT, MINE = "t", "o"
 TRAIN = ExistingItem("Run", "default", "train")
@@ -341,12 +342,6 @@ async def test_a_caller_that_is_cancelled_is_told_so(rig: Rig) -> None:
         call.cancel()
     with pytest.raises(asyncio.CancelledError):
         await call
-
-
-def not_leader(address: str) -> PlacementError:
-    """Build the error that a non-leader replica returns."""
-    metadata = {"leader_address": address} if address else {}
-    return PlacementError(Reason.NOT_LEADER, "this replica does not lead.", metadata=metadata)
 
 
 async def test_follows_to_the_leader_once(tmp_path: Path, rig: Rig, client: berth.Client) -> None:

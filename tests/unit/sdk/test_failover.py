@@ -7,8 +7,8 @@ import pytest
 import berth
 from berth.client import transport
 from berth_server.api.errors import PlacementError, Reason
-from tests.unit.rpc.rig import serving, socket_in
-from tests.unit.sdk.test_client import not_leader
+from testkit.rpc.errors import not_leader
+from testkit.rpc.rig import serving, socket_in
 
 RUN = berth.run("train", uid="u")
 PATIENT = {"deadline": 250, "options": [("grpc.enable_retries", 0), ("grpc.initial_reconnect_backoff_ms", 100)]}

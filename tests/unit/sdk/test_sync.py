@@ -12,7 +12,7 @@ import pytest
 
 import berth
 from berth import listing
-from tests.unit.rpc.rig import Rig, serving, socket_in
+from testkit.rpc.rig import Rig, serving, socket_in
 
 
 @pytest.fixture

@@ -11,13 +11,13 @@ from berth_server.objects.access import Right, User
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.fakes.reviewer import FakeReviewer, access_control
-from tests.unit.rpc.rig import ANY_PORT, build
-from tests.unit.rpc.test_tls import Files
+from testkit.rpc.rig import ANY_PORT, build
+from testkit.rpc.tls import TlsFolder
 
 
 async def test_the_token_of_a_file_goes_with_each_call(tmp_path: Path) -> None:
     """A rotated token is used within a minute. A missing file fails the call instead of hanging it."""
-    files = Files(tmp_path)
+    files = TlsFolder(tmp_path)
     files.write()
     reviewer = FakeReviewer({"one": User("first"), "two": User("second")}, {("second", Right("list", "items"))})
     access = access_control(reviewer, FakeClock(), NullLog())

@@ -14,9 +14,9 @@ from berth_server.kube.lookup import ClusterLookup
 from berth_server.kube.memory.lookup import FileLookup
 from berth_server.objects.access import Right
 from berth_server.objects.reports import CORE_EVENTS
+from testkit.fakes.rights import Granting
 from testkit.pods import named, node_json, pod_json
 from testkit.reports import NOMINATED, UNKNOWN, event_json, workload_json
-from tests.unit.auth.test_redaction import Granting
 from tests.unit.cli.test_why_stuck import LOST, SET, replica
 from tests.unit.cli.test_why_workloads import CRASHING, running
 from tests.unit.inspection.reports.asking import CREATING, GATED, NO_QUOTA, explained, inspector_of, thing

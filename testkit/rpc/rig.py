@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any
 
 import grpc.aio
-from google.rpc import error_details_pb2, status_pb2
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from prometheus_client import CollectorRegistry
 
@@ -99,24 +98,3 @@ async def serving(address: ListenAddress = ANY_PORT, **options: Any) -> AsyncIte
 def socket_in(directory: Path) -> UnixAddress:
     """Return the address of a unix socket in `directory`."""
     return UnixAddress(directory / "berth.sock")
-
-
-def details_of(error: grpc.aio.AioRpcError) -> dict[str, Any]:
-    """Return the google.rpc details of an error by the name of their type."""
-    trailers = dict(error.trailing_metadata())
-    status = status_pb2.Status.FromString(trailers["grpc-status-details-bin"])
-    assert status.code == error.code().value[0]
-    assert status.message == error.details()
-    found: dict[str, Any] = {}
-    for packed in status.details:
-        name = packed.TypeName().removeprefix("google.rpc.")
-        message = getattr(error_details_pb2, name)()
-        assert packed.Unpack(message)
-        assert name not in found
-        found[name] = message
-    return found
-
-
-def violations_of(error: grpc.aio.AioRpcError) -> list[tuple[str, str]]:
-    """Return field and description of every violation."""
-    return [(each.field, each.description) for each in details_of(error)["BadRequest"].field_violations]

@@ -1,0 +1,1 @@
+"""gRPC servers in the test's own process, and what tests need to call these servers."""
