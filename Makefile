@@ -63,11 +63,12 @@ venv: $(VENV)/.installed ## Make the virtual environment from the lock
 
 # Each lock, and what it is made from. Those of the image hold what the first one holds, and less.
 COMPILE := $(UV) pip compile --quiet --universal --generate-hashes --no-annotate --no-header
-LOCKS := requirements/dev.lock requirements/proto.lock requirements/server.lock requirements/build.lock
+LOCKS := requirements/dev.lock requirements/proto.lock requirements/server.lock requirements/build.lock requirements/mutation.lock
 FROM_requirements/dev.lock := --all-extras pyproject.toml
 FROM_requirements/proto.lock := requirements/proto.in
 FROM_requirements/server.lock := --extra server --extra cli --extra devices --extra otel --constraint requirements/dev.lock pyproject.toml
 FROM_requirements/build.lock := --constraint requirements/dev.lock requirements/build.in
+FROM_requirements/mutation.lock := --constraint requirements/dev.lock --group mutation
 
 .PHONY: lock
 lock: | $(BIN)/python ## Resolve all locks anew (no registry addresses inside)
@@ -345,6 +346,12 @@ soak-random: venv ## The unit and property tests at full size, with a new seed
 .PHONY: mutants
 mutants: venv ## Plant every defect in testkit/mutants, or those in ONLY; a state machine or a test must find each
 	@$(BIN)/python -m testkit.mutants $(ONLY)
+
+.PHONY: random-mutants
+random-mutants: venv ## Draw COUNT mutants of the folders in PACKAGE, and print those that the quick TESTS miss; SEED repeats a draw
+	@test -n "$(PACKAGE)" || { echo "name a folder, as in: make random-mutants PACKAGE=server/berth_server/queue" >&2; exit 1; }
+	@$(UV) run --quiet --no-project --python $(BIN)/python --with-requirements requirements/mutation.lock \
+	  python -m testkit.mutation $(PACKAGE) $(COUNT:%=--count %) $(SEED:%=--seed %) $(if $(TESTS),--tests $(TESTS))
 
 .PHONY: soak-leader
 soak-leader: apiserver ## Let leaders fail ROUNDS times in each way, under load on a real API server, and print the report
