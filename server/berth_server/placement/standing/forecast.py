@@ -64,8 +64,10 @@ class Forecast:
         """
         forecast = Forecast(self._state)
         for key, ends in self._pools.items():
-            capacity = np.maximum(ends.columns.capacity.T[ends.rows], 1)
-            shares = (ends.amounts / capacity).max(axis=1, initial=0.0)
+            capacity = ends.columns.capacity.T[ends.rows]
+            # An amount without a capacity is no share, such as the 200Mi that scores assume for a missing request.
+            is_offered = capacity > 0
+            shares = (ends.amounts / np.maximum(capacity, 1)).max(axis=1, initial=0.0, where=is_offered)
             freed = shares.cumsum()
             # The items are sorted by row, so this is what the earlier rows contribute to the running sum.
             earlier = (freed - shares)[np.searchsorted(ends.rows, ends.rows)]

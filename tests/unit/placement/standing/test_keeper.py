@@ -1,0 +1,253 @@
+"""What a standing reservation says, where it goes, when it moves, and how its changes are counted."""
+
+from dataclasses import replace
+
+import pytest
+
+from berth_server.config.queue import QueueConfig
+from berth_server.groups.model.tree import Composite, Leaf
+from berth_server.objects.clock import SECOND
+from berth_server.placement.standing.keeper import HOPELESS_SECONDS, PERIOD_SECONDS, REVIEW_SECONDS
+from berth_server.placement.standing.owners import Owner
+from testkit.builders import NOW, ago
+from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
+from testkit.holders import avoiding
+from testkit.pods import node_json, pod_json
+
+ON = QueueConfig(reserve_after=30.0, give_up_after=100.0)
+SOFT = replace(ON, reserve_after=10_000.0)
+BIG = pod_json("big", cpu="4", priority=3)
+
+
+async def checked(harness, seconds=0.0, config=ON):
+    await harness.advance(seconds)
+    harness.pump()
+    await harness.drive()
+    await harness.service.standing.check(config)
+    return harness
+
+
+async def started(*things, config=ON):
+    return await checked(await stage(*things), config=config)
+
+
+def nodes(*names, cpu="4"):
+    return [node_json(name, cpu=cpu, labels={"zone": name, RACK: name[0]}) for name in names]
+
+
+def on(node, limit=None, *, name="", age=60, **fields):
+    """Build a running Pod that ends within `limit` seconds from now, if that is given."""
+    pod = pod_json(name or f"on-{node}", on=node, activeDeadlineSeconds=limit, status={"startTime": ago(0)}, **fields)
+    pod["metadata"]["creationTimestamp"] = ago(age)
+    return pod
+
+
+def gang(size, name="g", cpu="1", **group):
+    return [pod_group(name, size, **group), *(member_pod(f"{name}{n}", name, cpu=cpu) for n in range(size))]
+
+
+def standing(harness):
+    [only] = harness.service.state.holds.all_standings
+    return only
+
+
+def places(harness):
+    standings = harness.service.state.holds.all_standings
+    return {each.name: sorted(uid.removeprefix("node/") for uid in each.kept) for each in standings}
+
+
+def changes(harness):
+    names = ("created", "moved", "ended", "given_up", "displaced")
+    counts = {name: harness.metric("berth_standing_reservation_changes_total", change=name) for name in names}
+    return {name: count for name, count in counts.items() if count}
+
+
+async def test_a_reservation_describes_its_owner_and_its_plan_also_after_a_review():
+    harness = await started(*nodes("a"), on("a", 90), BIG)
+    item = harness.service.state.items["ns/big"]
+    first = standing(harness)
+    assert (first.uid, first.title, first.priority, first.members) == ("ns/big", "Pod ns/big", 3, {"ns/big"})
+    assert (first.order, first.pools) == (harness.service.queue.key("ns/big").order, (item.pool,))
+    assert (first.kept, first.assignments) == ({"node/a": tuple(sorted(item.requests))}, (("ns/big", "node/a"),))
+    assert (first.created_at, first.expected_start, first.window) == (NOW, NOW + 90 * SECOND, 90 - PERIOD_SECONDS)
+    assert (first.is_soft, first.gathered) == (False, ())
+    assert standing(await checked(harness, REVIEW_SECONDS)) == replace(first, window=first.window - REVIEW_SECONDS)
+    assert standing(await checked(harness, 58)) == replace(first, window=0)
+    assert changes(harness) == {"created": 1}
+
+
+async def test_without_declared_run_times_there_is_no_expected_start():
+    found = standing(await started(*nodes("a"), on("a"), BIG))
+    assert (found.expected_start, found.window) == (None, 0)
+
+
+@pytest.mark.parametrize("first", range(5))
+async def test_it_goes_to_the_node_that_is_free_first(first):
+    running = [on(name, 100 + 10 * ((number - first) % 5)) for number, name in enumerate("abcde")]
+    assert places(await started(*nodes(*"abcde"), *running, BIG)) == {"big": ["abcde"[first]]}
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "moves"),
+    [
+        pytest.param(on("a", 90), on("b", 89, cpu="3"), True, id="an earlier start"),
+        pytest.param(on("a", 90, cpu="3"), on("b", age=1), False, id="a guess does not beat a declared start"),
+        pytest.param(on("a", cpu="2"), on("b", age=1), True, id="less is in use"),
+        pytest.param(on("a"), on("b", age=1), False, id="as much is in use"),
+    ],
+)
+async def test_a_review_moves_it_only_to_a_better_place(own, other, moves):
+    harness = await started(*nodes("a"), own, BIG)
+    harness.api.load([*nodes("b"), other])
+    assert places(await checked(harness, REVIEW_SECONDS - 1)) == {"big": ["a"]}
+    assert places(await checked(harness, 1)) == {"big": ["b" if moves else "a"]}
+    assert (standing(harness).created_at, changes(harness)) == (NOW, {"created": 1} | ({"moved": 1} if moves else {}))
+
+
+async def test_the_next_review_comes_a_whole_period_after_the_last():
+    harness = await checked(await started(*nodes("a"), on("a", cpu="2"), BIG), REVIEW_SECONDS)
+    harness.api.load([*nodes("b"), on("b", age=1)])
+    assert places(await checked(harness, REVIEW_SECONDS - 1)) == {"big": ["a"]}
+    assert places(await checked(harness, 1)) == {"big": ["b"]}
+
+
+def cordon(harness):
+    return harness.change("Node", "a", {"spec": {"unschedulable": True}}, "")
+
+
+@pytest.mark.parametrize(
+    ("happen", "seconds", "want"),
+    [
+        pytest.param(lambda harness: harness.delete("Pod", "big"), 1, "ended", id="its owner is deleted"),
+        pytest.param(lambda harness: harness.delete("Pod", "on-a"), 15, "ended", id="its owner starts"),
+        pytest.param(lambda harness: harness.delete("Node", "a", ""), 1, "ended", id="its Node is deleted"),
+        pytest.param(cordon, REVIEW_SECONDS, "ended", id="its Node is cordoned"),
+        pytest.param(lambda harness: harness.rest(), ON.give_up_after, "given_up", id="nothing happens"),
+    ],
+)
+async def test_each_end_is_counted_once(happen, seconds, want):
+    harness = await started(*nodes("a"), on("a"), BIG)
+    await happen(harness)
+    await checked(await checked(harness, seconds))
+    assert (places(harness), changes(harness)) == ({}, {"created": 1, want: 1})
+    is_logged = ("a standing reservation made no progress", {"owner": "Pod ns/big"}) in harness.log.lines
+    assert is_logged == (want == "given_up")
+
+
+async def test_a_check_makes_one_reservation_and_a_higher_priority_displaces_the_last():
+    config = replace(ON, max_reservations=2)
+    owners = pod_json("x", cpu="4"), pod_json("y", cpu="3")
+    harness = await started(*nodes(*"abc"), *(on(name, cpu="2") for name in "abc"), *owners, config=config)
+    assert list(places(harness)) == ["x"]
+    assert list(places(await checked(harness, config=config))) == ["x", "y"]
+    harness.put(BIG)
+    assert list(places(await checked(harness, config=config))) == ["big", "x"]
+    assert changes(harness) == {"created": 3, "displaced": 1}
+
+
+@pytest.mark.parametrize("things", [[BIG], gang(4)], ids=["a Pod", "the new members of an old group"])
+async def test_an_owner_blocks_others_from_the_moment_that_it_has_waited_long_enough(things):
+    young = [
+        thing | {"metadata": thing["metadata"] | {"creationTimestamp": ago(20)}} if thing["kind"] == "Pod" else thing
+        for thing in things
+    ]
+    harness = await checked(await started(*nodes("a"), on("a"), *young), 9)
+    assert not harness.service.state.holds.standings
+    assert (await checked(harness, 1)).service.state.holds.standings
+
+
+async def test_an_owner_that_fits_no_node_is_looked_at_again_after_a_while():
+    harness = await started(*nodes("a", cpu="2"), BIG)
+    harness.api.load([*nodes("b"), on("b")])
+    assert not places(await checked(harness, HOPELESS_SECONDS - 1))
+    assert places(await checked(harness, 1)) == {"big": ["b"]}
+
+
+async def test_an_owner_waits_for_a_pod_in_its_way_even_if_the_capacity_is_free():
+    shy = pod_json("shy", **avoiding("noisy"))
+    running = [on(name, limit, labels={"app": "noisy"}) for name, limit in (("a", 90), ("b", 50))]
+    harness = await started(*nodes("a", "b"), *running, shy)
+    for seconds in (0, REVIEW_SECONDS):
+        await checked(harness, seconds)
+        assert (places(harness), standing(harness).expected_start) == ({"shy": ["b"]}, None)
+
+
+# --- the soft form ----------------------------------------------------------------------------------------------------
+
+
+def gathered(harness):
+    return sorted((uid.removeprefix("ns/"), node.removeprefix("node/")) for uid, node in standing(harness).gathered)
+
+
+async def test_a_gang_that_no_nodes_could_hold_keeps_only_what_it_has_gathered():
+    harness = await started(*nodes("a", cpu="2"), *gang(3), config=SOFT)
+    for seconds in (0, REVIEW_SECONDS):
+        await checked(harness, seconds, SOFT)
+        assert (standing(harness).is_soft, places(harness)) == (True, {"g": []})
+        assert gathered(harness) == [("g0", "a"), ("g1", "a")]
+    await cordon(harness)
+    assert (places(await checked(harness, REVIEW_SECONDS, SOFT)), changes(harness)) == ({}, {})
+
+
+async def test_a_gang_gathers_in_the_domain_in_which_most_members_fit():
+    harness = await started(*nodes("a1", cpu="1"), *nodes("b1", cpu="2500m"), *gang(4, key=RACK), config=SOFT)
+    assert gathered(harness) == [("g0", "b1"), ("g1", "b1")]
+
+
+@pytest.mark.parametrize("is_composite", [False, True], ids=["one group", "a composite"])
+async def test_the_largest_members_gather_first(is_composite):
+    things = [pod_group("g", 3), member_pod("a-launcher"), *(member_pod(name, cpu="4") for name in "xy")]
+    if is_composite:
+        things = [composite(), *gang(1, "a", parent="c"), *gang(2, "x", cpu="4", parent="c")]
+    harness = await started(*nodes("n"), *things, config=SOFT)
+    assert [name[0] for name, _ in gathered(harness)] == ["x"]
+
+
+@pytest.mark.parametrize("has_progress", [False, True])
+async def test_a_soft_reservation_is_given_up_in_silence_unless_it_gathers_more(has_progress):
+    config = replace(SOFT, max_reservations=1)
+    harness = await started(*nodes("a", cpu="1"), *gang(3), *gang(4, "h"), config=config)
+    await checked(harness, 50, config)
+    harness.api.load(nodes("b", cpu="1") * has_progress)
+    await checked(harness, 0, config)
+    assert list(places(await checked(harness, 49, config))) == ["g"]
+    assert list(places(await checked(harness, 1, config))) == ["g" if has_progress else "h"]
+    assert not changes(harness)
+    assert "a standing reservation made no progress" not in dict(harness.log.lines)
+
+
+ONE = Leaf("one", 1)
+RUNNING = Leaf("running", 1, seats=("n1", "n1"))
+
+
+@pytest.mark.parametrize(
+    ("tree", "want"),
+    [
+        pytest.param(ONE, False, id="one member"),
+        pytest.param(Leaf("g", 2), True, id="two members"),
+        pytest.param(Leaf("g", 2, seats=("n1",)), False, id="one more member"),
+        pytest.param(Composite("c", 2, (ONE, ONE)), True, id="two children of one member"),
+        pytest.param(Composite("c", 1, (ONE, ONE)), False, id="one of them"),
+        pytest.param(Composite("c", 1, (ONE, Leaf("g", 2))), True, id="a child is a gang"),
+        pytest.param(Composite("c", 2, (ONE, ONE, RUNNING)), False, id="one child runs"),
+        pytest.param(Composite("c", 3, (ONE, ONE, RUNNING)), True, id="its spare member helps no other child"),
+    ],
+)
+def test_an_owner_is_a_gang_if_several_more_members_must_start_together(tree, want):
+    assert Owner(None, None, tree, []).is_gang is want
+
+
+# --- a new leader -----------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("requests", [{}, {"memory": "1Mi"}], ids=["no memory request", "a memory request"])
+async def test_a_new_leader_keeps_the_emptiest_node_although_it_has_more_pods(requests):
+    """The forecast expects the young Pod that fills b to end first, but the last leader has drained a."""
+    running = [on("a", name=name, age=9000, cpu="500m") for name in "xy"] + [on("b", cpu="4", age=1)]
+    for pod in running:
+        pod["spec"]["containers"][0]["resources"]["requests"] |= requests
+    harness = await stage(*nodes("a", "b"), *running, BIG)
+    await harness.drive()
+    harness.service.standing._config = ON
+    await harness.service.standing.take_over()
+    assert places(harness) == {"big": ["a"]}
