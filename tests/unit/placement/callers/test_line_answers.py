@@ -1,0 +1,108 @@
+"""What WaitForReservation answers, word for word, and what a call that ends unserved leaves behind."""
+
+import asyncio
+
+import pytest
+
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import ReadOptions, WaitRequest
+from berth_server.placement.context.reader import ANSWER_SECONDS
+from testkit.group_objects import composite, member_pod, pod_group
+from testkit.holders import ME, MINE, Gang, OnePod, error_of, full, waiting
+from testkit.pods import named, node_json, node_of, pod_json
+from testkit.preempting import Preempting
+
+
+async def started(*things):
+    h = await Preempting(node_json(), *things).start()
+    await h.drive()
+    return h
+
+
+def described(error):
+    return error.reason, error.message, error.metadata
+
+
+@pytest.mark.parametrize(
+    ("things", "want_message", "want_why"),
+    [
+        pytest.param(Gang().objects(on="n1"), "PodGroup ns/g is already placed.", "AlreadyAssigned", id="placed"),
+        pytest.param(
+            [pod_group(parent="c"), composite(parent="c"), member_pod("mine", **MINE)],
+            "its tree has more than 5 levels, or a cycle of parents.",
+            "PodGroupError",
+            id="an invalid tree",
+        ),
+    ],
+)
+async def test_a_wait_that_could_never_be_served_is_refused(things, want_message, want_why):
+    error = await error_of(await waiting(await started(*things)))
+    assert described(error) == (Reason.NOT_ELIGIBLE, want_message, {"why": want_why})
+
+
+async def test_a_server_without_a_driver_says_what_to_do_instead():
+    h = await Preempting(node_json(), *OnePod().objects()).start()
+    error = await error_of(h.service.wait_for_reservation(WaitRequest(named("mine"), ME, 5)))
+    want = "no driver takes work from this server's queue: start one, or repeat Plan or ReserveGroup."
+    assert described(error) == (Reason.NOT_ELIGIBLE, want, {"why": "NoDriver"})
+
+
+@pytest.mark.parametrize(("holder", "kind", "name"), [(OnePod, "Pod", "mine"), (Gang, "PodGroup", "g")])
+async def test_the_errors_of_a_wait_name_what_it_is_for(holder, kind, name):
+    h = await full(holder())
+    call = await waiting(h)
+    error = await error_of(await waiting(h, owner="user:other"))
+    assert described(error) == (Reason.RESERVED_BY_OTHER, f"another call waits for {kind} ns/{name}.", {})
+    await h.delete(kind, name)
+    await h.run_for(1)
+    metadata = {"kind": kind, "namespace": "ns", "name": name}
+    assert described(await error_of(call)) == (Reason.UNKNOWN_ITEM, f"{kind} ns/{name} was deleted.", metadata)
+    assert not h.service.reader.waiters
+
+
+async def test_a_wait_answers_before_the_deadline_of_its_call():
+    h = await started(pod_json("mine", **MINE))
+    read = ReadOptions(deadline=h.clock.monotonic() + 5 + ANSWER_SECONDS)
+    call = asyncio.create_task(h.service.wait_for_reservation(WaitRequest(named("mine"), ME, 600, read=read)))
+    await h.rest()
+    await h.advance(4.9)
+    assert not call.done()
+    await h.advance(0.2)
+    assert call.result().reason == "Queued"
+    assert call.result().message == "Pod ns/mine still waits for its next attempt"
+
+
+async def test_each_answer_starts_the_term_that_its_call_asks_for(caller):
+    h = await started(*caller.objects())
+    for term in (7, 12):
+        call = asyncio.create_task(h.service.wait_for_reservation(WaitRequest(named("mine"), ME, 5, hold=term)))
+        await h.rest()
+        await h.drive()
+        assert [held.id for held in (await call).reservations] == [held.id for held in h.reservations]
+        assert {(held.term, held.held_until - h.clock.monotonic()) for held in h.reservations} == {(term, term)}
+
+
+@pytest.mark.parametrize("is_labelled", [True, False], ids=["left to its caller", "the driver may place it"])
+@pytest.mark.parametrize("end", ["cancelled", "failed"])
+async def test_what_was_reserved_just_as_the_call_ended_is_released(is_labelled, end):
+    """The caller has never learnt the ID, so nobody would renew or release that reservation."""
+    mine = pod_json("mine", cpu="2", **MINE if is_labelled else {})
+    h = await started(mine, pod_json("running", cpu="2", on="n1", priority=10))
+    call = await waiting(h)
+    waiter = h.service.reader.waiters.present["ns/mine"]
+    wake = waiter.news.set
+
+    def end_once_reserved():
+        if waiter.reserved and end == "cancelled":
+            call.cancel()
+        elif waiter.reserved:
+            waiter.error = PlacementError(Reason.TOO_MANY_HELD, "too many.")
+        wake()
+
+    waiter.news.set = end_once_reserved
+    await h.delete("Pod", "running")
+    await h.run_for(3)
+    [result] = await asyncio.gather(call, return_exceptions=True)
+    assert isinstance(result, asyncio.CancelledError | PlacementError)
+    assert (len(waiter.reserved), h.reservations) == (1, [])
+    assert node_of(h, "mine") == ("" if is_labelled else "n1")
