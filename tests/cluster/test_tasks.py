@@ -16,6 +16,7 @@ from testkit.cluster.controllers import controlling
 from testkit.cluster.gates import admission_flags, workload_flags
 from testkit.cluster.kubelet import fake_kubelet
 from testkit.cluster.processes import install_crd
+from testkit.cluster.realistic.objects import eventually
 from testkit.cluster.terminal import Terminal
 from testkit.declared_gangs import COSCHEDULING, crd_of
 from testkit.e2e.process import ANY_PORT, process
@@ -23,6 +24,7 @@ from testkit.e2e.process import ANY_PORT, process
 pytestmark = pytest.mark.cluster
 TASKS = markdown.ROOT / "docs" / "tasks"
 FLAGS = (*admission_flags("ServiceAccount"), "--advertise-address=127.0.0.1")
+FULL_QUOTA = {"status": {"hard": {"pods": "2"}, "used": {"pods": "2"}}}
 
 
 async def test_each_gang_starts(bare_cluster_of, tmp_path):
@@ -79,6 +81,17 @@ async def test_the_gate_stops_only_an_upgrade_that_gets_stuck(bare_cluster_of, t
                 kubectl create rolebinding dry-runs --role dry-runs --serviceaccount default:ci
             """)
             assert "The rollout completes" in await terminal.output(gate)
+            # A full quota hides the webhooks from a dry run, so the gate lists them with the rights of the role.
+            await terminal.output(f"""
+                export KUBECONFIG={admin}
+                kubectl create quota full --hard pods=2
+                kubectl patch quota full --subresource status -p '{json.dumps(FULL_QUOTA)}'
+            """)
+
+            async def has_listed_the_rules():
+                return "a quota is full; Berth found none" in (await terminal.run(gate)).stderr
+
+            await eventually("the quota to take effect", has_listed_the_rules)
 
 
 async def test_the_controller_holds_and_binds(bare_cluster_of, tmp_path):

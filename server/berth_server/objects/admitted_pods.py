@@ -31,7 +31,12 @@ def annotated(workload: JSON, *, sent: JSON, returned: JSON) -> JSON:
         spec["topologySpreadConstraints"] = admitted.get("topologySpreadConstraints")
     own_labels = at(sent, "metadata", "labels")
     labels = {key: value for key, value in at(returned, "metadata", "labels").items() if own_labels.get(key) != value}
-    encoded = msgspec.json.encode({"labels": labels, "spec": spec}).decode()
+    changes = {"labels": labels, "spec": spec}
+    if workload["kind"] == "Pod":
+        # It has no template to keep. Its containers stay whole, because later checks read the Secrets that they name.
+        spec |= {field: admitted.get(field) for field in ("containers", "initContainers")}
+        return workload | _changed(workload, changes)
+    encoded = msgspec.json.encode(changes).decode()
     metadata = at(workload, "metadata")
     return workload | {"metadata": metadata | {"annotations": at(metadata, "annotations") | {ANNOTATION: encoded}}}
 
@@ -46,14 +51,17 @@ def admitted_spec(workload: JSON) -> JSON | None:
     except (msgspec.DecodeError, RecursionError):
         return None
     path = TEMPLATES[workload["kind"]][1]
-    template = at(workload, *path)
+    admitted = _changed(at(workload, *path), changes)
+    return at(_replaced(workload, path, admitted), "spec")
+
+
+def _changed(template: JSON, changes: JSON) -> JSON:
     labels = at(template, "metadata", "labels") | at(changes, "labels")
     spec = at(template, "spec") | at(changes, "spec")
-    admitted = {
+    return {
         "metadata": at(template, "metadata") | {"labels": labels},
         "spec": {field: value for field, value in spec.items() if value is not None},
     }
-    return at(_replaced(workload, path, admitted), "spec")
 
 
 def _replaced(parent: JSON, path: tuple[str, ...], value: JSON) -> JSON:

@@ -12,6 +12,7 @@ import yaml
 
 from berth_server.__main__ import serve
 from berth_server.api.errors import Reason
+from berth_server.app.embedded import helm_rules, routing
 from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import groups_of, kinds_of
 from berth_server.config.file import Config, parse_config
@@ -26,7 +27,7 @@ from berth_server.inspection.explain.reason import FitReason
 from berth_server.kinds.run.messages import INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE, MESSAGES
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.faults import INVALID_AFFINITY, UNSUPPORTED_FIELD
-from berth_server.objects.reports import CORE_EVENTS, CRON_JOBS, DEPLOYMENTS, KUEUE_WORKLOADS
+from berth_server.objects.reports import CORE_EVENTS, INTERMEDIATE_APIS, KUEUE_WORKLOADS, LIMITATIONS, WORKLOAD_APIS
 from berth_server.observability.metrics import WAIT_REASONS
 from berth_server.queue.wait import IMMEDIATE, WaitReason
 from berth_server.rpc.errors import TABLE
@@ -217,7 +218,7 @@ def test_every_metric_named_exists() -> None:
 
 
 def test_the_role_for_why_lists_what_a_snapshot_reads() -> None:
-    """The ClusterRole of docs/tasks/pending-pod.md grants exactly the lists of `--cluster kubernetes`."""
+    """The ClusterRole of docs/tasks/pending-pod.md grants exactly the reads of `--cluster kubernetes`."""
     (role,) = map(yaml.safe_load, markdown.blocks(_read(DOCS / "tasks" / "pending-pod.md"), "yaml"))
     granted = {
         right for rule in role["rules"] for right in product(rule["apiGroups"], rule["resources"], rule["verbs"])
@@ -225,8 +226,13 @@ def test_the_role_for_why_lists_what_a_snapshot_reads() -> None:
     settings = Settings(cluster="-")
     config = Config(groups=GroupsConfig("v1beta1", "v1beta1"))
     followed = Kinds(kinds_of(settings, config), groups_of(settings, config)).followed.values()
-    apis = [*(kind.api for kind in followed), CORE_EVENTS, KUEUE_WORKLOADS, DEPLOYMENTS, CRON_JOBS]
-    assert granted == {(api.group, api.plural, "list") for api in apis}
+    on_demand = [CORE_EVENTS, KUEUE_WORKLOADS, *WORKLOAD_APIS.values(), *INTERMEDIATE_APIS.values()]
+    assert {api.name for api in on_demand} == LIMITATIONS.keys()  # whatever is read on demand needs an entry there
+    apis = [*(kind.api for kind in followed), *on_demand, routing.POLICIES]
+    lists = {(api.group, api.plural, "list") for api in apis}
+    of_gate = {(helm_rules.GROUP, resource, "list") for resource in helm_rules.RESOURCES.values()}
+    of_cluster_uid = ("", "namespaces", "get")
+    assert granted == {*lists, *of_gate, of_cluster_uid}
 
 
 @pytest.mark.parametrize("document", ["reference/configuration.md", "tasks/migrating.md"])

@@ -2,12 +2,15 @@
 
 from berth.application.values import JSON, get, mapping, text
 from berth_server.kinds.pod.model.node_selectors import compile_node_selector
-from berth_server.kinds.pod.model.taints import first_untolerated, parse_taints, parse_tolerations
+from berth_server.kinds.pod.model.taints import LASTING, first_untolerated, parse_taints, parse_tolerations
 from berth_server.objects.faults import Faults
 
 
 def selects(pod: JSON, node: JSON) -> bool:
-    """Whether the DaemonSet controller would create the Pod for the Node. It looks only at labels and taints."""
+    """Whether the DaemonSet controller would create the Pod for the Node. It looks only at labels and taints.
+
+    This is `daemon_candidates` for one Node as JSON, because the dry runs come before the snapshot of the cluster.
+    """
     labels = mapping(node, "metadata", "labels")
     if any(labels.get(key) != value for key, value in mapping(pod, "spec", "nodeSelector").items()):
         return False
@@ -17,6 +20,6 @@ def selects(pod: JSON, node: JSON) -> bool:
         return False
     tolerations = parse_tolerations(get(pod, "spec", "tolerations"), Faults())
     taints = parse_taints(get(node, "spec", "taints"), Faults())
-    # Kubernetes' own taints, such as that of a Node that is not ready, go away by themselves.
-    lasting = [taint for taint in taints if not taint.key.startswith("node.kubernetes.io/")]
+    # Other taints go away by themselves, such as that of a Node that is not ready, or whose network agent starts.
+    lasting = [taint for taint in taints if taint.role in LASTING]
     return first_untolerated(lasting, tolerations) is None

@@ -60,8 +60,11 @@ class PodChecks:
         pod = _first_pod(tried.body, namespace)
         checked = await self._unchecked.with_new_labels(tried, namespace, pod, changes)
         checked = await self._with_missing_configuration(checked)
-        # A bare Pod has had its dry run. With a note, that stopped early, as at a new ServiceAccount.
-        if tried.body["kind"] != "Pod" or tried.note:
+        if rule := self._new_rule(namespace, changes):
+            checked = checked.doubting(f"a dry run cannot check its Pods against the release's change to {rule}")
+        # A bare Pod has had its dry run. But no Pod came back if that stopped at a new ServiceAccount, which left a
+        # note, or at the name of an earlier hook.
+        if tried.body["kind"] != "Pod" or tried.note or tried.live:
             checked = await self._try_pod(checked, pod, changes)
         has_problem = checked.refusal or checked.doubt != without_pods.doubt
         if has_problem and tried.body["kind"] == "DaemonSet" and await self._selects_no_node(pod):
@@ -101,12 +104,10 @@ class PodChecks:
 
     async def _try_pod(self, workload: TriedObject, pod: JSON, changes: list[TriedObject]) -> TriedObject:
         namespace = pod["metadata"]["namespace"]
-        if rule := self._new_rule(namespace, changes):
-            workload = workload.doubting(f"a dry run cannot check its Pods against the release's change to {rule}")
         answer = await self._send(pod)
         # The API server stops at a ServiceAccount or class that does not exist yet, before it asks any policy.
         sent = pod
-        stand_in = _without_new_objects(pod, workload, changes)
+        stand_in = _without_new_objects(pod, workload, self._created(namespace, changes))
         if answer.code in _REFUSED and stand_in != pod:
             sent = stand_in
             answer = await self._send(sent)
@@ -117,6 +118,13 @@ class PodChecks:
             return replace(checked, refusal=f"{checked.refusal}; {self._fix(workload, checked.refusal, namespace)}")
         return checked
 
+    def _created(self, namespace: str, changes: list[TriedObject]) -> set[str]:
+        """Return the titles of the new objects that a Pod in this namespace can name."""
+        new = [one for one in changes if one.is_new]
+        accounts = [one for one in new if one.body["kind"] == "ServiceAccount"]
+        local = {one.title for one in accounts if (one.namespace or self._namespace) == namespace}
+        return local | {one.title for one in new if one.body["kind"] != "ServiceAccount"}
+
     async def _send(self, pod: JSON) -> Response:
         return await self._client.create(
             f"/api/v1/namespaces/{quote(pod['metadata']['namespace'], safe='')}/pods/", pod
@@ -126,16 +134,16 @@ class PodChecks:
         self, workload: TriedObject, pod: JSON, sent: JSON, returned: JSON, changes: list[TriedObject]
     ) -> TriedObject:
         """Hand the returned Pod to the simulation, unless the Pod will look different after the upgrade."""
+        if await self._unchecked.loses_mutation(pod, changes):
+            # The Pod may have passed only thanks to that rule, as with a webhook that adds a securityContext.
+            gap = "its Pods were checked with a mutating webhook or policy that the release turns off"
+            return await self._unchecked.report(workload, pod, changes, gap, list(AdmissionStage))
         admitted = without_old_defaults(pod, sent, returned, changes)
-        switched = await self._unchecked.switched(pod, changes)
-        if any(rule.stage is AdmissionStage.MUTATION for rule in switched.off):
-            cause = "the release turns one of them off"
-        elif admitted is None:
+        if admitted is None:
             cause = "the release changes their LimitRange or class"
-        else:
-            return replace(workload, body=admitted_pods.annotated(workload.body, sent=pod, returned=admitted))
-        gap = f"what webhooks and policies change in its Pods is unknown, as {cause}"
-        return await self._unchecked.report(workload, pod, changes, gap, [AdmissionStage.MUTATION])
+            gap = f"what webhooks and policies change in its Pods is unknown, as {cause}"
+            return await self._unchecked.report(workload, pod, changes, gap, [AdmissionStage.MUTATION])
+        return replace(workload, body=admitted_pods.annotated(workload.body, sent=pod, returned=admitted))
 
     async def _with_refusal(
         self, workload: TriedObject, pod: JSON, answer: Response, changes: list[TriedObject], *, is_stand_in: bool
@@ -154,9 +162,7 @@ class PodChecks:
         reason = re.sub(r'^pods? "[^"]*" is forbidden: ', "", message, flags=re.IGNORECASE)
         problem = f"the API server refuses its Pods: {reason}"
         if f'namespaces "{namespace}" not found' in message:  # the code 404 is not enough, as a webhook may choose it
-            gap = "the namespace is new, so no webhook or policy has seen its Pods"
-            stages = [AdmissionStage.MUTATION, AdmissionStage.POLICIES, AdmissionStage.WEBHOOKS]
-            return await self._unchecked.report(workload, pod, changes, gap, stages)
+            return await self._in_new_namespace(workload, pod, changes)
         if lifting := await self._lifting(pod, message, changes):
             stages = _hidden_by(_stage_of(message, changes))
             if AdmissionStage.POD_SECURITY in stages and _OF_LIMITS.search(message):
@@ -174,6 +180,17 @@ class PodChecks:
         if answer.code == HTTPStatus.INTERNAL_SERVER_ERROR or not _is_awaited(workload):
             return workload.doubting(problem)
         return replace(workload, refusal=problem)
+
+    async def _in_new_namespace(self, workload: TriedObject, pod: JSON, changes: list[TriedObject]) -> TriedObject:
+        """The API server has checked nothing. Of ServiceAccounts, the namespace gets `default` and the release's."""
+        account = text(pod, "spec", "serviceAccountName") or "default"
+        is_created = f"ServiceAccount {account}" in self._created(pod["metadata"]["namespace"], list(self._tried))
+        if account != "default" and not is_created:
+            problem = "which neither the release nor the new namespace has"
+            workload = workload.doubting(f"its Pods need ServiceAccount {account}, {problem}")
+        gap = "the namespace is new, so no webhook or policy has seen its Pods"
+        stages = [AdmissionStage.MUTATION, AdmissionStage.POLICIES, AdmissionStage.WEBHOOKS]
+        return await self._unchecked.report(workload, pod, changes, gap, stages)
 
     async def _lifting(self, pod: JSON, message: str, changes: list[TriedObject]) -> str:
         """Return the title of the object whose change may lift a refusal, or "" if the refusal lasts."""
@@ -328,9 +345,8 @@ def _labels_and_annotations(pod: JSON) -> JSON:
     return {key: mapping(pod, "metadata", key) for key in ("labels", "annotations")}
 
 
-def _without_new_objects(pod: JSON, workload: TriedObject, changes: list[TriedObject]) -> JSON:
+def _without_new_objects(pod: JSON, workload: TriedObject, created: set[str]) -> JSON:
     """Return the Pod with its present ServiceAccount and classes in place of those that the release creates."""
-    created = {one.title for one in changes if one.is_new}
     spec = dict(pod["spec"])
     for kind, field in NAMED_BY.items():
         if f"{kind} {spec.get(field)}" in created:

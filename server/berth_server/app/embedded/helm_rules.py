@@ -4,7 +4,7 @@ Berth never evaluates them. It only has to know whether one exists where a dry r
 what a webhook adds to a Pod, which matters only if a webhook sees that Pod.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from enum import IntEnum
 from typing import Final
 
@@ -15,7 +15,8 @@ from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.selectors import compile_selector
 
-_RESOURCES: Final = {
+GROUP: Final = "admissionregistration.k8s.io"
+RESOURCES: Final = {
     "MutatingWebhookConfiguration": "mutatingwebhookconfigurations",
     "ValidatingWebhookConfiguration": "validatingwebhookconfigurations",
     "MutatingAdmissionPolicy": "mutatingadmissionpolicies",
@@ -85,8 +86,12 @@ class ClusterRules:
     def __init__(self, client: DryRunClient) -> None:
         self._client = client
         self._objects: dict[tuple[str, str], JSON] | None = None
-        self.is_incomplete = False
-        """Whether the account lacked the right to list some of them."""
+        self._forbidden: list[str] = []
+        """The kinds that the account may not list."""
+
+    def unlisted(self, stages: Collection[AdmissionStage]) -> list[str]:
+        """Return the resources that may have a rule for these stages, but cannot be listed. Call `after` first."""
+        return [RESOURCES[kind] for kind in self._forbidden if _stage_of(kind) in stages]
 
     async def after(self, changes: Sequence[TriedObject]) -> list[Rule]:
         """Return the rules that the cluster has once Helm has applied these changes."""
@@ -97,42 +102,47 @@ class ClusterRules:
             key = (change.body["kind"], text(change.body, "metadata", "name"))
             if change.is_dropped:
                 objects.pop(key, None)
-            elif change.body["kind"] in _RESOURCES:
+            elif change.body["kind"] in RESOURCES:
                 objects[key] = change.body
         return list(_rules_of(objects))
 
     async def _list(self) -> dict[tuple[str, str], JSON]:
         objects: dict[tuple[str, str], JSON] = {}
-        for kind, resource in _RESOURCES.items():
-            for body in await self._items(resource):
+        for kind in RESOURCES:
+            for body in await self._items(kind):
                 objects[kind, text(body, "metadata", "name")] = body
         return objects
 
-    async def _items(self, resource: str) -> list[JSON]:
-        """List a resource in the newest version that the cluster serves."""
+    async def _items(self, kind: str) -> list[JSON]:
+        """List a kind in the newest version that the cluster serves."""
         for version in _VERSIONS:
-            listed = await self._client.list_if_allowed(f"/apis/admissionregistration.k8s.io/{version}/{resource}")
+            listed = await self._client.list_if_allowed(f"/apis/{GROUP}/{version}/{RESOURCES[kind]}")
             if listed is None:
-                self.is_incomplete = True
+                self._forbidden.append(kind)
                 return []
             if listed:
                 return sequence(listed, "items")
         return []
 
 
+def _stage_of(kind: str) -> AdmissionStage:
+    if kind.startswith("Mutating"):
+        return AdmissionStage.MUTATION
+    return AdmissionStage.WEBHOOKS if "Webhook" in kind else AdmissionStage.POLICIES
+
+
 def _rules_of(objects: dict[tuple[str, str], JSON]) -> Iterator[Rule]:
     for (kind, _), body in objects.items():
-        is_mutating = kind.startswith("Mutating")
+        stage = _stage_of(kind)
+        is_mutating = stage is AdmissionStage.MUTATION
         for webhook in sequence(body, "webhooks"):
             if resource_rules := sequence(webhook, "rules"):
                 name = text(webhook, "name")
-                stage = AdmissionStage.MUTATION if is_mutating else AdmissionStage.WEBHOOKS
                 yield Rule(f"webhook {name}", f'"{name}"', stage, [webhook | {"resourceRules": resource_rules}])
         # A policy has no effect without a binding, and one that only warns or audits refuses nothing.
         if kind.endswith("Binding") and (is_mutating or "Deny" in sequence(body, "spec", "validationActions")):
             name = text(body, "spec", "policyName")
             if policy := objects.get((kind.removesuffix("Binding"), name)):
-                stage = AdmissionStage.MUTATION if is_mutating else AdmissionStage.POLICIES
                 scopes = [mapping(policy, "spec", "matchConstraints"), mapping(body, "spec", "matchResources")]
                 yield Rule(f"policy {name}", f"'{name}'", stage, scopes, str(policy.get("spec")))
 

@@ -1,6 +1,7 @@
 """Says in the answer of `berth simulate --helm` what the dry runs could not check.
 
-That is a warning if the cluster has a webhook or a policy that could change the result, and otherwise a note.
+That is a warning if the cluster has a webhook or a policy that could change the result, or if the account may not look
+for one. Otherwise it is a note.
 """
 
 from collections.abc import Sequence
@@ -14,7 +15,6 @@ from berth_server.kube.dry_run import DryRunClient
 
 ENFORCE: Final = "pod-security.kubernetes.io/enforce"
 _NAME_LABEL: Final = "kubernetes.io/metadata.name"
-_MAY_NOT_LIST: Final = "this account may not list all webhooks and admission policies to see whether that matters"
 
 
 class Switched(NamedTuple):
@@ -47,8 +47,27 @@ class Unchecked:
             titles.append(f"the Pod Security level {level}")
         if titles:
             return workload.doubting(f"{gap}; that concerns {_listed(titles)}")
-        reason = _MAY_NOT_LIST if self._rules.is_incomplete else "Berth found none that could change the result"
-        return workload.noting(f"{gap}; {reason}")
+        unlisted = self._rules.unlisted(stages)
+        if AdmissionStage.POD_SECURITY in stages and labels is None:
+            unlisted.append("namespaces")
+        if unlisted:
+            return workload.doubting(f"{gap}; {_may_not_list(unlisted)}")
+        return workload.noting(f"{gap}; Berth found none that could change the result")
+
+    async def loses_mutation(self, pod: JSON, changes: Sequence[TriedObject]) -> bool:
+        """Whether the release may end a rule that changes the Pod today, by deleting it or by relabelling."""
+        switched = await self.switched(pod, changes)
+        if any(rule.stage is AdmissionStage.MUTATION for rule in switched.off):
+            return True
+        dropped = [one for one in changes if one.is_dropped and one.body["kind"].startswith("Mutating")]
+        if not dropped:
+            return False
+        remaining = await self._rules.after(dropped)
+        if self._rules.unlisted([AdmissionStage.MUTATION]):
+            return True
+        lost = [rule for rule in await self._rules.after(()) if rule not in remaining]
+        labels = await self._labels(pod["metadata"]["namespace"], ())
+        return any(rule.applies(Write(pod, "pods"), labels) for rule in lost)
 
     async def switched(self, pod: JSON, changes: Sequence[TriedObject]) -> Switched:
         """Return the rules for the Pod that the release turns on and off with the labels of its namespace."""
@@ -79,8 +98,8 @@ class Unchecked:
         gap = f"a dry run cannot check it with the new labels of {namespace.title}"
         if titles := [rule.title for rule, write in seen if rule.is_switched(write, old, new)]:
             return tried.doubting(f"{gap}; that concerns {_listed(titles)}")
-        if self._rules.is_incomplete:
-            return tried.noting(f"{gap}; {_MAY_NOT_LIST}")
+        if unlisted := self._rules.unlisted(list(AdmissionStage)):
+            return tried.doubting(f"{gap}; {_may_not_list(unlisted)}")
         if titles := [rule.title for rule, _ in seen if not rule.expressions]:
             return tried.noting(f"{gap}; they turn on nothing, but {_listed(titles)} may read them")
         return tried
@@ -118,6 +137,10 @@ def _relabelled(name: str, changes: Sequence[TriedObject]) -> TriedObject | None
 
 def _labels_of(namespace: JSON) -> JSON:
     return mapping(namespace, "metadata", "labels") | {_NAME_LABEL: text(namespace, "metadata", "name")}
+
+
+def _may_not_list(resources: Sequence[str]) -> str:
+    return f"to see whether that matters, allow this account to list {_listed(resources)}"
 
 
 def _listed(titles: Sequence[str]) -> str:

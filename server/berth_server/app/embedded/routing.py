@@ -16,7 +16,7 @@ from berth_server.kube.informer.pages import page_of
 from berth_server.objects.followed import Api
 from berth_server.objects.repair import decode_served
 
-_POLICIES: Final = Api("MutatingAdmissionPolicy", "admissionregistration.k8s.io", "v1", "mutatingadmissionpolicies")
+POLICIES: Final = Api("MutatingAdmissionPolicy", "admissionregistration.k8s.io", "v1", "mutatingadmissionpolicies")
 _LABEL: Final = "berth.dev/routing"
 _ANNOTATION: Final = "berth.dev/config"
 _ASSUMED: Final = "so answers assume that no new Pod is routed to Berth; if some are, pass the server's --config"
@@ -28,15 +28,15 @@ async def with_routing(given: Config, connection: Connection) -> tuple[Config, s
     The user's own settings win. Profiles are never taken, because the cluster must not choose which plugins run here.
     """
     try:
-        if given.pods.routing.enabled or not await serves(connection, _POLICIES):
+        if given.pods.routing.enabled or not await serves(connection, POLICIES):
             return given, ""
-        policies = page_of(await connection.request("GET", _POLICIES.path(), params={"labelSelector": _LABEL})).items
+        policies = page_of(await connection.request("GET", POLICIES.path(), params={"labelSelector": _LABEL})).items
     except KubeError:
-        return given, f"cannot list {_POLICIES.plural}, {_ASSUMED}"
+        return given, f"cannot list {POLICIES.plural}, {_ASSUMED}"
     if not policies:
         return given, ""
     if len(policies) > 1:
-        return given, f"several {_POLICIES.plural} have the label {_LABEL}, {_ASSUMED}"
+        return given, f"several {POLICIES.plural} have the label {_LABEL}, {_ASSUMED}"
     annotations = at(decode_served(msgspec.json.Decoder(), policies[0]), "metadata", "annotations")
     try:
         installed = parse_config(annotations[_ANNOTATION])

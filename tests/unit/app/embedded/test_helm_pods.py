@@ -90,6 +90,51 @@ async def test_a_new_account_hides_no_refusal_of_a_bare_pod(then, want):
     assert verdict(await cluster.upgrade(revision(2, [], [thing("ServiceAccount"), pod]))) == want
 
 
+ACCOUNT = thing("ServiceAccount")
+ACCOUNTS = {
+    "beside-it": ([ACCOUNT], True),
+    "elsewhere": ([put(ACCOUNT, ("metadata", "namespace"), "other")], False),
+    "nowhere": ([], False),
+}
+
+
+@pytest.mark.parametrize(("accounts", "want_found"), ACCOUNTS.values(), ids=ACCOUNTS)
+@pytest.mark.parametrize("is_namespace_new", [False, True], ids=["old-namespace", "new-namespace"])
+async def test_a_pod_needs_its_account_in_its_own_namespace(is_namespace_new, accounts, want_found):
+    def answer(body):
+        if body["kind"] == "Pod" and is_namespace_new:
+            return failure('namespaces "ns" not found', 404)
+        return failure("serviceaccount not found") if body.get("spec", {}).get("serviceAccountName") else None
+
+    *_, web = await HelmCluster(answer=answer).upgrade(
+        revision(2, [*accounts, app(pod={"serviceAccountName": "data"})])
+    )
+    assert bool(web.refusal or web.doubt) != want_found
+
+
+def bare_pod(**spec):
+    return thing("Pod", "web", spec=app(pod=spec)["spec"]["template"]["spec"])
+
+
+async def test_a_bare_pod_is_not_checked_against_a_rule_of_the_release():
+    assert verdict(await HelmCluster().upgrade(revision(2, [GUARD, bare_pod()]))) == "doubt"
+
+
+@pytest.mark.parametrize("is_hook", [False, True], ids=["new-account", "name-of-an-old-hook"])
+async def test_a_bare_pod_gets_its_sidecar_although_its_own_dry_run_fails(is_hook):
+    def answer(body):
+        if body["kind"] != "Pod":
+            return None
+        if "name" in body["metadata"] or body["spec"].get("serviceAccountName"):
+            return failure("it exists", 409) if is_hook else failure("serviceaccount not found")
+        body["spec"]["containers"].append({"name": "proxy"})
+        return Response(201, msgspec.json.encode(body))
+
+    release = revision(2, [], [bare_pod()]) if is_hook else revision(2, [ACCOUNT, bare_pod(serviceAccountName="data")])
+    *_, pod = await HelmCluster(answer=answer).upgrade(release)
+    assert [one["name"] for one in pod.body["spec"]["containers"]] == ["main", "proxy"]
+
+
 @pytest.mark.parametrize(("kind", "want"), [("Job", "refusal"), ("DaemonSet", "doubt")])
 async def test_the_release_lifts_nothing_for_an_earlier_hook(kind, want):
     tried = await HelmCluster([GUARD], answer=refusing(POLICY)).upgrade(revision(2, [], [app(kind)]))

@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 from berth.application.values import put
+from berth_server.app.embedded.helm_rules import RESOURCES
 from berth_server.kube.client.exchange import Response
 from berth_server.objects.admitted_pods import admitted_spec
 from testkit.fakes.helm import HelmCluster, app, failure, refusing, revision, thing
@@ -66,7 +67,7 @@ HIDDEN_CHANGES = {
     "other-pods": ([webhook(objectSelector=MESH)], "note"),
     "other-kinds": ([webhook(rule=PODS | {"resources": ["services"]})], "note"),
     "other-operations": ([webhook(rule=PODS | {"operations": ["DELETE"]})], "note"),
-    "no-right": (None, "note"),
+    "no-right": (None, "warning"),
 }
 
 
@@ -75,8 +76,16 @@ HIDDEN_CHANGES = {
 async def test_the_answer_says_that_no_pod_came_back(message, rules, want):
     web = await web_after([app()], rules=rules, answer=refusing(message))
     assert verdict(web) == want
-    assert ("webhook a.b" in web.doubt) == (want == "warning")
-    assert ("may not list" in "".join(web.notes)) == (rules is None)
+    assert ("webhook a.b" in web.doubt) == (want == "warning" and rules is not None)
+    assert ("allow this account to list mutatingwebhookconfigurations" in web.doubt) == (rules is None)
+
+
+@pytest.mark.parametrize("resource", RESOURCES.values())
+@pytest.mark.parametrize("message", [QUOTA, NO_NAMESPACE], ids=["full-quota", "new-namespace"])
+async def test_a_missing_right_is_a_warning_if_it_can_hide_a_rule(message, resource):
+    web = await web_after([app()], answer=refusing(message), served={resource: failure("forbidden")})
+    has_passed = message == QUOTA and resource.startswith("validating")
+    assert web.doubt.endswith(f"allow this account to list {resource}") != has_passed
 
 
 @pytest.mark.parametrize(("message", "want"), [(QUOTA, "note"), (NO_NAMESPACE, "warning")])
@@ -186,7 +195,7 @@ LABELS = {
     "webhook-was-on": ([webhook()], "note"),
     "other-label": ([webhook(namespaceSelector={"matchLabels": {"a": "b"}})], "passes"),
     "no-rule": ([], "passes"),
-    "no-right": (None, "note"),
+    "no-right": (None, "warning"),
 }
 
 
@@ -207,9 +216,27 @@ async def test_a_webhook_that_a_new_label_turns_on_may_repair_the_pod():
     assert verdict(web) == "warning"
 
 
-async def test_a_label_that_the_release_removes_takes_the_sidecar_away():
-    web = await web_after([namespace(), app()], [namespace(mesh="on")], [webhook(namespaceSelector=MESH)], injecting())
-    assert (verdict(web), admitted_spec(web.body)) == ("note", None)
+VALIDATION = {
+    "nothing": ([], {}, "note"),
+    "policy": (policy(), {}, "warning"),
+    "webhook": ([webhook("Validating")], {}, "warning"),
+    "level": ([], {ENFORCE: "restricted"}, "warning"),
+}
+
+
+@pytest.mark.parametrize(("rules", "labels", "want"), VALIDATION.values(), ids=VALIDATION)
+@pytest.mark.parametrize("is_deleted", [False, True], ids=["label-removed", "webhook-deleted"])
+async def test_a_mutation_that_ends_may_have_got_the_pod_admitted(is_deleted, rules, labels, want):
+    injector = webhook(namespaceSelector=MESH)
+    meshed = namespace(mesh="on", **labels)
+    old, new = ([injector], []) if is_deleted else ([meshed], [namespace(**labels)])
+    web = await web_after([*new, app()], old, [injector, *rules], injecting(), {"/namespaces": {"items": [meshed]}})
+    assert (verdict(web), admitted_spec(web.body)) == (want, None)
+
+
+async def test_a_deleted_webhook_for_other_pods_changes_nothing():
+    old = [webhook(objectSelector=MESH)]
+    assert verdict(await web_after([app()], old, [*old, *policy()], injecting())) == "passes"
 
 
 BEHIND = {
@@ -245,6 +272,12 @@ async def test_pod_security_is_asked_behind_a_lifted_limit(then, want):
     assert verdict(await web_after(new, [limits("1")], answer=answer, served=served)) == want
 
 
+async def test_a_level_that_the_account_may_not_read_is_a_warning():
+    served = {"/namespaces": failure("forbidden")}
+    web = await web_after([app()], [limits("1")], answer=refusing(TOO_LARGE), served=served)
+    assert web.doubt.endswith("allow this account to list namespaces")
+
+
 def requiring(pool):
     term = {"matchExpressions": [{"key": "pool", "operator": "In", "values": [pool]}]}
     return {
@@ -265,6 +298,8 @@ DAEMON_SETS = {
     "other-affinity": (requiring("gpu"), nodes(), "note"),
     "taint": ({}, nodes("special"), "note"),
     "not-ready": ({}, nodes("node.kubernetes.io/not-ready"), "refusal"),
+    "starting": ({}, nodes("node.cilium.io/agent-not-ready"), "refusal"),
+    "control-plane": ({}, nodes("node-role.kubernetes.io/control-plane"), "note"),
     "tolerated-taint": ({"tolerations": [{"operator": "Exists"}]}, nodes("special"), "refusal"),
     "cordoned": ({}, nodes("node.kubernetes.io/unschedulable"), "refusal"),
     "no-right": ({"nodeSelector": {"pool": "gpu"}}, failure("forbidden"), "refusal"),
