@@ -6,6 +6,7 @@ import re
 import pytest
 
 from testkit.builders import ago
+from testkit.devices import device_claim, from_template, uses
 from testkit.pods import node_json, pod_json
 from testkit.reports import Said, event_json, waiting
 from testkit.troubles import (
@@ -265,6 +266,22 @@ def test_a_claim_that_is_being_deleted_names_its_finalizers(tmp_path, subject):
     text = why(tmp_path, subject, claim, volume, lacking, event, pod_json("p", volumes=mounts("data")))
     assert "Claim data is held by the finalizers kubernetes.io/pvc-protection, a.io/x." in text
     assert "until no Pod on a Node uses the claim" in text
+
+
+@pytest.mark.parametrize(
+    ("finalizers", "want"),
+    [
+        pytest.param(["a.io/x"], "the finalizer a.io/x.", id="one"),
+        pytest.param(["a.io/x", "resource.kubernetes.io/delete-protection"], "the finalizers a.io/x, res", id="two"),
+    ],
+)
+@pytest.mark.parametrize("entries", [uses("gpu"), from_template("one")], ids=["named", "from-template"])
+def test_a_resource_claim_that_is_being_deleted_names_its_finalizers(tmp_path, entries, finalizers, want):
+    claim = with_metadata(device_claim("gpu"), deletionTimestamp=ago(9), finalizers=finalizers)
+    made = {"resourceClaimStatuses": [{"name": "one", "resourceClaimName": "gpu"}]}
+    text = why(tmp_path, "pod/p", claim, pod_json("p", resourceClaims=entries, status=made))
+    assert f"ResourceClaim gpu is held by {want}" in text
+    assert ("until the claim is reserved for no Pod" in text) == (len(finalizers) == 2)
 
 
 @pytest.mark.parametrize(

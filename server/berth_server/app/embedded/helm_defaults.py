@@ -4,18 +4,16 @@ The API server has given that Pod the defaults of the present LimitRanges and cl
 the release, but only where the Pod has no value. What the webhooks have added, such as a sidecar, must stay.
 """
 
-import re
 from collections.abc import Iterator, Sequence
 from copy import deepcopy
 from typing import Final
 
 from berth.application.helm import TriedObject
 from berth.application.values import JSON, get, mapping, sequence, text
+from berth_server.kinds.pod.model.limit_ranger import LIMIT_RANGER, defaulted_resources
 
 _DEFAULTS: Final = {"requests": "defaultRequest", "limits": "default"}
 """For each part of a container's resources, the field of a LimitRange that fills it."""
-_SET_BY_LIMIT_RANGE: Final = re.compile(r"(?:set:|;) ([^;]+?) (request|limit) for (?:init )?container ([^;]+)")
-"""Reads `LimitRanger plugin set: cpu, memory request for container app; cpu limit for container app`."""
 
 
 def without_old_defaults(pod: JSON, sent: JSON, returned: JSON, changes: Sequence[TriedObject]) -> JSON | None:
@@ -59,7 +57,8 @@ def _restore_classes(result: JSON, wanted: JSON, sent: JSON) -> bool:
 def _remove_old_resources(result: JSON, sent: JSON, limit_range: TriedObject) -> bool:
     """Remove the requests and limits that came from the LimitRange. Return False if a webhook may have had a part."""
     own = {text(container, "name"): container for container in _containers(sent)}
-    defaulted = set(_defaulted(result))
+    # The API server applies the LimitRanges again after a webhook, so this has the defaults of injected containers.
+    defaulted = set(defaulted_resources(text(result, "metadata", "annotations", LIMIT_RANGER)))
     for part, resource, old in _changed_defaults(limit_range):
         if mapping(result, "spec", "resources"):  # the requests of the whole Pod may be the sum of the old defaults
             return False
@@ -91,17 +90,6 @@ def _changed_defaults(limit_range: TriedObject) -> Iterator[tuple[str, str, str 
 def _defaults(limit_range: JSON, field: str) -> JSON:
     entries = [entry for entry in sequence(limit_range, "spec", "limits") if text(entry, "type") == "Container"]
     return {resource: value for entry in entries for resource, value in mapping(entry, field).items()}
-
-
-def _defaulted(pod: JSON) -> Iterator[tuple[str, str, str]]:
-    """Yield the container, the part and the resource of each default that a LimitRange has set last.
-
-    The API server applies the LimitRanges again after a webhook, so this has the defaults of injected containers.
-    """
-    annotation = text(pod, "metadata", "annotations", "kubernetes.io/limit-ranger")
-    for resources, part, container in _SET_BY_LIMIT_RANGE.findall(annotation):
-        for resource in resources.split(", "):
-            yield container, f"{part}s", resource
 
 
 def _containers(pod: JSON) -> list[JSON]:

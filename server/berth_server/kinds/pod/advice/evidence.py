@@ -12,7 +12,10 @@ from berth_server.kinds.pod.advice import wording
 from berth_server.kinds.pod.advice.node_groups import with_shared_defect
 from berth_server.kinds.pod.advice.rejections import CAPACITY, OF_CLAIMS, SELECTION, TAINT, NodeRejections
 from berth_server.kinds.pod.advice.volumes import of_deleted_claim, unusable_volumes
+from berth_server.kinds.pod.devices.claim_writes import FINALIZER
+from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.model.affinity import Term, TermRole
+from berth_server.kinds.pod.model.finalizers import deletion_of, held_by
 from berth_server.kinds.pod.model.neighbours import is_being_set_up, node_group_of
 from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.model.objects import POD
@@ -52,12 +55,28 @@ def with_evidence(cause: Cause, shortage: Shortage, row: int) -> Cause:
         elif reason == "ClaimDeleting":
             for use in rejections.needs.claims:
                 facts += of_deleted_claim(use.name, claim_of(rejections.view, use))
+        elif reason == "ResourceClaimDeleting":
+            facts += _of_deleted_resource_claims(rejections)
         else:
             facts += _of_node(rejections, row, reason)
     if cause.reason in (wording.INSUFFICIENT, wording.TOO_SMALL):
         for lack in rejections.lacks(row):
             facts += _origins(rejections, lack)
     return replace(cause, facts=facts, mentions=mentions)
+
+
+def _of_deleted_resource_claims(rejections: NodeRejections) -> Iterator[str]:
+    """Yield sentences about the finalizers that keep those ResourceClaims of the Pod that are being deleted."""
+    pod = rejections.item
+    claims = rejections.view.index(DeviceIndex).claims
+    from_templates = dict(routing_of(pod).made_claims)
+    names = (entry.claim or from_templates.get(entry.name, "") for entry in rejections.needs.resource_claims)
+    for name in dict.fromkeys(names):
+        claim = claims.get((pod.namespace, name))
+        if claim and claim.stored.deleting and (deletion := deletion_of(claim.finalizers)):
+            yield f"ResourceClaim {name} is {held_by(deletion)}."
+            if FINALIZER in claim.finalizers:
+                yield f"Kubernetes keeps {FINALIZER} until the claim is reserved for no Pod."
 
 
 def _pod_in_the_way(rejections: NodeRejections, state: ClusterState, row: int, reason: str) -> tuple[Item, str] | None:

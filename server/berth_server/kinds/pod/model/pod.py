@@ -9,6 +9,7 @@ from typing import Final
 from msgspec import structs
 
 from berth_server.kinds.pod.model.finalizers import deletion_of
+from berth_server.kinds.pod.model.limit_ranger import LIMIT_RANGER, defaulted_resources
 from berth_server.kinds.pod.model.neighbours import is_admitted_by_kueue
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.node_selectors import integer
@@ -79,7 +80,7 @@ class Routing(Frozen):
     restarts: tuple[Stall, ...] = ()
     """For explanations: the containers of a running Pod that have restarted, the latest first."""
     deletion: Stall | None = None
-    """For explanations: set if finalizers keep a Pod that is being deleted. Its message lists them."""
+    """For explanations: set if finalizers keep a Pod that is being deleted. Its message names them."""
 
 
 def routing_of(item: Item) -> Routing:
@@ -223,7 +224,7 @@ def _routing(needs: PodNeeds, metadata: PodMeta, status: PodStatus, schedulers: 
     routing = _with_troubles(routing, metadata, status)
     if metadata.annotations and (cost := metadata.annotations.get("controller.kubernetes.io/pod-deletion-cost")):
         routing = replace(routing, deletion_cost=integer(cost) or 0)
-    if status.phase != "Running" and (said := (metadata.annotations or {}).get("kubernetes.io/limit-ranger")):
+    if status.phase != "Running" and (said := (metadata.annotations or {}).get(LIMIT_RANGER)):
         routing = replace(routing, defaulted=_defaulted(shortened(said)))
     return _with_made_claims(routing, status)
 
@@ -258,10 +259,8 @@ def _with_made_claims(routing: Routing, status: PodStatus) -> Routing:
 
 
 def _defaulted(annotation: str) -> frozenset[str]:
-    """Read `LimitRanger plugin set: cpu, memory request for container app; cpu limit for container app`."""
-    entries = (entry.partition(" request for ") for entry in annotation.partition(": ")[2].split("; "))
-    requests = (names for names, is_request, _ in entries if is_request)
-    return frozenset(name for names in requests for name in names.split(", "))
+    """Return the resources whose request a LimitRange has set in any container."""
+    return frozenset(default.resource for default in defaulted_resources(annotation) if default.part == "requests")
 
 
 def _stall(status: PodStatus, obstacles: tuple[Stall, ...]) -> Stall | None:

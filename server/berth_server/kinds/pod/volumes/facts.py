@@ -71,7 +71,7 @@ class ClaimFacts(Frozen):
     selector: Selector = EVERYTHING
     selected_node: str | None = None
     deletion: Stall | None = None
-    """For explanations: set if finalizers keep a claim that is being deleted. Its message lists them."""
+    """For explanations: set if finalizers keep a claim that is being deleted. Its message names them."""
 
 
 @read_only
