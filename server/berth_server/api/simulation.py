@@ -42,6 +42,10 @@ class Step(Frozen):
     """Set for the manifest of an item or a controller, if the request is an update."""
     autoscaled: bool = False
     """Whether an update keeps the number of Pods that run, if that is higher."""
+    deployments: Sequence[str] = ()
+    """The names of the Deployments that `owner` controls. The server looks them up."""
+    may_lack_deployments: bool = False
+    """Whether the Deployments of the namespace could not all be read."""
 
     @property
     def manifest_field(self) -> str:

@@ -99,6 +99,7 @@ class Inspector(Inspection):
 
     @override
     async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
+        request = await self._reports.before_simulation(request)
         if request.remedies and not (request.repeats or request.preempt):
             return await simulate_with_remedies(self._simulator, request)
         return await self._simulator.simulate(request)

@@ -48,6 +48,7 @@ class Reference(_Part, frozen=True):
     name: str = ""
     uid: str | None = None
     field_path: str | None = None
+    controller: bool | None = None
 
 
 class _Meta(_Part, frozen=True):

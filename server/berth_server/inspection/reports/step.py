@@ -1,4 +1,4 @@
-"""The last step of Explain and ExplainPending. It is the only one that may ask the API server."""
+"""The only step of Explain, ExplainPending and Simulate that may ask the API server."""
 
 import asyncio
 from collections.abc import Container, Sequence
@@ -10,16 +10,19 @@ from berth_server.api.explanation import (
     ExplainPendingResult,
     ExplainRequest,
     ExplainResult,
+    MayList,
     PendingCause,
     Report,
     Stalled,
     WorkloadState,
 )
 from berth_server.api.ports import Lookup
-from berth_server.api.requests import ExistingItem
+from berth_server.api.requests import ExistingItem, ReadOptions
+from berth_server.api.simulation import SimulateRequest
 from berth_server.api.verdict import Verdict
 from berth_server.inspection.reports import workloads
 from berth_server.inspection.reports.answers import NamespaceReports
+from berth_server.inspection.reports.operators import with_deployments
 from berth_server.inspection.reports.reading import NamespaceReading, Reading
 from berth_server.inspection.reports.subjects import titled
 from berth_server.kinds.pod.controllers.census import OwnerKey
@@ -62,6 +65,12 @@ class ReportStep:
         else:
             answer = await self._completed(reading, answer)
         return replace(answer, notes=[*answer.notes, *reading.notes])
+
+    async def before_simulation(self, request: SimulateRequest) -> SimulateRequest:
+        """Add the Deployments of custom resources. Nothing of them is quoted, so the caller needs no right to them."""
+        if request.repeats or not any(step.owner for step in request.steps):
+            return request
+        return replace(request, steps=await with_deployments(self._reading(request.read, None), request.steps))
 
     async def _completed(self, reading: Reading, answer: ExplainPendingResult) -> ExplainPendingResult:
         causes = [*answer.causes, *answer.unready_causes, *answer.restarted_causes]
@@ -144,11 +153,14 @@ class ReportStep:
 
     def reading(self, request: ExplainRequest | ExplainPendingRequest, waited: float = 0) -> Reading:
         """Begin to read with the rights of the request's caller. The time limit, less `waited`, starts now."""
+        return self._reading(request.read, request.may_list, waited)
+
+    def _reading(self, read: ReadOptions, may_list: MayList | None, waited: float = 0) -> Reading:
         clock = self._reader.clock
-        deadline = request.read.deadline
+        deadline = read.deadline
         left = _SECONDS - waited
         seconds = left if deadline is None else min(left, (deadline - clock.monotonic()) / 2)
-        return Reading(self._lookup, request.may_list, seconds, ShortSteps(clock))
+        return Reading(self._lookup, may_list, seconds, ShortSteps(clock))
 
     def _within(self, reading: Reading, namespace: str) -> NamespaceReports:
         now = self._stopped_at or self._reader.clock.wall()

@@ -18,6 +18,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.state.fork import Fork
 
 _ALL_AT_ONCE: Final = "its rollout; Berth replaces all its Pods at once"
+_UNREAD_DEPLOYMENTS: Final = "whether a Deployment runs its old Pods; Berth could not list all deployments.apps"
 OLD_LIMITS: Final = "what a ResourceQuota counts for the limits and devices of the old Pods; Berth estimates it"
 _Owner = tuple[str, str]
 """A namespace, and `Kind/name`."""
@@ -59,6 +60,8 @@ class ExistingPods:
                 workload = workload or self._workloads.setdefault(step.field, _Workload())
                 workload.manifests.append((what, path))
                 self._by_owner.setdefault(key, workload)
+                for name in step.deployments:
+                    self._by_owner.setdefault((what.namespace, f"Deployment/{name}"), workload)
 
     def owns(self, item: Item) -> bool:
         """Whether the item belongs to one of the workloads."""
@@ -103,6 +106,8 @@ class ExistingPods:
     def as_replacement(self, result: StepResult) -> StepResult:
         """Add to the result of such a step how many running Pods it has replaced."""
         workload = self._workloads.get(result.step.field)
+        if result.step.may_lack_deployments and not result.fits:
+            result = replace(result, caveats=[*result.caveats, _UNREAD_DEPLOYMENTS])
         if workload is None or not workload.running:
             return result
         caveats = [*result.caveats, _ALL_AT_ONCE]

@@ -6,7 +6,9 @@ import pytest
 
 from berth import whatif
 from berth.v1.simulation_pb2 import SimulateRequest
+from berth_server.api.ports import RefusedError
 from berth_server.inspection.simulate.forecast.forecaster import Forecaster
+from berth_server.kube.memory.lookup import FileLookup
 from berth_server.objects.admitted_pods import annotated
 from berth_server.rpc.codec.simulation import simulate_question
 from testkit.fakes.clock import no_pause
@@ -170,6 +172,48 @@ async def test_a_custom_resource_owns_the_pods_of_its_controller(kind, owner, wa
     step.owner = owner
     request = await simulate_question(SimulateRequest(steps=[step], update=True), no_pause(), deadline=None)
     assert (await harness.inspector.simulate(request)).fits == want_fits
+
+
+MODEL = {
+    "apiVersion": "serving.kserve.io/v1beta1",
+    "kind": "InferenceService",
+    "metadata": {"name": "main"},
+    "spec": {"predictor": {"minReplicas": 2, "model": {"resources": {"requests": {"cpu": "3"}}}}},
+}
+OPERATED = {
+    "its-own": ({}, "ns", True),
+    "other-name": ({"name": "other"}, "ns", False),
+    "other-kind": ({"kind": "Kafka"}, "ns", False),
+    "no-controller": ({"controller": False}, "ns", False),
+    "other-namespace": ({}, "other", False),
+}
+
+
+def simulate_model(folder, reference, namespace, *flags):
+    """Ask about an InferenceService on Nodes that the Pods of a Deployment fill."""
+    owner = {"kind": "InferenceService", "name": "main", "uid": "main", "controller": True} | reference
+    deployment = release() | {"metadata": {"name": "w", "namespace": namespace, "ownerReferences": [owner]}}
+    cluster = Cluster(folder, node_json("n1", cpu="4"), node_json("n2", cpu="4"), deployment, *running())
+    return cluster.ask("simulate", "--exit-code", *flags, "-f", "-", text=json.dumps(MODEL))
+
+
+@pytest.mark.parametrize(("reference", "namespace", "want_fits"), OPERATED.values(), ids=OPERATED)
+def test_a_custom_resource_owns_the_pods_of_its_deployment(tmp_path, reference, namespace, want_fits):
+    result = simulate_model(tmp_path, reference, namespace, "--update")
+    assert result.exit_code == (0 if want_fits else 3), result.output
+    assert "could not list" not in result.output
+
+
+def test_without_update_the_pods_of_its_deployment_count_in_addition(tmp_path):
+    assert "counted in addition to" in simulate_model(tmp_path, {}, "ns").output
+
+
+def test_an_answer_says_that_the_deployments_could_not_be_read(tmp_path, monkeypatch):
+    async def forbidden(*_):
+        raise RefusedError("forbidden", code=403, reason="Forbidden")
+
+    monkeypatch.setattr(FileLookup, "find", forbidden)
+    assert "could not list all deployments.apps" in simulate_model(tmp_path, {}, "ns", "--update").output
 
 
 def training(*rules, failed=0, **spec):

@@ -1,0 +1,34 @@
+"""Finds the Deployments that operators have created for the custom resources of a simulation.
+
+The state shows who owns a StatefulSet, a DaemonSet or a ReplicaSet. Berth does not watch Deployments, so it lists them.
+"""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import replace
+
+from berth_server.api.simulation import Step
+from berth_server.inspection.reports.reading import Reading
+from berth_server.objects.reports import DEPLOYMENTS, Conditioned
+
+
+async def with_deployments(reading: Reading, steps: Sequence[Step]) -> list[Step]:
+    """Give each step that stands in for a custom resource the Deployments which that resource controls."""
+    controlled: dict[tuple[str, str], list[str]] = defaultdict(list)
+    unread: set[str] = set()
+    for namespace in sorted({step.what.namespace for step in steps if step.owner}):
+        page = await reading.first_page([DEPLOYMENTS], Conditioned, namespace)
+        # Files without any Deployment are read in full, and leave no note.
+        if page.cut_from or (reading.notes and not page.is_whole):
+            unread.add(namespace)
+        for name, (deployment, *_) in page.by_name.items():
+            for owner in deployment.metadata.owner_references or ():
+                if owner.controller:
+                    controlled[namespace, f"{owner.kind}/{owner.name}"].append(name)
+
+    def completed(step: Step) -> Step:
+        namespace = step.what.namespace
+        deployments = tuple(controlled[namespace, step.owner])
+        return replace(step, deployments=deployments, may_lack_deployments=namespace in unread)
+
+    return [completed(step) if step.owner else step async for step in reading.pause.each(steps)]
