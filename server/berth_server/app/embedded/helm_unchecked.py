@@ -90,6 +90,12 @@ class Unchecked:
             writes.append(Write(pod, "pods"))
         if namespace is None or not writes:
             return tried
+        return await self._with_rules_turned_on(tried, namespace, writes, changes)
+
+    async def _with_rules_turned_on(
+        self, tried: TriedObject, namespace: TriedObject, writes: Sequence[Write], changes: Sequence[TriedObject]
+    ) -> TriedObject:
+        """Compare the rules for these writes under the old and the new labels of the namespace."""
         # The objects of a new namespace have had their dry runs in `default`.
         old = (await self._labels("default", ()) or {}) if namespace.is_new else _labels_of(namespace.live)
         new = _labels_of(namespace.body)
