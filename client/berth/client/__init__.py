@@ -4,7 +4,17 @@
         answer = await client.score("team-a/train-7")
         print(answer.chosen.name)
 
-The client makes no scheduling decisions and caches no results.
+The client makes no scheduling decisions and caches no results. `Client` inherits its methods from these files:
+
+- `transport`: the connection, deadlines, retries, and following a redirect to the leader.
+- `placement`, `groups`, `queue`, `inspection`: the methods for the RPCs, in one file for each gRPC service.
+- `holding`: `hold` and `hold_group`, which keep a reservation during an `async with` block.
+
+`holding` is built on three more files:
+
+- `grants`: the calls that one hold makes, and their recovery from lost responses and failovers.
+- `renewing`: one background task that renews all holds of a client in batches.
+- `uids`: looks up the UID of an item or a group that the caller has only named.
 """
 
 from berth.client.holding import HoldingCalls

@@ -1,7 +1,15 @@
-"""What the server has granted to one hold, and the calls that get, change and end that grant.
+"""The calls that one hold makes to get, renew, transfer, bind and release its reservations.
 
-The answer to a call can be lost, so the server may have granted more than the client knows. A grant remembers such
-calls, and finds out their result before it renews or releases. `holding` decides when each call is made.
+A hold is one `async with client.hold(...)` block, and its *grant* is what the server keeps for it. `holding` decides
+when each step happens. This module makes the steps survive two kinds of trouble:
+
+- A response is lost, so the server may have granted more than the client knows. For example, a transfer has worked, but
+  the new reservation's ID never arrived. A grant remembers such calls, and finds out their result when it renews or
+  releases.
+- A new leader has not inherited the reservation, as happens for Runs. The grant then reserves the same places again.
+
+A *place* is an item's candidate. A *term* is the time for which the server keeps a reservation without a renewal. The
+*line* is the scheduling queue, in which a caller can wait for its turn. A *passing* error is a transient one.
 """
 
 import asyncio
@@ -26,24 +34,28 @@ from berth.v1 import resources_pb2 as pb
 
 _DEFAULT_HOLD: Final = 30.0
 _POLL_SECONDS: Final = 1.0
-"""Where a caller cannot wait in line, it asks this often."""
+"""How often a waiting caller asks again if the server has no line."""
 _LAST_ASK_SECONDS: Final = 2.0
-"""The time in which a call whose deadline has passed may still fetch its result."""
+"""The time limit of the one extra call that `_answered` makes after a deadline has passed."""
 _TRANSFER_SHARE: Final = 0.6
 """The server answers a transfer within half a term. An answer that is missing after this share of the term is lost."""
 _RECOVERABLE: Final = ("Transferred", NEW_LEADER)
-"""The causes after which the hold may still have its place, under another ID."""
+"""The causes of a reservation's end after which the hold may still have its place, under another ID."""
 Bound = TypeVar("Bound")
+"""The type of the response to a bind: BindResponse for an item, BindGroupResponse for a group."""
 T = TypeVar("T")
 
 
 class GrantingCalls(PlacementCalls, GroupCalls):
-    """The calls that a grant makes."""
+    """The methods of `berth.Client` that a grant needs."""
 
 
 @dataclass(eq=False)
 class Grant(ABC, Generic[Bound]):
-    """The reservation of an item, or those of a group's members. Make one call at a time."""
+    """What the server keeps for one hold. The subclasses supply the RPCs for an item or for a group.
+
+    The methods must not run concurrently; `holding.Held` calls them under a lock.
+    """
 
     client: GrantingCalls
     hold: DurationLike | None
@@ -53,15 +65,19 @@ class Grant(ABC, Generic[Bound]):
     has_tried_bind: bool = field(default=False, init=False)
     is_bound: bool = field(default=False, init=False)
     _may_have_more: bool = field(default=False, init=False)
-    """Whether the server may keep something whose ID is unknown: a turn in line, or an unanswered reservation."""
+    """True if the server may keep something whose ID is unknown: a turn in line, or an unanswered reservation."""
     _successors: list[pb.Item] = field(default_factory=list, init=False)
-    """The items of the transfers that got no answer. One of them may have the place now."""
-    _end: BerthError | None = field(default=None, init=False)
-    """How a transfer has found the place lost. If the place had passed on before, the known ID says only that."""
+    """The items to which a transfer was sent without an answer. One of these items may have the place now."""
+    _loss: BerthError | None = field(default=None, init=False)
+    """The error of a transfer that has found the place lost.
+
+    It is kept because a renewal may not find that cause: after an unanswered transfer, the server reports only
+    "Transferred" for the known ID.
+    """
 
     @property
     def seconds(self) -> float:
-        """The length of a term."""
+        """The length of a term: the argument `hold` in seconds, or the default."""
         return (self.hold and to_seconds(self.hold, "hold")) or _DEFAULT_HOLD
 
     # --- reserving ------------------------------------------------------------------------------------------------
@@ -77,10 +93,11 @@ class Grant(ABC, Generic[Bound]):
             self._accept(await self._reserve_now())
 
     async def _reserve_now(self) -> Sequence[pb.Reservation]:
-        with self._asking():
+        with self._noting_lost_response():
             return await _answered(self._reserve)
 
     async def _wait(self, seconds: float) -> None:
+        """Ask for the reservations again and again, until they are granted or `seconds` have passed."""
         until = time.monotonic() + seconds
         while True:
             try:
@@ -95,9 +112,12 @@ class Grant(ABC, Generic[Bound]):
                 return
 
     async def _wait_in_line(self, seconds: float) -> Sequence[pb.Reservation]:
-        """Make one call. An older server, or one without a driver, has no line, and is asked for what is free now."""
+        """Wait with one call of WaitForReservation. Raises NotPlacedError if the time runs out.
+
+        An older server, or a server without a driver, has no line. Such a server is asked for what is free now.
+        """
         try:
-            with self._asking():
+            with self._noting_lost_response():
                 answer = await self._wait_for_reservation(seconds)
         except BerthError as error:
             if error.code is not grpc.StatusCode.UNIMPLEMENTED and error.metadata.get("why") != "NoDriver":
@@ -108,61 +128,73 @@ class Grant(ABC, Generic[Bound]):
         return list(answer.reservations)
 
     @contextmanager
-    def _asking(self) -> Iterator[None]:
-        """Remember that the server may keep something for this hold, unless it refuses the call."""
+    def _noting_lost_response(self) -> Iterator[None]:
+        """Wrap a call that may reserve, so that `release` cleans up after it even if its response never arrives."""
         self._may_have_more = True
         try:
             yield
         except Exception as error:
-            # After a refusal there is nothing to give up. Trying it could release another hold of the same owner.
+            # After a refusal there is nothing to release. A release by name could end another hold of the same owner.
             self._may_have_more = _may_have_worked(error)
             raise
 
     def _accept(self, reservations: Sequence[pb.Reservation]) -> None:
+        """Record the reservations that the server has granted."""
         self.reservations = reservations
-        self._end = None
+        self._loss = None
         self._may_have_more = False
 
     # --- keeping --------------------------------------------------------------------------------------------------
 
     async def renew(self, known_end: BerthError | None = None) -> None:
-        """Renew by ID. Follow an unanswered transfer, and ask a new leader for the places that it has not inherited.
+        """Renew the reservations by ID. Raises BerthError if they are lost, or if the call fails.
 
-        `known_end` is the error with which a batch has reported the end of the reservation, if one has.
+        If the ID has ended, the place may still be this hold's. So look for it at the items of unanswered transfers,
+        and ask a new leader for the places that it has not inherited.
+
+        `known_end` is the error with which a batch of renewals has reported the end of the reservation, if any.
         """
-        if loss := self._end or _as_loss(known_end):
+        if loss := self._loss or _as_loss(known_end):
             raise loss
         try:
             await self.client.renew_reservation(self.reservations[0], hold=self.hold, owner_token=self.owner_token)
         except BerthError as error:
             if error.cause in _RECOVERABLE and await self._follow_transfer():
                 return
-            if self._end is not None:
-                raise self._end from None
+            if self._loss is not None:
+                raise self._loss from None
             is_older_server = error.code is grpc.StatusCode.UNIMPLEMENTED  # it renews on a repeated Reserve
-            if not ((is_older_server or error.cause == NEW_LEADER) and await self._reserve_again()):
+            may_reserve_again = is_older_server or error.cause == NEW_LEADER
+            if not (may_reserve_again and await self._reserve_again()):
                 raise
 
     async def _reserve_again(self) -> bool:
-        """Ask a new leader for the same places. No other is of use, because the holder has prepared these."""
+        """Reserve the same places again, as after a failover. Return False if they are not granted.
+
+        Other places are of no use, because the caller has prepared these. If the server grants others, release them.
+        """
         try:
-            again = await self._reserve_now()
+            granted = await self._reserve_now()
         except BerthError as error:
             if error.passing:
                 raise
             return False
-        places = _places(again).items()
-        before = _places(self.reservations).items()
-        is_the_rest = self.has_tried_bind and places <= before  # the previous leader has bound the others
-        if places != before and not is_the_rest:
-            await self._give_up()
+        new_places = _places(granted).items()
+        old_places = _places(self.reservations).items()
+        # After a bind, a part of a gang is enough: the previous leader has bound the other members.
+        is_the_rest = self.has_tried_bind and new_places <= old_places
+        if new_places != old_places and not is_the_rest:
+            await self._release_by_name()
             self._may_have_more = False
             return False
-        self._accept(again)
+        self._accept(granted)
         return True
 
     async def _with_reservation(self, call: Callable[[], Awaitable[T]]) -> T:
-        """Make a call that needs the reservation. If its ID is unknown, a renewal finds the new one or the cause."""
+        """Make a call that needs the reservation, and repeat it once if the server does not know the ID.
+
+        The renewal in between either finds the place under a new ID, or raises the cause of the loss.
+        """
         try:
             return await call()
         except NotFoundError:
@@ -177,14 +209,17 @@ class Grant(ABC, Generic[Bound]):
         await self._with_reservation(lambda: self._transfer_in_time(successor))
 
     async def _transfer_in_time(self, successor: pb.Item) -> None:
-        """Nobody can renew the new reservation before its ID arrives, so do not wait a whole term for a lost answer."""
+        """Transfer, and send the call again if its response takes longer than a share of the term.
+
+        Nobody can renew the new reservation before its ID arrives, so it would expire during a longer wait.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout(self.seconds * _TRANSFER_SHARE):
                 return await _answered(lambda: self._transfer(successor))
         return await _answered(lambda: self._transfer(successor))
 
     async def _transfer(self, successor: pb.Item) -> None:
-        """Make one call. If an earlier call has passed the place to `successor`, this returns its reservation."""
+        """Call TransferReservation. If an earlier call has passed the place to `successor`, this fetches the result."""
         if successor not in self._successors:
             self._successors.append(successor)
         try:
@@ -194,13 +229,16 @@ class Grant(ABC, Generic[Bound]):
         except Exception as error:
             if not _may_have_worked(error):
                 self._successors.remove(successor)
-            self._end = self._end or _as_loss(error)
+            self._loss = self._loss or _as_loss(error)
             raise
         self._successors.clear()
         self._accept([reservation])
 
     async def _follow_transfer(self) -> bool:
-        """Find the item to which the place has gone. Call this only after the known ID has ended."""
+        """Repeat the unanswered transfers. Return True if one had worked; its reservation is then this grant's.
+
+        Call this only after the known ID has ended. Before that, the repeated call would really transfer the place.
+        """
         for successor in list(self._successors):
             with suppress(NotFoundError):
                 await self._transfer(successor)
@@ -222,13 +260,15 @@ class Grant(ABC, Generic[Bound]):
         if not self.is_bound:
             if self.reservations and not has_ended:
                 await _answered(self._release)
+            # An unanswered transfer may have moved the place to a reservation with another ID.
             if await self._follow_transfer():
                 await _answered(self._release)
-        if self._may_have_more:  # also after a bind: a new leader may have reserved the rest of a gang unanswered
-            await self._give_up()
+        # This applies after a bind too: a new leader may have reserved the rest of a gang, and its response was lost.
+        if self._may_have_more:
+            await self._release_by_name()
 
     @property
-    def _terms(self) -> dict[str, Any]:
+    def _reserve_options(self) -> dict[str, Any]:
         return {"hold": self.hold, "owner_token": self.owner_token, "profile": self.profile}
 
     @abstractmethod
@@ -236,7 +276,8 @@ class Grant(ABC, Generic[Bound]):
         """Read the UID if it is missing, so that all later calls mean the same object."""
 
     @abstractmethod
-    async def _reserve(self) -> Sequence[pb.Reservation]: ...
+    async def _reserve(self) -> Sequence[pb.Reservation]:
+        """Reserve what is free now, without waiting. Raises NotPlacedError."""
 
     @abstractmethod
     async def _wait_for_reservation(self, seconds: float) -> placement_pb.WaitForReservationResponse: ...
@@ -249,13 +290,17 @@ class Grant(ABC, Generic[Bound]):
         """Release the known reservations."""
 
     @abstractmethod
-    async def _give_up(self) -> None:
+    async def _release_by_name(self) -> None:
         """End this owner's turn and reservations by the name of the item or group, which needs no ID."""
 
 
 @dataclass(eq=False)
 class ItemGrant(Grant[placement_pb.BindResponse]):
-    """The reservation of one Pod or Run. `wanted` is the candidate that the caller has chosen, if any."""
+    """The reservation of one Pod or Run.
+
+    `asked` is the item as the caller has named it. `wanted` is the candidate that the caller has chosen, or None to let
+    the server choose. Once a candidate is granted, it becomes `wanted`, so that a new leader is asked for the same.
+    """
 
     asked: ItemLike
     wanted: CandidateLike | None
@@ -274,13 +319,14 @@ class ItemGrant(Grant[placement_pb.BindResponse]):
     async def _reserve(self) -> Sequence[pb.Reservation]:
         candidate = self.wanted
         if candidate is None:
-            plan = await self.client.plan(self._item, **self._terms)
+            plan = await self.client.plan(self._item, **self._reserve_options)
             if plan.reserved.id:
                 return [plan.reserved]
             if not plan.already_reserved.id:
                 raise _not_placed(plan.verdict.reason, plan.verdict.message)
-            candidate = plan.already_reserved.candidate  # Plan does not renew it, and it may be about to expire
-        return [(await self.client.reserve(self._item, candidate, **self._terms)).reservation]
+            # Plan does not renew a reservation that exists, and it may be about to expire. Reserve does.
+            candidate = plan.already_reserved.candidate
+        return [(await self.client.reserve(self._item, candidate, **self._reserve_options)).reservation]
 
     async def _wait_for_reservation(self, seconds: float) -> placement_pb.WaitForReservationResponse:
         return await self.client.wait_for_reservation(
@@ -293,13 +339,13 @@ class ItemGrant(Grant[placement_pb.BindResponse]):
     async def _release(self) -> None:
         await self.client.release(self.reservations[0], owner_token=self.owner_token)
 
-    async def _give_up(self) -> None:
+    async def _release_by_name(self) -> None:
         await self.client.release(self._item, owner_token=self.owner_token)
 
 
 @dataclass(eq=False)
 class GroupGrant(Grant[group_pb.BindGroupResponse]):
-    """The reservations of one tree."""
+    """The reservations of the members of one tree. `asked` is the group or the member that the caller has named."""
 
     asked: GroupLike
     _group: group_pb.PlanGroupRequest = field(init=False)
@@ -309,13 +355,13 @@ class GroupGrant(Grant[group_pb.BindGroupResponse]):
 
     def _accept(self, reservations: Sequence[pb.Reservation]) -> None:
         super()._accept(reservations)
-        # A Job may have replaced the Pod that named the gang during the wait. Name it by a Pod that has a place.
+        # A Job may have replaced the Pod that named the gang during the wait. Use a Pod that has a place.
         members = [item_of(reservation) for reservation in reservations]
         if self._group.HasField("member") and _uid_of(self._group.member) not in map(_uid_of, members):
             self._group = group_pb.PlanGroupRequest(member=members[0])
 
     async def _reserve(self) -> Sequence[pb.Reservation]:
-        answer = await self.client.reserve_group(self._group, **self._terms)
+        answer = await self.client.reserve_group(self._group, **self._reserve_options)
         if not answer.held:
             raise _not_placed(answer.plan.verdict.reason, answer.plan.message)
         return list(answer.reservations)
@@ -327,7 +373,8 @@ class GroupGrant(Grant[group_pb.BindGroupResponse]):
 
     async def _bind(self) -> group_pb.BindGroupResponse:
         bound = await self.client.bind_group(self._group, owner_token=self.owner_token)
-        # A new leader knows nothing of a lost hold, and answers for the members that ran before.
+        # A new leader that has not inherited the hold raises no error, but lists only the members that were already
+        # running. Turn that into "not found", so that `_with_reservation` renews and tries again.
         if _places(self.reservations).keys().isdisjoint(member.item.uid for member in bound.members):
             raise BerthError(grpc.StatusCode.NOT_FOUND, "the group has no hold.", reason="UNKNOWN_RESERVATION")
         if any(member.failure.metadata.get("cause") == NEW_LEADER for member in bound.members):
@@ -335,7 +382,10 @@ class GroupGrant(Grant[group_pb.BindGroupResponse]):
         return bound
 
     async def _bind_the_rest(self, bound: group_pb.BindGroupResponse) -> group_pb.BindGroupResponse:
-        """The leader has changed between two tries. Bind the lost members, if their places are still free."""
+        """Reserve and bind the members whose reservations were lost in a failover between two tries of BindGroup.
+
+        Return `bound`, the result so far, if their places are no longer free.
+        """
         try:
             if not await self._reserve_again():
                 return bound
@@ -347,15 +397,15 @@ class GroupGrant(Grant[group_pb.BindGroupResponse]):
     async def _release(self) -> None:
         await self.client.release_group(self._group, owner_token=self.owner_token, only_own=True)
 
-    async def _give_up(self) -> None:
+    async def _release_by_name(self) -> None:
         await self._release()
 
 
 async def _answered(call: Callable[[], Awaitable[T]]) -> T:
-    """Make a call, and ask once more if its deadline passes.
+    """Make a call, and repeat it once, briefly, if its deadline passes.
 
-    The server may have done the work, so that only the answer is late or lost. It then answers the repeated call at
-    once. Without this, a hold would report a failure for a Pod that is bound.
+    The server may have done the work, so that only the response is late or lost. The server then answers the repeated
+    call at once. Without this, a hold would report a failure for a Pod that is bound.
     """
     try:
         return await call()
@@ -367,7 +417,7 @@ async def _answered(call: Callable[[], Awaitable[T]]) -> T:
 
 
 def _may_have_worked(error: Exception) -> bool:
-    """Whether a failed call may have had its effect. Only a final error says that it has not."""
+    """Return True if a failed call may still have had its effect, as after a timeout. A final error rules that out."""
     return isinstance(error, BerthError) and error.passing
 
 
@@ -383,6 +433,7 @@ def _uid_of(item: pb.Item) -> str:
 
 
 def _places(reservations: Sequence[pb.Reservation]) -> dict[str, str]:
+    """Map the UID of each reserved item to the UID of its candidate."""
     return {reservation.item.uid: reservation.candidate.uid for reservation in reservations}
 
 

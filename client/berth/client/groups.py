@@ -18,6 +18,7 @@ from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import placement_service_pb2 as placement_pb
 
 NEW_LEADER: Final = "NewLeader"
+"""The `cause` of an error for a reservation that the current leader has not inherited from the previous one."""
 _NOT_RESERVED: Final = placement_pb.Failure(
     code=grpc.StatusCode.NOT_FOUND.value[0],
     reason="UNKNOWN_RESERVATION",
@@ -43,7 +44,7 @@ class GroupCalls(Transport):
         """
         request = to_group(group)
         request.read.CopyFrom(read_options(profile, max_view_age, any_replica=any_replica))
-        return await self._call(lambda to: to.groups.PlanGroup, request)
+        return await self._call(lambda stubs: stubs.groups.PlanGroup, request)
 
     async def reserve_group(
         self,
@@ -66,47 +67,48 @@ class GroupCalls(Transport):
         request.read.profile = profile
         if hold is not None:
             set_duration(request, "hold", hold)
-        return await self._write(lambda to: to.groups.ReserveGroup, request)
+        return await self._write(lambda stubs: stubs.groups.ReserveGroup, request)
 
     async def bind_group(
         self, group: GroupLike, *, attempt_id: str = "", owner_token: str = ""
     ) -> group_pb.BindGroupResponse:
         """Assign the members that `reserve_group` reserved. A failed write does not raise, so check `failed`.
 
-        The server continues the writes after the call's deadline, and a repeated call waits for the same writes.
-        The members whose write fails while their reservation stays are tried again within the deadline.
+        The server continues the writes after the call's deadline, and a repeated call waits for the same writes. If the
+        write of a member fails but its reservation stays, the member is tried again within the deadline.
         """
         request = group_pb.BindGroupRequest(**named_group(group), attempt_id=attempt_id, owner_token=owner_token)
         until = time.monotonic() + self._deadline
         tries = count(1)
-        answer = await self._write(lambda to: to.groups.BindGroup, request)
-        members = {member.item.uid: member for member in answer.members}
+        response = await self._write(lambda stubs: stubs.groups.BindGroup, request)
+        members = {member.item.uid: member for member in response.members}
         while any(map(is_kept, members.values())) and await pause_before_retry(until, next(tries), self._closed):
             try:
-                answer = await self._call_until(lambda to: to.groups.BindGroup, request, until)
+                response = await self._call_until(lambda stubs: stubs.groups.BindGroup, request, until)
             except BerthError as error:
                 if self._is_worth_repeating(error):
                     continue
                 if isinstance(error, AbortedError | NotFoundError):  # the hold has ended
                     _fail_kept(members.values(), _failure_of(error))
                 break  # the caller must still learn which members are bound
-            members |= {member.item.uid: member for member in answer.members}
-            if all(member.bound.outcome == placement_pb.BIND_OUTCOME_ALREADY_BOUND for member in answer.members):
-                _fail_kept(members.values(), _NOT_RESERVED)  # the answer omits them, so their hold has ended
+            members |= {member.item.uid: member for member in response.members}
+            if all(member.bound.outcome == placement_pb.BIND_OUTCOME_ALREADY_BOUND for member in response.members):
+                # The response omits the members that were still reserved, so their reservations have ended.
+                _fail_kept(members.values(), _NOT_RESERVED)
                 break
         return latest_of(members.values())
 
     async def release_group(self, group: GroupLike, *, owner_token: str = "", only_own: bool = False) -> int:
         """Release the reservations held for a tree, and return how many there were.
 
-        With the right to delete reservations, this also releases those of another owner, unless `only_own` is set.
+        A caller with the right to delete reservations also releases another owner's, unless `only_own` is set.
         """
         request = group_pb.ReleaseGroupRequest(**named_group(group), owner_token=owner_token, only_own=only_own)
-        return (await self._write(lambda to: to.groups.ReleaseGroup, request)).released
+        return (await self._write(lambda stubs: stubs.groups.ReleaseGroup, request)).released
 
 
 def is_kept(member: group_pb.MemberBinding) -> bool:
-    """Whether a member is not bound, but still reserved."""
+    """Return True if the bind of a member has failed, but the server has kept its reservation for another try."""
     return KEPT in member.failure.metadata
 
 
@@ -117,11 +119,13 @@ def latest_of(members: Iterable[group_pb.MemberBinding]) -> group_pb.BindGroupRe
 
 
 def _fail_kept(members: Iterable[group_pb.MemberBinding], failure: placement_pb.Failure) -> None:
+    """Give a final failure to each member that was marked as still reserved. Changes the members in place."""
     for member in filter(is_kept, members):
         member.failure.CopyFrom(failure)
 
 
 def _failure_of(error: BerthError) -> placement_pb.Failure:
+    """Convert the error of a whole BindGroup call to the failure of one member."""
     metadata = dict(error.metadata)
     if error.reason == "UNKNOWN_RESERVATION":
         metadata.setdefault("cause", NEW_LEADER)  # the leader that had the hold would know how it ended
@@ -129,7 +133,10 @@ def _failure_of(error: BerthError) -> placement_pb.Failure:
 
 
 def named_group(group: GroupLike) -> dict[str, Any]:
-    """Return the request field that names an existing group. Raises ValueError for an inline group."""
+    """Return the keyword argument that names an existing group in a request, such as `{"member": item}`.
+
+    Raises ValueError for an inline group, which is only described in a request and does not exist in the cluster.
+    """
     request = to_group(group)
     field = request.WhichOneof("what")
     if field == "inline_group":

@@ -1,6 +1,14 @@
 """`Client.hold` and `Client.hold_group`: a reservation that is renewed in the background, and released on exit.
 
-This module decides when a hold makes its calls, and when it is over. `grants` makes the calls.
+    async with client.hold("ml/model") as held:
+        await load_weights(held.candidate)
+        await held.bind()
+
+If the reservation is lost meanwhile, for example to a preemptor, the block is cancelled and raises BerthError.
+
+This module decides when a hold makes its calls, and when the hold is over. `grants` makes the calls, and `renewing`
+sends the routine renewals of all holds. A *term* is the time for which the server keeps a reservation without a
+renewal; the argument `hold` sets it.
 """
 
 import asyncio
@@ -23,15 +31,15 @@ from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
 
 RENEW_SECONDS: Final = 1.0
-"""Each renewal also checks the reservation, so a holder learns of a loss this soon."""
+"""The longest pause between renewals. Each renewal also checks the reservation, so a loss is noticed this soon."""
 FAILOVER_SECONDS: Final = 30.0
-"""A new leader grants a new term. So a holder that cannot renew gives up only this long after the end of its term."""
+"""How long after the end of its term a hold that cannot renew gives up. A new leader starts the term again."""
 _LAST_RELEASE_SECONDS: Final = 2.0
-"""The time for a release after a failure or at a close. The server may be unreachable, and the caller is leaving."""
+"""The time limit of a release after a failure or at a close, when the server may be unreachable."""
 
 
 class HoldingCalls(GrantingCalls):
-    """The calls that keep a reservation for the time of a block."""
+    """The methods of `berth.Client` that keep a reservation during an `async with` block."""
 
     _is_closing = False
 
@@ -90,25 +98,30 @@ class HoldingCalls(GrantingCalls):
 
 
 class Held(Generic[Bound]):
-    """The reservation of an item, or those of a group's members."""
+    """What `hold` and `hold_group` yield: the reservation of an item, or the reservations of a group's members.
+
+    `acquire` reserves and starts the renewals. They stop when everything is bound, when the reservation is lost, or at
+    `release`. `Bound` is the type of the response that `bind` returns.
+    """
 
     def __init__(self, client: HoldingCalls, grant: Grant[Bound], wait: DurationLike | None) -> None:
         self.lost: BerthError | None = None
-        """The error with which the reservation has ended before its bind."""
+        """The error with which the reservation has ended before its bind. None unless the reservation is lost."""
         self._client = client
         self._grant = grant
         self._wait = wait
-        self._turn = asyncio.Lock()
+        self._call_lock = asyncio.Lock()
         """Lets the grant make one call at a time. No loss is reported during a bind, which may still succeed."""
         self._scopes: dict[asyncio.Timeout, asyncio.Task[Any] | None] = {}
         """The blocks that a loss cancels, with the tasks that run them."""
         self._term: Term | None = None
+        """The state that is shared with the client's renewer. None while the reservation is not being renewed."""
         self._watching: asyncio.Task[None] | None = None
         self._releasing: asyncio.Task[None] | None = None
 
     @property
     def reservations(self) -> Sequence[pb.Reservation]:
-        """One for each member."""
+        """The item's reservation, or one reservation for each member of the group."""
         return self._grant.reservations
 
     @property
@@ -123,15 +136,15 @@ class Held(Generic[Bound]):
 
     async def bind(self) -> Bound:
         """Assign the item, or every member. The result is that of `Client.bind` or `Client.bind_group`."""
-        async with self.until_lost(), self._turn:
+        async with self.until_lost(), self._call_lock:
             bound = await self._grant.bind()
             if self._grant.is_bound:
                 self._stop_renewing()
             return bound
 
     async def transfer(self, item: ItemLike) -> None:
-        """Give the place to another item, which `bind` then assigns. If it does not fit, the first one keeps it."""
-        async with self.until_lost(), self._turn:
+        """Give the place to `item`, which `bind` then assigns. If `item` does not fit, the current item keeps it."""
+        async with self.until_lost(), self._call_lock:
             await self._grant.transfer(item)
 
     # --- beginning and ending -------------------------------------------------------------------------------------
@@ -145,9 +158,9 @@ class Held(Generic[Bound]):
         self._client._holds.add(self)  # noqa: SLF001
         self._releasing = None
         try:
-            async with self.until_lost(), self._turn:
+            async with self.until_lost(), self._call_lock:
                 await self._grant.acquire(wait)
-                self._check()  # the client may have been closed just as the answer arrived
+                self._raise_if_lost()  # the client may have been closed just as the answer arrived
         except BaseException:
             await self.release()
             raise
@@ -161,7 +174,7 @@ class Held(Generic[Bound]):
         await asyncio.shield(self._start_release())  # a cancellation must not leave the reservation behind
 
     def end_for_close(self) -> asyncio.Task[None]:
-        """Tell the holder that its client is closing, and return the task that releases the reservation."""
+        """End the hold because its client is closing, and return the task that releases the reservation."""
         if self._releasing is None and self.lost is None and not self._grant.is_bound:
             # A bind that has been sent may still succeed, so its reservation does not count as released.
             is_released = self.reservations and not self._grant.has_tried_bind
@@ -169,18 +182,20 @@ class Held(Generic[Bound]):
         return self._start_release()
 
     def _start_release(self) -> asyncio.Task[None]:
+        """Start the task that releases the reservation, unless it has been started before, and return it."""
         if self._releasing is None:
-            is_in_good_order = self._term is not None and self.lost is None
+            is_normal_exit = self._term is not None and self.lost is None
             self._stop_renewing()
-            limit = None if is_in_good_order else _LAST_RELEASE_SECONDS
+            limit = None if is_normal_exit else _LAST_RELEASE_SECONDS
             self._releasing = asyncio.create_task(self._release(limit), name="release a reservation")
         return self._releasing
 
     async def _release(self, limit: float | None) -> None:
         try:
-            # After an error the reservation expires, or its bind is under way. RuntimeError: the client is closed.
+            # A failed release is not reported: the reservation then expires, or its bind is under way. RuntimeError
+            # means that the client is closed.
             with suppress(BerthError, TimeoutError, RuntimeError):
-                async with asyncio.timeout(limit), self._turn:
+                async with asyncio.timeout(limit), self._call_lock:
                     await self._grant.release(has_ended=isinstance(self.lost, NotFoundError))
         finally:
             self._client._holds.discard(self)  # noqa: SLF001
@@ -189,47 +204,57 @@ class Held(Generic[Bound]):
 
     @asynccontextmanager
     async def until_lost(self) -> AsyncIterator[None]:
-        """Cancel the block when the reservation is lost, in the way in which a timeout does, and raise the loss."""
-        self._check()
+        """Cancel the block when the reservation is lost, and raise the error of that loss.
+
+        The block runs in an `asyncio.timeout` without a time limit, which `_lose` makes expire.
+        """
+        self._raise_if_lost()
         scope = asyncio.timeout(None)
         task = asyncio.current_task()
         try:
             async with scope:
-                if task not in self._scopes.values():  # an outer block of this task is cancelled already
+                # Blocks nest, as with `bind` inside `hold`. It is enough to cancel the outermost block of a task.
+                if task not in self._scopes.values():
                     self._scopes[scope] = task
                 yield
         except TimeoutError:
             if self.lost is None or not scope.expired():
-                raise
+                raise  # a timeout of the block's own code
             raise self.lost from None
         finally:
             self._scopes.pop(scope, None)
 
-    def _check(self) -> None:
+    def _raise_if_lost(self) -> None:
         if self.lost is not None:
             raise self.lost
 
     def _lose(self, error: BerthError) -> None:
+        """Record the loss of the reservation, and cancel the blocks in `until_lost`."""
         self.lost = error
         for scope, task in self._scopes.items():
-            if task is not asyncio.current_task():  # a block that closes its own client must finish that
+            if task is not asyncio.current_task():  # a block that closes its own client must finish closing it
                 scope.reschedule(0)
 
     async def _watch(self, term: Term) -> None:
-        """Wait until the client's renewer has a doubt, or has been silent for the term and the grace."""
+        """Step in when the renewer's batches do not renew this reservation. Runs until the renewals stop.
+
+        If the renewer sets `in_doubt`, renew with a call of this hold's own, which can recover from a failover. If no
+        renewal has succeeded for the term plus FAILOVER_SECONDS, report the reservation as lost.
+        """
         while self._term is term:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_time_left(term)):
                     await term.in_doubt.wait()
                     await self._renew_alone(term)
                     term.in_doubt.clear()
-            async with self._turn:  # a bind in progress may still succeed
+            async with self._call_lock:  # a bind in progress may still succeed
                 if self._term is term and _time_left(term) <= 0:
                     self._lose(_not_renewed(term))
                     self._stop_renewing()
 
     async def _renew_alone(self, term: Term) -> None:
-        async with self._turn:
+        """Renew outside the renewer's batch, and stop renewing if the reservation turns out to be bound or lost."""
+        async with self._call_lock:
             try:
                 await self._grant.renew(term.ends.pop(self.reservation.id, None))
             except BerthError as error:
@@ -294,14 +319,16 @@ async def _interrupting(held: Held[Bound]) -> AsyncIterator[Held[Bound]]:
 
 
 def _time_left(term: Term) -> float:
+    """Return the seconds until the hold gives up, unless a renewal succeeds before then."""
     return term.renewed_at + term.seconds + FAILOVER_SECONDS - time.monotonic()
 
 
 def _not_renewed(term: Term) -> BerthError:
-    last = term.error or BerthError(grpc.StatusCode.DEADLINE_EXCEEDED, "the server does not answer")
-    message = f"the reservation could not be renewed for {time.monotonic() - term.renewed_at:.0f} s: {last}"
-    metadata = {key: value for key, value in last.metadata.items() if key != "passing"} | {"cause": "Expired"}
-    return BerthError(last.code, message, reason=last.reason, metadata=metadata, passing=False)
+    """Build the final error of a hold that has given up, from the error of its last renewal."""
+    last_error = term.error or BerthError(grpc.StatusCode.DEADLINE_EXCEEDED, "the server does not answer")
+    message = f"the reservation could not be renewed for {time.monotonic() - term.renewed_at:.0f} s: {last_error}"
+    metadata = {key: value for key, value in last_error.metadata.items() if key != "passing"} | {"cause": "Expired"}
+    return BerthError(last_error.code, message, reason=last_error.reason, metadata=metadata, passing=False)
 
 
 def _closed(*, cause: str) -> BerthError:

@@ -1,4 +1,7 @@
-"""The methods of `berth.Client` for InspectionService. They build requests; `transport` sends them."""
+"""The methods of `berth.Client` for InspectionService: explanations, simulations, lists, decisions and dumps.
+
+None of these calls changes the cluster. The methods build requests, and `transport` sends them.
+"""
 
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from typing import Any, Literal
@@ -39,7 +42,7 @@ class InspectionCalls(Transport):
             read=read_options(profile, max_view_age, any_replica=any_replica),
             matrix_rows=matrix_rows,
         )
-        return await self._call(lambda to: to.inspection.Explain, request)
+        return await self._call(lambda stubs: stubs.inspection.Explain, request)
 
     async def explain_pending(
         self,
@@ -63,7 +66,7 @@ class InspectionCalls(Transport):
             max_names=max_names,
             read=read_options(profile, max_view_age, any_replica=any_replica),
         )
-        return await self._call(lambda to: to.inspection.ExplainPending, request)
+        return await self._call(lambda stubs: stubs.inspection.ExplainPending, request)
 
     async def simulate(
         self,
@@ -80,29 +83,33 @@ class InspectionCalls(Transport):
     ) -> simulation_pb.SimulateResponse:
         """Place items and groups one after another on a copy of the cluster. Changes nothing.
 
-        `changes` are applied to the copy first. Use `berth.whatif` to build them, and to build a step that places
-        several copies of an item or group. `objects` are manifests that affect placement, such as claims and classes.
-        `copies` repeats all steps. A list of manifests is read as `berth.application` reads it, which needs PyYAML; its
-        warnings are added to the caveats of its results. With `preempt`, a copy that does not fit evicts items of lower
-        priority. With `remedies`, the answer has the cause for Pods that do not fit, and changes with which all would.
-        With `update`, a workload that exists replaces its Pods by its strategy.
+        Args:
+            steps: What to place, in order. `berth.whatif` builds a step that places several copies of an item or group.
+                A list of manifests is read with `berth.application`, which needs PyYAML. Warnings about those manifests
+                are added to the caveats of their results.
+            changes: Changes that are applied to the copy of the cluster first. `berth.whatif` builds them.
+            objects: Manifests that affect placement, such as claims and classes.
+            copies: How often to repeat all steps. "max" repeats them for as long as they fit.
+            preempt: Let a copy that does not fit evict items of lower priority.
+            remedies: Report why Pods do not fit, and changes with which all of them would.
+            update: Let a workload that already exists replace its Pods by its update strategy.
         """
-        flat, applied, caveats = _flattened(steps)
+        flat_steps, manifest_objects, caveats_by_step = _flattened(steps)
         request = simulation_pb.SimulateRequest(
-            steps=flat,
+            steps=flat_steps,
             changes=changes,
             copies=0 if copies == "max" else copies or 0,
             fill_copies=copies == "max",
             preempt=preempt,
             remedies=remedies,
             update=update,
-            objects=[to_item(item).manifest for item in (*objects, *applied)],
+            objects=[to_item(item).manifest for item in (*objects, *manifest_objects)],
             read=read_options(profile, max_view_age, any_replica=any_replica),
         )
-        answer: simulation_pb.SimulateResponse = await self._call(lambda to: to.inspection.Simulate, request)
-        for result, own in zip(answer.results, caveats, strict=False):
-            result.caveats.extend(own)
-        return answer
+        response: simulation_pb.SimulateResponse = await self._call(lambda stubs: stubs.inspection.Simulate, request)
+        for result, step_caveats in zip(response.results, caveats_by_step, strict=False):
+            result.caveats.extend(step_caveats)
+        return response
 
     async def preview_preemption(
         self,
@@ -115,15 +122,15 @@ class InspectionCalls(Transport):
         """Return which Pods of lower priority would be evicted so that an item or a group fits. Changes nothing.
 
         `what` is an item or manifest, or the result of `berth.pod_group`, `berth.composite_pod_group` or
-        `berth.inline_group`. A member of a group stands for its whole tree. `victims` omits the namespaces in which
-        the caller may not list items, and `victim_count` includes them.
+        `berth.inline_group`. A member of a group selects its whole tree. `victims` omits the namespaces in which
+        the caller may not list items, but `victim_count` counts every victim.
         """
         step = whatif.step(what)
         field = step.WhichOneof("what") or "item"
         request = preemption_pb.PreviewPreemptionRequest(
             **{field: getattr(step, field)}, read=read_options(profile, max_view_age, any_replica=any_replica)
         )
-        return await self._call(lambda to: to.inspection.PreviewPreemption, request)
+        return await self._call(lambda stubs: stubs.inspection.PreviewPreemption, request)
 
     async def list_runs(
         self,
@@ -146,7 +153,7 @@ class InspectionCalls(Transport):
             page_size=page_size,
             page_token=page_token,
         )
-        return await self._call(lambda to: to.inspection.ListRuns, request)
+        return await self._call(lambda stubs: stubs.inspection.ListRuns, request)
 
     async def list_pods(
         self,
@@ -171,7 +178,7 @@ class InspectionCalls(Transport):
             page_size=page_size,
             page_token=page_token,
         )
-        return await self._call(lambda to: to.inspection.ListPods, request)
+        return await self._call(lambda stubs: stubs.inspection.ListPods, request)
 
     async def list_groups(
         self,
@@ -186,7 +193,7 @@ class InspectionCalls(Transport):
         request = inspection_pb.ListGroupsRequest(
             namespace=namespace, names=names, label_selector=label_selector, page_size=page_size, page_token=page_token
         )
-        return await self._call(lambda to: to.inspection.ListGroups, request)
+        return await self._call(lambda stubs: stubs.inspection.ListGroups, request)
 
     async def list_candidates(
         self,
@@ -214,7 +221,7 @@ class InspectionCalls(Transport):
             page_token=page_token,
             include_labels=include_labels,
         )
-        return await self._call(lambda to: to.inspection.ListCandidates, request)
+        return await self._call(lambda stubs: stubs.inspection.ListCandidates, request)
 
     async def list_reservations(
         self, *, namespace: str = "", label_selector: str = "", page_size: int = 0, page_token: str = ""
@@ -223,7 +230,7 @@ class InspectionCalls(Transport):
         request = inspection_pb.ListReservationsRequest(
             namespace=namespace, label_selector=label_selector, page_size=page_size, page_token=page_token
         )
-        return await self._call(lambda to: to.inspection.ListReservations, request)
+        return await self._call(lambda stubs: stubs.inspection.ListReservations, request)
 
     async def list_pending(
         self,
@@ -245,11 +252,11 @@ class InspectionCalls(Transport):
             page_token=page_token,
             include_unqueued=include_unqueued,
         )
-        return await self._call(lambda to: to.inspection.ListPending, request)
+        return await self._call(lambda stubs: stubs.inspection.ListPending, request)
 
     async def server_info(self) -> inspection_pb.GetServerInfoResponse:
         """Return the server's version, role, profiles and object counts, and how old its cluster state is."""
-        return await self._call(lambda to: to.inspection.GetServerInfo, inspection_pb.GetServerInfoRequest())
+        return await self._call(lambda stubs: stubs.inspection.GetServerInfo, inspection_pb.GetServerInfoRequest())
 
     def watch_decisions(
         self, *, since_id: str = "", namespace: str = "", once: bool = False
@@ -260,11 +267,11 @@ class InspectionCalls(Transport):
         decisions that exist now. After an error, call again with the last `resume_id`.
         """
         request = history_pb.WatchDecisionsRequest(since_id=since_id, namespace=namespace, once=once)
-        return self._stream(lambda to: to.inspection.WatchDecisions, request)
+        return self._stream(lambda stubs: stubs.inspection.WatchDecisions, request)
 
     def dump(self, *, redact: bool = True) -> AsyncGenerator[history_pb.DumpResponse, None]:
         """Yield a dump of the server's state. Concatenate the `chunk` fields to get the file for `berth replay`."""
-        return self._stream(lambda to: to.inspection.Dump, history_pb.DumpRequest(unredacted=not redact))
+        return self._stream(lambda stubs: stubs.inspection.Dump, history_pb.DumpRequest(unredacted=not redact))
 
 
 def _flattened(

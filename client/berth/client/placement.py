@@ -1,4 +1,9 @@
-"""The methods of `berth.Client` for PlacementService. They build requests; `transport` sends them."""
+"""The methods of `berth.Client` for PlacementService, which places one Pod or Run at a time.
+
+The usual order is `plan` (choose a candidate and reserve it), then `bind` or `release`. The methods build requests, and
+`transport` sends them. `_call` sends a read. `_write` sends a call that concerns a reservation, and repeats it after a
+transient error, which the SDK calls *passing*.
+"""
 
 import time
 from collections.abc import Sequence
@@ -17,7 +22,7 @@ from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
 
 _SHORTEST_WAIT_SECONDS: Final = 0.1
-"""The time for one attempt. The server would read 0 as its default."""
+"""The least `wait` that is sent, which leaves time for one scheduling attempt. The server reads 0 as its default."""
 _LONGEST_WAIT_SECONDS: Final = 365 * 86_400.0
 """What `math.inf` becomes, because a request and a deadline need a number."""
 CandidateLike = str | pb.CandidateRef | pb.ScoredCandidate | placement_pb.FilterRow
@@ -54,7 +59,7 @@ class PlacementCalls(Transport):
             page_size=page_size,
             page_token=page_token,
         )
-        return await self._call(lambda to: to.placement.Filter, request)
+        return await self._call(lambda stubs: stubs.placement.Filter, request)
 
     async def score(
         self,
@@ -73,7 +78,7 @@ class PlacementCalls(Transport):
             limit=limit,
             candidates=candidates,
         )
-        return await self._call(lambda to: to.placement.Score, request)
+        return await self._call(lambda stubs: stubs.placement.Score, request)
 
     async def plan(
         self,
@@ -101,7 +106,7 @@ class PlacementCalls(Transport):
         if hold is not None:
             set_duration(request, "hold", hold)
         send = self._call if dry_run else self._write
-        return await send(lambda to: to.placement.Plan, request)
+        return await send(lambda stubs: stubs.placement.Plan, request)
 
     async def plan_batch(
         self, plans: Sequence[placement_pb.PlanRequest], *, independent: bool = False
@@ -112,7 +117,7 @@ class PlacementCalls(Transport):
         """
         request = placement_pb.PlanBatchRequest(plans=plans, independent=independent)
         send = self._call if all(plan.dry_run for plan in request.plans) else self._write
-        return await send(lambda to: to.placement.PlanBatch, request)
+        return await send(lambda stubs: stubs.placement.PlanBatch, request)
 
     async def reserve(
         self,
@@ -125,7 +130,7 @@ class PlacementCalls(Transport):
     ) -> placement_pb.ReserveResponse:
         """Reserve capacity on a candidate for `hold` seconds (default 30). Repeating the call restarts that time.
 
-        The item must include its uid. A candidate's name means the one that has this name now.
+        The item must include its uid. If `candidate` is a name, it means the Node or Runtime Pod with that name now.
         """
         request = placement_pb.ReserveRequest(
             item=to_item(item),
@@ -135,35 +140,35 @@ class PlacementCalls(Transport):
         )
         if hold is not None:
             set_duration(request, "hold", hold)
-        return await self._write(lambda to: to.placement.Reserve, request)
+        return await self._write(lambda stubs: stubs.placement.Reserve, request)
 
     async def renew_reservation(
         self, reservation: ReservationLike, *, hold: DurationLike | None = None, owner_token: str = ""
     ) -> pb.Reservation:
-        """Check a reservation, and keep it and those of its group for `hold` more seconds (default 30).
+        """Check a reservation, and extend it by `hold` seconds from now (default 30). A group is renewed as a whole.
 
-        If it has ended, this raises NotFoundError, whose `cause` says why.
+        If the reservation has ended, this raises NotFoundError, whose `cause` says why.
         """
         request = placement_pb.RenewReservationRequest(
             reservation_id=_reservation_of(reservation).id, owner_token=owner_token
         )
         if hold is not None:
             set_duration(request, "hold", hold)
-        return (await self._write(lambda to: to.placement.RenewReservation, request)).reservation
+        return (await self._write(lambda stubs: stubs.placement.RenewReservation, request)).reservation
 
     async def get_reservation(self, reservation: ReservationLike, *, owner_token: str = "") -> pb.Reservation:
         """Like `renew_reservation`, but do not extend the reservation."""
         request = placement_pb.GetReservationRequest(
             reservation_id=_reservation_of(reservation).id, owner_token=owner_token
         )
-        return (await self._write(lambda to: to.placement.GetReservation, request)).reservation
+        return (await self._write(lambda stubs: stubs.placement.GetReservation, request)).reservation
 
     async def renew_reservations(
         self, renewals: Sequence[placement_pb.Renewal]
     ) -> placement_pb.RenewReservationsResponse:
-        """Extend up to 1000 reservations in one call. `failures` has those that have ended, by ID."""
+        """Extend up to 1000 reservations in one call. `failures` maps each ID that was not renewed to its error."""
         request = placement_pb.RenewReservationsRequest(renewals=renewals)
-        return await self._write(lambda to: to.placement.RenewReservations, request)
+        return await self._write(lambda stubs: stubs.placement.RenewReservations, request)
 
     async def wait_for_reservation(
         self,
@@ -180,6 +185,7 @@ class PlacementCalls(Transport):
         is empty and `message` says why. `scope` can restrict the call to a single item, or to a group.
         """
         group = what if isinstance(what, group_pb.PlanGroupRequest) else to_group(to_item(what))
+        # A request for a group has the field `member`, which this request calls `item`.
         named = {"item" if field == "member" else field: key for field, key in named_group(group).items()}
         request = placement_pb.WaitForReservationRequest(**named, owner_token=owner_token, scope=scope)
         if hold is not None:
@@ -187,9 +193,10 @@ class PlacementCalls(Transport):
         seconds = min(to_seconds(wait, "wait"), _LONGEST_WAIT_SECONDS)
         until = time.monotonic() + seconds
 
-        def for_the_time_left(to: Connection) -> Any:
+        def for_the_time_left(stubs: Connection) -> Any:
+            """Runs before each try, so that a repeated call waits only for the rest of the time."""
             set_duration(request, "wait", max(until - time.monotonic(), _SHORTEST_WAIT_SECONDS))
-            return to.placement.WaitForReservation
+            return stubs.placement.WaitForReservation
 
         return await self._write(for_the_time_left, request, wait=seconds)
 
@@ -198,14 +205,14 @@ class PlacementCalls(Transport):
     ) -> pb.Reservation:
         """Give the place of a reservation to another item, atomically, and return that item's reservation.
 
-        The item must include its uid. If it does not fit there, this raises AbortedError and the reservation stays.
+        The item must include its uid. If the item does not fit, this raises AbortedError and the reservation stays.
         """
         request = placement_pb.TransferReservationRequest(
             reservation_id=_reservation_of(reservation).id, item=to_item(item), owner_token=owner_token
         )
         if hold is not None:
             set_duration(request, "hold", hold)
-        return (await self._write(lambda to: to.placement.TransferReservation, request)).reservation
+        return (await self._write(lambda stubs: stubs.placement.TransferReservation, request)).reservation
 
     async def release(self, reservation_id: ReservationLike | pb.Item, *, owner_token: str = "") -> bool:
         """Release a held reservation. Return False if it did not exist.
@@ -217,7 +224,7 @@ class PlacementCalls(Transport):
             request.item.CopyFrom(reservation_id)
         else:
             request.reservation_id = _reservation_of(reservation_id).id
-        return (await self._write(lambda to: to.placement.Release, request)).released
+        return (await self._write(lambda stubs: stubs.placement.Release, request)).released
 
     async def bind(
         self,
@@ -228,10 +235,11 @@ class PlacementCalls(Transport):
     ) -> placement_pb.BindResponse:
         """Assign an item. `what` is a reservation or its ID, or an (item, candidate) pair to reserve and then bind.
 
-        Returns when the outcome is known. The server continues the write after the deadline, and a repeated call waits
-        for the same write. A reservation ends once it is bound, so a repeated call with only its ID may raise
-        UNKNOWN_RESERVATION. With the reservation itself, it returns ALREADY_BOUND, possibly without a resource version.
-        A write that fails while the reservation stays is tried again within the deadline.
+        Returns when the outcome is known. A write that fails while the reservation stays is tried again within the
+        deadline. The server continues the write after the deadline, and a repeated call waits for the same write.
+
+        A reservation ends once its item is bound. So a repeated call with only the ID may raise UNKNOWN_RESERVATION. A
+        repeated call with the reservation itself returns ALREADY_BOUND, possibly without a resource version.
         """
         request = placement_pb.BindRequest(attempt_id=attempt_id, owner_token=owner_token)
         if isinstance(what, tuple | list):
@@ -251,28 +259,32 @@ class PlacementCalls(Transport):
         )
 
     async def _bind(self, request: placement_pb.BindRequest) -> placement_pb.BindResponse:
-        return await self._write(lambda to: to.placement.Bind, request)
+        return await self._write(lambda stubs: stubs.placement.Bind, request)
 
     async def _is_bound(self, reservation: pb.Reservation, cause: str) -> bool:
-        """Whether the item of a reservation that has ended is known to be on its candidate. Reserves nothing."""
+        """Return True if an ended reservation's item is known to be bound to the reserved candidate.
+
+        `cause` is why the reservation has ended, as far as the server knows. Unless that is "Bound", a dry run shows
+        where the item is.
+        """
         if reservation.kind not in ("Pod", "Run"):
-            return False
+            return False  # the caller gave only an ID, so the item is unknown
         if cause == "Bound":
             return True
         try:
-            answer = await self._repeat(lambda: self.plan(item_of(reservation), dry_run=True))
+            plan = await self._repeat(lambda: self.plan(item_of(reservation), dry_run=True))
         except BerthError as error:
             if error.passing:
-                raise  # a repeated call can still tell
+                raise  # the outcome is unknown, and a repeated `bind` can still find it out
             return False  # the item is gone, or the caller may not read it
-        assigned = answer.already_assigned.candidate
+        assigned = plan.already_assigned.candidate
         reserved = reservation.candidate
         return assigned.name == reserved.name and assigned.uid in ("", reserved.uid)  # a Pod has only its Node's name
 
     async def _candidate(self, item: ItemLike, candidate: CandidateLike) -> pb.CandidateRef:
-        """Return a candidate with its uid. Raises ValueError if the item has none of that name."""
+        """Return a reference with the candidate's uid. Raises ValueError for a name that the item's pool lacks."""
         if candidate in ("", pb.CandidateRef()):
-            # The server would raise the same class, but it cannot know where the empty value came from.
+            # The server would refuse this too, but cannot know that the value is probably the `chosen` of a `score`.
             message = "no Node or Runtime Pod was chosen: `chosen` is empty if nothing fits, and `explain` says why."
             message += " It is also empty if the response has a `missing_right`."
             raise BerthError(grpc.StatusCode.INVALID_ARGUMENT, message, reason="INVALID_FIELD")
@@ -291,12 +303,15 @@ class PlacementCalls(Transport):
 
 
 def item_of(reservation: pb.Reservation) -> pb.Item:
-    """Refer to the item of a reservation."""
+    """Return a reference to the Pod or Run for which a reservation was made."""
     return pb.Item(pod=reservation.item) if reservation.kind == "Pod" else pb.Item(run=reservation.item)
 
 
 def _reservation_of(reservation: ReservationLike) -> pb.Reservation:
-    """Raises ValueError for a plan that reserved nothing, and TypeError for anything that is no reservation."""
+    """Extract the reservation from an argument. For an ID or a group, the result has only its `id`.
+
+    Raises ValueError for a plan that reserved nothing, and TypeError for anything that is no reservation.
+    """
     match reservation:
         case str():
             return pb.Reservation(id=reservation)

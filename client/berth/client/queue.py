@@ -1,6 +1,7 @@
-"""The methods of `berth.Client` for QueueService. They build requests; `transport` sends them.
+"""The methods of `berth.Client` for QueueService, with which a program drives the scheduling queue itself.
 
-An attempt is one try at scheduling an item, from `pop` to `done`.
+Such a driver calls `pop`, then `plan` and `bind`, then `done`. One such try at scheduling an item is an attempt. The
+methods build requests, and `transport` sends them.
 """
 
 from collections.abc import AsyncGenerator, Sequence
@@ -23,11 +24,11 @@ class QueueCalls(Transport):
         request = queue_pb.PopRequest(max_items=max_items)
         set_duration(request, "wait", wait)
         set_duration(request, "lease", lease)
-        return (await self._call(lambda to: to.queue.Pop, request, to_seconds(wait, "wait"))).items
+        return (await self._call(lambda stubs: stubs.queue.Pop, request, to_seconds(wait, "wait"))).items
 
     async def done(self, attempt_id: str) -> None:
         """End an attempt. Raises BerthError with the reason ATTEMPT_OVER if its lease has expired."""
-        await self._call(lambda to: to.queue.Done, queue_pb.DoneRequest(attempt_id=attempt_id))
+        await self._call(lambda stubs: stubs.queue.Done, queue_pb.DoneRequest(attempt_id=attempt_id))
 
     def watch_queue_stats(
         self, *, interval: DurationLike = 0.0
@@ -38,4 +39,4 @@ class QueueCalls(Transport):
         """
         request = queue_pb.WatchQueueStatsRequest()
         set_duration(request, "interval", interval)
-        return self._stream(lambda to: to.queue.WatchQueueStats, request)
+        return self._stream(lambda stubs: stubs.queue.WatchQueueStats, request)

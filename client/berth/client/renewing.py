@@ -1,4 +1,9 @@
-"""Renews all holds of one client together, so that its calls do not grow with their number."""
+"""Renews all holds of one client in batches, so that 1,000 holds cost one call a second and not 1,000.
+
+A hold (`holding.Held`) adds a `Term` to the client's `Renewer`. A term is the time for which the server keeps a
+reservation without a renewal. The renewer only sends RenewReservations, and records each result in the `Term`. If a
+batch cannot renew a reservation, the renewer sets `Term.in_doubt`, and the hold finds out by itself what has happened.
+"""
 
 import asyncio
 import time
@@ -20,10 +25,12 @@ _MOST_IN_A_CALL: Final = 1000
 
 @dataclass(eq=False)
 class Term:
-    """What the renewer and one hold know of each other. Times are monotonic seconds."""
+    """The state that one hold shares with the renewer. Times are monotonic seconds."""
 
     reservation_id: Callable[[], str]
+    """Returns the current ID, which changes after a transfer or when a new leader reserves the place again."""
     seconds: float
+    """The length of the term: how long each renewal keeps the reservation."""
     owner_token: str
     period: float
     """The longest pause between two renewals."""
@@ -31,9 +38,9 @@ class Term:
     error: BerthError | None = None
     """Why the last renewal has failed, if it has."""
     in_doubt: asyncio.Event = field(default_factory=asyncio.Event)
-    """Tells the hold that the server does not know its ID, or is too old to renew in batches."""
+    """Tells the hold to renew by itself: the server has refused its ID, or is too old to renew in batches."""
     ends: dict[str, BerthError] = field(default_factory=dict)
-    """How the server says that the reservation of an ID has ended."""
+    """By reservation ID, the first error with which the server has reported the end of that reservation."""
 
     def renewed(self) -> None:
         """Start the term again."""
@@ -42,14 +49,17 @@ class Term:
 
 
 class Renewer:
-    """Has a task for as long as it has terms."""
+    """Renews the terms of one client. Its background task runs only while there is at least one term."""
 
     def __init__(self, client: PlacementCalls) -> None:
         self._client = client
         self._terms: dict[Term, None] = {}
+        """An ordered set."""
         self._task: asyncio.Task[None] | None = None
         self._period = 0.0
+        """The length of the current pause between two rounds: the shortest period of all terms."""
         self._hurry = asyncio.Event()
+        """Ends the current pause early, because a new term has a shorter period."""
 
     def add(self, term: Term) -> None:
         """Start renewing a term."""
@@ -68,19 +78,20 @@ class Renewer:
             self._task = None
 
     async def _run(self) -> None:
-        """Start a round of renewals in each period.
+        """Start a round, which renews all terms, in each period.
 
-        A round waits for the one before it, so that a slow server gets no more calls. But it waits at most a third of
-        the shortest term: a call that was lost lasts until its deadline, and the reservations would expire meanwhile.
+        No round starts while the previous one is in progress, so that a slow server gets no more calls. But that wait
+        lasts at most a third of the shortest term: a lost call stays open until its deadline, and the reservations
+        would expire meanwhile.
         """
-        latest: asyncio.Task[None] | None = None
+        last_round: asyncio.Task[None] | None = None
         began = 0.0
         async with asyncio.TaskGroup() as rounds:
             while self._terms:
                 await self._pause()
-                if latest is None or latest.done() or self._is_overdue(began):
+                if last_round is None or last_round.done() or self._is_overdue(began):
                     began = time.monotonic()
-                    latest = rounds.create_task(self._renew_all())
+                    last_round = rounds.create_task(self._renew_all())
 
     async def _pause(self) -> None:
         self._period = min(term.period for term in self._terms)
@@ -90,7 +101,7 @@ class Renewer:
         self._hurry.clear()
 
     def _is_overdue(self, began: float) -> bool:
-        """Whether the next period would be too late to replace the round that began at this time."""
+        """Return True if, after one more pause, the round that `began` then would be older than a third of a term."""
         shortest = min(term.seconds for term in self._terms)
         return time.monotonic() + self._period > began + shortest / 3
 
@@ -100,6 +111,7 @@ class Renewer:
             await self._renew(terms[start : start + _MOST_IN_A_CALL])
 
     async def _renew(self, terms: Sequence[Term]) -> None:
+        """Renew one batch in one call, and record the result in each term."""
         ids = {term: term.reservation_id() for term in terms}
         try:
             failures = (await self._client.renew_reservations(_renewals(ids))).failures
@@ -116,16 +128,17 @@ class Renewer:
             term.error = BerthError.from_failure(failures[reservation_id])
             if isinstance(term.error, NotFoundError):
                 term.ends.setdefault(reservation_id, term.error)  # a later leader may not know the cause
-            if not term.error.passing:  # otherwise the next round repeats the renewal
+            if not term.error.passing:  # after a transient error, the next round repeats the renewal
                 term.in_doubt.set()
 
 
 def _renewals(ids: dict[Term, str]) -> list[placement_pb.Renewal]:
-    alike: defaultdict[tuple[float, str], list[str]] = defaultdict(list)
+    """Build one Renewal for all reservations that have the same length of term and the same owner."""
+    ids_by_settings: defaultdict[tuple[float, str], list[str]] = defaultdict(list)
     for term, reservation_id in ids.items():
-        alike[term.seconds, term.owner_token].append(reservation_id)
+        ids_by_settings[term.seconds, term.owner_token].append(reservation_id)
     renewals = []
-    for (seconds, owner_token), reservation_ids in alike.items():
+    for (seconds, owner_token), reservation_ids in ids_by_settings.items():
         renewal = placement_pb.Renewal(reservation_ids=reservation_ids, owner_token=owner_token)
         set_duration(renewal, "hold", seconds)
         renewals.append(renewal)

@@ -1,7 +1,14 @@
 """Sends the client's requests: manages the channel, applies the deadline, and finds the leader, also in a failover.
 
-A read is repeated only through a failover, because its caller may want to know that the server is busy or behind. A
-call that reserves, waits, renews, transfers, binds or releases is repeated after every passing error.
+The other files of this package build a request, and pass it to one of three methods of `Transport`:
+
+- `_call` follows a redirect to the leader, and repeats the request during a failover. It raises every other error,
+  because the caller of a read may want to know that the server is busy or behind.
+- `_write` is for a call that reserves, waits, renews, transfers, binds or releases. It repeats the request after every
+  *passing* error. That is a transient error (`BerthError.passing`), such as a lost connection or a rate limit.
+- `_stream` is like `_call`, for an RPC that returns a stream.
+
+All tries of one call share one deadline. The *target* is the address that the user gave. It may lead to any replica.
 """
 
 import asyncio
@@ -12,7 +19,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Seque
 from contextlib import contextmanager, suppress
 from itertools import count
 from types import TracebackType
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, NamedTuple, Self, TypeVar
 
 import grpc
 import grpc.aio
@@ -35,13 +42,22 @@ KEPT: Final = "kept"
 """The key in the metadata of a failed bind whose reservation stays."""
 _FAILOVER_REASONS: Final = frozenset({"NO_LEADER", "SHUTTING_DOWN"})
 _RETRY_PAUSE_SECONDS: Final = 0.25
+"""The pause before the first retry. In `pause_before_retry`, each further pause is longer by this much."""
 _LONGEST_PAUSE_SECONDS: Final = 2.0
 _ATTEMPT_SECONDS: Final = 1.0
 """The time that gRPC's own retries need. With less left, a timeout would hide the cause of the failure."""
 _LOOK_SECONDS: Final = 0.02
+"""How often `_noticing_connection` polls the state of the channel."""
 NANO: Final = 10**9
 Request = TypeVar("Request")
 Response = TypeVar("Response")
+
+
+class _LeaderConnection(NamedTuple):
+    """The connection that the last redirect has opened."""
+
+    address: str
+    connection: "Connection"
 
 
 class Transport:
@@ -72,12 +88,17 @@ class Transport:
         self._options = options
         self._credentials = credentials
         self._connection: Connection | None = None
-        self._leader: tuple[str, Connection] | None = None
+        """The connection to the target, on which every call starts. None while the client is not open."""
+        self._leader: _LeaderConnection | None = None
         self._closing: set[asyncio.Task[None]] = set()
+        """The tasks that close the channels to former leaders."""
         self._pid = os.getpid()
         self._has_reached_server = False
-        self._leader_name = ""
+        """False until a server has answered or accepted a connection. Until then, a failure to connect is final."""
+        self._leader_tls_name = ""
+        """The name in the leader's TLS certificate, as the last redirect has reported it."""
         self._closed = asyncio.Event()
+        """Set by `close`, which thereby ends the pauses between retries."""
 
     async def __aenter__(self) -> Self:
         self._connection = self._connect(self.target)
@@ -100,27 +121,28 @@ class Transport:
         if connection is not None:
             await connection.channel.close()
         if leader is not None:
-            await leader[1].channel.close()
+            await leader.connection.channel.close()
 
     async def _call(self, method: "_Method[Request, Response]", request: Request, wait: float = 0.0) -> Response:
-        """Make a unary call. `wait` extends the deadline for a long poll."""
+        """Make a unary call, through redirects and failovers. `wait` adds seconds to the deadline, for a long poll."""
         connection = self._opened()
-        left = self._deadline + wait
-        until = time.monotonic() + left
+        seconds_left = self._deadline + wait
+        until = time.monotonic() + seconds_left
         _log_call(request)
         while True:
             try:
                 with self._as_berth_errors():
-                    response = await method(connection)(request, timeout=left)
+                    response = await method(connection)(request, timeout=seconds_left)
             except BerthError as error:
                 connection = await self._next_connection(connection, error, until)
-                left = max(until - time.monotonic(), 0.0)
+                seconds_left = max(until - time.monotonic(), 0.0)
             else:
                 self._has_reached_server = True
                 return response
 
     async def _call_until(self, method: "_Method[Request, Response]", request: Request, until: float) -> Response:
         """Make one of several calls that share the monotonic deadline `until`."""
+        # `_call` adds the client's deadline to this argument, so the call gets exactly the time that is left.
         return await self._call(method, request, until - time.monotonic() - self._deadline)
 
     async def _write(self, method: "_Method[Request, Response]", request: Request, wait: float = 0.0) -> Response:
@@ -146,6 +168,7 @@ class Transport:
                     raise
 
     def _is_worth_repeating(self, error: BerthError) -> bool:
+        """Return True if a call that has failed with `error` should be sent again."""
         if not self.waits_for_leader:
             return KEPT in error.metadata
         # If no server has ever been reached, the address or the credentials are more likely wrong.
@@ -153,28 +176,32 @@ class Transport:
 
     @contextmanager
     def _noticing_connection(self) -> Iterator[None]:
-        """Count a connection as having reached the server, because a first wait can last long without any answer."""
+        """Set `_has_reached_server` as soon as the channel connects during the block.
+
+        The first call of a client may be a wait in line, which gets no response for minutes. If the connection breaks
+        meanwhile, the address was right all the same, so the call must be repeated.
+        """
         if self._has_reached_server:
             yield
             return
         channel = self._opened().channel
 
         # gRPC's own wait for a state cannot be cancelled, and logs an error if it outlasts the event loop.
-        async def look() -> None:
+        async def poll_channel() -> None:
             while self._connection is not None and not self._has_reached_server:
                 self._has_reached_server = channel.get_state() is grpc.ChannelConnectivity.READY
                 await asyncio.sleep(_LOOK_SECONDS)
 
-        looking = asyncio.create_task(look(), name="notice the connection to the server")
+        polling = asyncio.create_task(poll_channel(), name="notice the connection to the server")
         try:
             yield
         finally:
-            looking.cancel()
+            polling.cancel()
 
     async def _stream(self, method: "_Stream[Request, Response]", request: Request) -> AsyncGenerator[Response, None]:
         """Yield the messages of a stream, which has no deadline. Closing or dropping the generator cancels the call.
 
-        It is repeated like a unary call, but only before the first message, so that no message comes twice.
+        The call is repeated like a unary call, but only before the first message, so that no message comes twice.
         """
         connection = self._opened()
         has_begun = False
@@ -196,11 +223,15 @@ class Transport:
                 call.cancel()
 
     async def _next_connection(self, failed: "Connection", error: BerthError, until: float) -> "Connection":
-        """Return where to repeat a failed call, or raise `error`. `until` is the call's monotonic deadline."""
-        self._has_reached_server |= bool(error.reason)
+        """Return the connection on which to repeat a failed call, or raise `error` if the call is not to be repeated.
+
+        If the target has named the leader, the call goes there at once. During a failover, the call goes to the target
+        again after a pause. `until` is the call's monotonic deadline.
+        """
+        self._has_reached_server |= bool(error.reason)  # only a Berth server gives a reason
         if failed is self._connection and (leader := _leader_named_by(error)):
-            self._leader_name = error.metadata.get("leader_tls_name", "")
-            return self._to(leader)
+            self._leader_tls_name = error.metadata.get("leader_tls_name", "")
+            return self._connect_to_leader(leader)
         has_time = until - time.monotonic() > _RETRY_PAUSE_SECONDS + _ATTEMPT_SECONDS
         if self._connection is None or not (self.waits_for_leader and has_time and self._is_failover(error)):
             raise error
@@ -210,13 +241,15 @@ class Transport:
         return self._connection  # the target knows the next leader
 
     def _is_failover(self, error: BerthError) -> bool:
+        """Return True if the error suggests that the leader is changing."""
         if error.reason:
-            # An older leader that has crashed and restarted names its own address until its old Lease expires.
+            # After a crash and restart, a leader of an older version names its own address until its Lease expires.
             return error.reason in _FAILOVER_REASONS or bool(_leader_named_by(error))
         # If no server has ever answered, the address or the credentials are more likely wrong.
         return self._has_reached_server and error.code in {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED}
 
     def _opened(self) -> "Connection":
+        """Return the connection to the target. Raises RuntimeError if the client is not open in this process."""
         if self._connection is None:
             raise RuntimeError("the client is not open: use it inside `async with`")
         check_process(self._pid)
@@ -240,22 +273,23 @@ class Transport:
         options = [*self._options]
         if target != self.target and self._credentials is not None:
             # All replicas share one certificate, issued for the host in `self.target`. It does not list the leader's
-            # own address, so verify it against that host. A socket has no host, so there the sidecar says the name.
-            name = self._leader_name if self.target.startswith("unix:") else host_of(self.target)
+            # own address, so verify the certificate against that host. A Unix socket has no host, so in that case use
+            # the name that the sidecar behind the socket has sent with its redirect.
+            name = self._leader_tls_name if self.target.startswith("unix:") else host_of(self.target)
             options.insert(0, (NAME_OVERRIDE, name or host_of(target)))  # first, so that the caller's option wins
         return Connection(open_channel(target, credentials=self._credentials, options=options))
 
-    def _to(self, address: str) -> "Connection":
+    def _connect_to_leader(self, address: str) -> "Connection":
         """Return a connection to the leader, reusing the last one if the address is unchanged."""
-        if self._leader is None or self._leader[0] != address:
-            before = self._leader
-            self._leader = (address, self._connect(address))
-            if before is not None:
+        if self._leader is None or self._leader.address != address:
+            former = self._leader
+            self._leader = _LeaderConnection(address, self._connect(address))
+            if former is not None:
                 # Close the old channel in the background, so that its calls in progress can finish.
-                closing = asyncio.create_task(before[1].channel.close(grace=self._deadline))
+                closing = asyncio.create_task(former.connection.channel.close(grace=self._deadline))
                 self._closing.add(closing)
                 closing.add_done_callback(self._closing.discard)
-        return self._leader[1]
+        return self._leader.connection
 
 
 class Connection:
@@ -272,13 +306,15 @@ class Connection:
 
 
 _Method = Callable[[Connection], "grpc.aio.UnaryUnaryMultiCallable[Request, Response]"]
+"""Picks an RPC from a connection, as in `lambda stubs: stubs.placement.Plan`. A retry may use another connection."""
 _Stream = Callable[[Connection], "grpc.aio.UnaryStreamMultiCallable[Request, Response]"]
 
 
 async def pause_before_retry(until: float, tries: int, closed: asyncio.Event, retry_after: float | None = None) -> bool:
-    """Back off, and return True.
+    """Sleep before the next try of a call, and return True if that try should be made.
 
-    Return False at once if the monotonic deadline `until` leaves no time for a retry, or when the client is `closed`.
+    `tries` is the number of tries so far, and `retry_after` is the delay that the server has asked for. Return False at
+    once if the monotonic deadline `until` leaves no time for a retry, or when the client is `closed`.
     """
     left = until - time.monotonic() - _ATTEMPT_SECONDS
     if left < max(retry_after or 0.0, _RETRY_PAUSE_SECONDS):
@@ -301,6 +337,7 @@ def _log_call(request: object) -> None:
 
 
 def _leader_named_by(error: BerthError) -> str:
+    """Return the leader's address if the error is a redirect, or else ""."""
     return error.metadata.get(LEADER_ADDRESS, "") if error.reason == NOT_LEADER else ""
 
 

@@ -1,7 +1,8 @@
-"""Completes the name of an item or a group with its UID, which every call that reserves needs.
+"""Looks up the UID of an item or a group that the caller has only named, as in `client.hold("team-a/train-7")`.
 
-A dry run with a wrong UID fails before it evaluates anything, and its error has the right one. That works with every
-released server, and needs no right to list.
+Every call that reserves needs the UID. To learn it, this module sends a dry run with a wrong UID. The server refuses
+that before it evaluates anything, and its error contains the right UID. This works with every released server, and
+needs no right to list.
 """
 
 import asyncio
@@ -18,11 +19,11 @@ from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import resources_pb2 as pb
 
 _WATCH_LAG_SECONDS: Final = 1.0
-"""An object that was created a moment ago may not have reached the server yet."""
+"""How long "not found" is retried. The server's watch may not have shown an object that was created a moment ago."""
 
 
 async def item_with_uid(client: PlacementCalls, item: ItemLike) -> pb.Item:
-    """Return a reference to the item that has this name now, unless it has a UID or is a manifest."""
+    """Return a copy of `item` with the UID that its name has now. A manifest, or an item with a UID, is unchanged."""
     named = pb.Item()
     named.CopyFrom(to_item(item))
     await _complete(client, _key_of(named), lambda: client.plan(named, dry_run=True))
@@ -32,7 +33,7 @@ async def item_with_uid(client: PlacementCalls, item: ItemLike) -> pb.Item:
 async def group_with_uid(client: GroupCalls, group: GroupLike) -> group_pb.PlanGroupRequest:
     """Like `item_with_uid`, for a group or a member. Raises ValueError for an inline group."""
     named = to_group(group)
-    for field in named_group(named):
+    for field in named_group(named):  # at most one field
         key = _key_of(named.member) if field == "member" else getattr(named, field)
         await _complete(client, key, lambda: client.plan_group(named))
     return named
@@ -43,9 +44,10 @@ def _key_of(item: pb.Item) -> pb.ObjectKey:
 
 
 async def _complete(client: Transport, key: pb.ObjectKey, dry_run: Callable[[], Awaitable[object]]) -> None:
+    """Fill in `key.uid` if it is missing. `dry_run` must send the request that contains `key`."""
     if key.uid or not key.name:
         return
-    key.uid = "unknown"
+    key.uid = "unknown"  # wrong on purpose
     until = time.monotonic() + _WATCH_LAG_SECONDS
     while True:
         try:
