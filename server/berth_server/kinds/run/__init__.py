@@ -1,1 +1,11 @@
-"""The adapter that schedules kruntimes Runs on warm Runtime Pods."""
+"""The adapter that schedules the Runs of kruntimes on warm Runtime Pods.
+
+- `kind`: joins the parts below into one `Kind`.
+- `objects`: decodes Runs and PersistentWorkspaces, and lists the resources to watch.
+- `spec`: parses and validates the spec of a Run.
+- `item`, `candidate`, `workspace`: translate a Run, a Runtime Pod and a workspace to the scheduler's own types.
+- `eligibility`: decides whether a Run may be scheduled now.
+- `plugins`: the filters and scores.
+- `writes`: builds the patches of a Run's status, such as its assignment.
+- `messages`: the reasons, remedies and nouns that users read.
+"""

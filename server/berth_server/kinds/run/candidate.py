@@ -1,4 +1,9 @@
-"""Translates a Runtime Pod's labels, annotations and conditions to a Candidate."""
+"""Translates a Runtime Pod's labels, annotations and conditions to a Candidate, for each event of the watch.
+
+The label `runtime` gives the pool, and an annotation such as `kruntimes.io/capacity.runs: "8"` gives a capacity. This
+module reads no clock. It records the time of the last heartbeat, and which reasons apply if that time turns out to be
+stale or skewed.
+"""
 
 from collections.abc import Mapping
 from functools import lru_cache
@@ -15,8 +20,8 @@ from berth_server.objects.timestamps import micros
 DEFAULT_RUNS: Final = 2
 """The capacity of a Runtime Pod that lacks the annotation `kruntimes.io/capacity.runs`."""
 
-_UNKNOWN: Final = Condition()
-_HEARD: Final = (Availability.STALE_HEARTBEAT, Availability.SKEWED_CLOCK)
+_NO_CONDITION: Final = Condition()
+_HEARTBEAT_PROBLEMS: Final = (Availability.STALE_HEARTBEAT, Availability.SKEWED_CLOCK)
 
 
 def candidate_of(pod: BasePod) -> Candidate | None:
@@ -25,13 +30,12 @@ def candidate_of(pod: BasePod) -> Candidate | None:
     runtime = (metadata.labels or {}).get(RUNTIME_LABEL)
     if not runtime:
         return None
-    is_ready, stamp = _health(pod.status or BasePodStatus())
-    capacity = _capacity(
-        *[pair for pair in (metadata.annotations or {}).items() if pair[0].startswith(CAPACITY_PREFIX)]
-    )
-    down = None if is_ready else Availability.NOT_READY
+    is_ready, heartbeat = _health(pod.status or BasePodStatus())
+    annotations = metadata.annotations or {}
+    capacity = _capacity(*[(key, text) for key, text in annotations.items() if key.startswith(CAPACITY_PREFIX)])
+    down_code = None if is_ready else Availability.NOT_READY
     if metadata.deletion_timestamp is not None:
-        down = Availability.TERMINATING
+        down_code = Availability.TERMINATING
     availability = Availability.INVALID_CAPACITY if capacity is None else Availability.AVAILABLE
     node = "" if pod.spec is None else pod.spec.node_name or ""
     return Candidate(
@@ -41,10 +45,11 @@ def candidate_of(pod: BasePod) -> Candidate | None:
         name=metadata.name,
         version=metadata.version,
         capacity=capacity,
-        unavailable=down or availability,
-        stamp=stamp,
-        # Terminating and NotReady take precedence over heartbeat problems, which take precedence over invalid capacity.
-        silent=(down, down) if down else _HEARD,
+        unavailable=down_code or availability,
+        stamp=heartbeat,
+        # `silent` has the codes for a stale and for a skewed heartbeat. Terminating and NotReady take precedence over
+        # these, and these take precedence over invalid capacity.
+        silent=(down_code, down_code) if down_code else _HEARTBEAT_PROBLEMS,
         # Each Runtime Pod is its own topology domain, under the key that kruntimes uses for affinity.
         labels={**(metadata.labels or {}), TOPOLOGY_KEY: metadata.name},
         node=node,
@@ -52,8 +57,8 @@ def candidate_of(pod: BasePod) -> Candidate | None:
 
 
 def _health(status: BasePodStatus) -> tuple[bool, int | None]:
-    """Return whether the Pod and its runtimed are ready, and the time of the last heartbeat."""
-    ready = runtimed = _UNKNOWN
+    """Return whether both the Pod and its runtimed are ready, and the last heartbeat in wall microseconds, if any."""
+    ready = runtimed = _NO_CONDITION
     for condition in status.conditions or ():
         if condition.type == RUNTIMED_READY:
             runtimed = condition

@@ -1,6 +1,8 @@
-"""Decides whether a Run is eligible for scheduling, and returns the reason if it is not. Pure.
+"""Decides whether a Run may be scheduled now, and returns the reason if it may not. Pure.
 
-Permanent conditions are checked before temporary ones, in the same order as the outcomes of the Plan RPC.
+Lasting reasons, such as a cancelled Run, are checked before temporary ones, such as the delay before a retry. That is
+the order of the outcomes of the Plan RPC. `wall` is the current time in microseconds since the epoch, and `monotonic`
+is the same moment in seconds on the monotonic clock.
 """
 
 from typing import Final
@@ -86,7 +88,7 @@ class RunEligibility(KindEligibility):
 
     @override
     def is_independent(self, item: Item) -> bool:
-        """A later Run can invalidate this Run's required affinity or anti-affinity.
+        """False if the Run has required affinity or anti-affinity, because a later Run can invalidate its place.
 
         A required affinity term may be waived only while no other Run matches it, and a later Run can match an
         anti-affinity term.
@@ -106,19 +108,20 @@ class RunEligibility(KindEligibility):
 
 
 def retry_ends(item: Item, *, wall: int, monotonic: float) -> float | None:
-    """Return the monotonic time at which the item's retry delay ends, or None if it has no delay.
+    """Return the monotonic time at which the item's retry delay ends, or None if the item is not being retried.
 
-    The delay is backoff * 2^(attempt-2), at most 60 s. It starts when the condition Running became False, or when this
-    server first saw the retry, whichever is earlier.
+    The delay is backoff * 2^(attempt-2), at most 60 s. With a backoff of 1 s, attempt 2 waits 1 s and attempt 4 waits 4
+    s. The delay starts when the condition Running became False, or when this server first saw the retry, whichever is
+    earlier. So a timestamp from a clock that runs ahead cannot prolong the delay.
     """
     retry = retry_of(item)
     if retry is None:
         return None
     spec = parsed(item)
-    doublings = min(item.attempt - 2, 62)
+    doublings = min(item.attempt - 2, 62)  # the power would overflow for a huge attempt number
     delay = min(spec.retry_backoff_seconds * 2.0**doublings, MAX_RETRY_DELAY_SECONDS)
-    by_stamp = monotonic + (retry.since - wall) / SECOND + delay
-    return min(by_stamp, retry.seen + delay)
+    end_by_condition = monotonic + (retry.since - wall) / SECOND + delay
+    return min(end_by_condition, retry.seen + delay)
 
 
 def _names_a_runtime(spec: ParsedSpec) -> bool:

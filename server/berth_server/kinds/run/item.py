@@ -42,7 +42,7 @@ class Retry:
 
 
 def retry_of(item: Item) -> Retry | None:
-    """Return the retry state of a Run, or None if it is not waiting for a retry."""
+    """Return the retry state of a Run, or None if it is not waiting for a retry. A Run keeps it in `Item.status`."""
     retry: Retry | None = item.status
     return retry
 
@@ -65,7 +65,8 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
     retry = _retry(conditions, attempt, monotonic, before) if stage is Stage.PENDING and attempt > 1 else None
     labels = metadata.labels or {}
     group = (metadata.annotations or {}).get(GROUP_ANNOTATION)
-    message = (status.message or "").removesuffix(WAITING_SUFFIX)  # or it would differ from every diagnosis
+    # `writes` appends the suffix to a diagnosis. With it, the stored message would never equal a new diagnosis.
+    message = (status.message or "").removesuffix(WAITING_SUFFIX)
     arrival = micros(metadata.creation_timestamp) or 0
     # Until runtimed (the agent in a Runtime Pod) claims the Run, startTime belongs to an earlier execution attempt.
     started = micros(status.start_time) if spec.timeout_seconds and phase in ("Running", "Ready") else None
@@ -106,17 +107,21 @@ def _spec_of(run: Run, before: Item | None) -> ParsedSpec:
     return parse_spec(run.spec or RunSpec())
 
 
-def _retry(raw: bytes, attempt: int, monotonic: float, before: Item | None) -> Retry | None:
-    """Return when the Run began to wait for a retry. The local time is kept too, in case the clocks are skewed."""
+def _retry(raw_conditions: bytes, attempt: int, monotonic: float, before: Item | None) -> Retry | None:
+    """Return when the Run began to wait for a retry, or None unless its condition Running is False.
+
+    This server's own time is kept too, in case the clocks are skewed.
+    """
     try:
-        conditions = {condition.type: condition for condition in _conditions.decode(raw or b"[]") or ()}
+        conditions = {condition.type: condition for condition in _conditions.decode(raw_conditions or b"[]") or ()}
     except msgspec.DecodeError:
         return None
-    ended = conditions.get("Running", Condition())
-    if ended.status != "False":
+    running = conditions.get("Running", Condition())
+    if running.status != "False":
         return None
-    since = micros(ended.last_transition_time)
+    since = micros(running.last_transition_time)
     # If the condition has no time, the delay counts from when it was first observed.
     retry = Retry(NEVER if since is None else since, monotonic)
     known = None if before is None or before.attempt != attempt else retry_of(before)
+    # The comparison ignores `seen`. Keep the older value, so that an update of the Run does not restart the delay.
     return known if known == retry else retry

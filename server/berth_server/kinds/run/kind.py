@@ -1,4 +1,8 @@
-"""Runs on Runtime Pods: the parts of their kind, the translation of watched objects, and simulated Runtime Pods."""
+"""Builds the `Kind` for Runs, through which the rest of the scheduler uses this package.
+
+Two small parts of that `Kind` are defined here: the translation of watched objects, and what a simulation needs to know
+about Runs and Runtime Pods.
+"""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -43,7 +47,10 @@ def run_kind(*, required: bool = False) -> Kind:
 
 
 class _RunDecoding(KindDecoding):
+    """Translates Runs, Runtime Pods, Nodes and workspaces. `kept` adds the metadata that custom plugins read."""
+
     def __init__(self, *, required: bool) -> None:
+        # An `addon` is an API that the cluster may lack.
         self.follows = [replace(api, addon=False) if required and api.kind == RUN else api for api in FOLLOWS]
 
     @override
@@ -58,7 +65,7 @@ class _RunDecoding(KindDecoding):
 
     @override
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
-        """Falls back to the Pod's name, because the CRD of kruntimes v0.0.3 prunes the UID."""
+        """Compares UIDs, or names if the Run has no `assignedPodUID`: the CRD of kruntimes v0.0.3 prunes that field."""
         assert isinstance(resource, Run)
         status = resource.status or RunStatus()
         if status.assigned_pod_uid:
@@ -67,10 +74,12 @@ class _RunDecoding(KindDecoding):
 
 
 _MAX_RESOURCES: Final = 32
-"""The most requests in the manifest of a Run. A result lists what each Runtime Pod lacks of each."""
+"""The most requests in a Run's manifest. They are limited because a result lists each lack of each Runtime Pod."""
 
 
 class _RunSimulation(KindSimulation):
+    """Checks the manifests of hypothetical Runs, and adds or cordons Runtime Pods in a simulation."""
+
     @override
     def admit(
         self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Indexes
@@ -101,9 +110,9 @@ class _RunSimulation(KindSimulation):
 def node_of(node: BaseNode) -> Related:
     """Translate a Node. Its labels define the topology domains of the Runtime Pods on it.
 
-    Nodes affect only the placement of groups. The pool key `near` therefore has no namespace, so a change to a Node
-    does not requeue Runs that are outside a group.
+    Nodes affect only the placement of groups. So the affected pool has no namespace, and a change to a Node does not
+    requeue Runs that are outside a group.
     """
     metadata = node.metadata
-    near = PoolKey(RUN, "", "")
-    return Related(near, node.kind, "", metadata.name, metadata.uid, metadata.version, metadata.labels or {})
+    affected_pool = PoolKey(RUN, "", "")
+    return Related(affected_pool, node.kind, "", metadata.name, metadata.uid, metadata.version, metadata.labels or {})

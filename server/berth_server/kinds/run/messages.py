@@ -1,4 +1,7 @@
-"""The nouns, reason words, remedies and wake-up labels that Berth uses for Runs."""
+"""The words that Berth uses for Runs in status messages, explanations and metrics.
+
+The scheduler is generic, and takes its nouns from `MESSAGES`, as in `0/9 runtime pods: 7 InsufficientCapacity`.
+"""
 
 from enum import IntEnum
 from typing import Final
@@ -31,7 +34,7 @@ UNAVAILABLE: Final = (
     "SkewedClock",
     "InvalidCapacity",
 )
-"""The reasons, in the order of `Availability`."""
+"""The rejection reason for each value of `Availability` from 1 on."""
 
 REMEDIES: Final = {
     standing.REASON: standing.REMEDY,

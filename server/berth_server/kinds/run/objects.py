@@ -113,3 +113,4 @@ FOLLOWS: Final = (
     ),
     Followed(Api(RUN, "kruntimes.io", "v1alpha1", "runs"), Run, Role.ITEM, addon=True),
 )
+"""The resources that Berth lists and watches to schedule Runs. An `addon` is an API that the cluster may lack."""

@@ -5,14 +5,15 @@ invalid value fails the Run, but an unsupported value does not. If a spec has bo
 value, because an older scheduler must never fail the Runs of a newer cluster. A Run whose requests cannot be parsed
 still occupies `runs: 1`.
 
-This module does not decide eligibility or placement.
+Each helper takes a `raw` JSON value and the `path` of its field. It does not raise, but adds any problem to `faults`.
+`eligibility` decides what follows from a fault.
 """
 
 import dataclasses
 from collections.abc import Callable
 from fractions import Fraction
 from functools import lru_cache
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from berth.durations import parse_duration
 from berth_server.kinds.run.messages import INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE
@@ -72,6 +73,13 @@ class ParsedSpec:
     """What custom plugins read of the metadata. See `framework.metadata`."""
 
 
+class _AffinityTerms(NamedTuple):
+    """The terms of runAffinity or of runAntiAffinity. A term that does not compile is None."""
+
+    required: list[Selector | None]
+    preferred: list[WeightedSelector | None]
+
+
 def parsed(item: Item) -> ParsedSpec:
     """Return the parsed spec of a Run."""
     spec: ParsedSpec = item.spec
@@ -84,8 +92,8 @@ def parse_spec(spec: RunSpec) -> ParsedSpec:
     runtime = _typed(str, spec.runtime, "spec.runtime", faults) or ""
     requests = _requests(spec.resources, faults)
     affinity = _typed(dict, spec.affinity, "spec.affinity", faults) or {}
-    toward = _terms(affinity, "runAffinity", faults)
-    away = _terms(affinity, "runAntiAffinity", faults)
+    attracting = _terms(affinity, "runAffinity", faults)
+    repelling = _terms(affinity, "runAntiAffinity", faults)
     workspace_name = _workspace_name(spec.workspace, faults)
     cancel_requested = _typed(bool, spec.cancel_requested, "spec.cancelRequested", faults) or False
     timeout = _seconds(spec.timeout, "spec.timeout", faults)
@@ -95,11 +103,11 @@ def parse_spec(spec: RunSpec) -> ParsedSpec:
         ParsedSpec(
             runtime=runtime,
             requests=requests,
-            required_affinity=_compiled(toward[0]),
-            required_anti=_compiled(away[0]),
-            preferred_affinity=_compiled(toward[1]),
-            preferred_anti=_compiled(away[1]),
-            uncompiled_anti=away[0].count(None),
+            required_affinity=_compiled(attracting.required),
+            required_anti=_compiled(repelling.required),
+            preferred_affinity=_compiled(attracting.preferred),
+            preferred_anti=_compiled(repelling.preferred),
+            uncompiled_anti=repelling.required.count(None),
             workspace_name=workspace_name,
             cancel_requested=cancel_requested,
             timeout_seconds=timeout or None,
@@ -116,6 +124,7 @@ def _shared(parsed: ParsedSpec) -> ParsedSpec:
 
 
 def _typed(kind: type[T], raw: object, path: str, faults: Faults) -> T | None:
+    """Return `raw` if it has this type. Otherwise return None, and report a non-null value as unsupported."""
     if raw is None or isinstance(raw, kind):
         return raw
     faults.unsupported(path, raw)
@@ -133,6 +142,7 @@ def _seconds(raw: object, path: str, faults: Faults) -> float | None:
 
 
 def _requests(raw: object, faults: Faults) -> tuple[tuple[str, int], ...]:
+    """Parse `spec.resources` into `ParsedSpec.requests`."""
     if raw is None:
         return DEFAULT_REQUESTS
     path = "spec.resources"
@@ -181,21 +191,20 @@ def _problem(amount: int | Fraction | None) -> str:
 # --- affinity ----------------------------------------------------------------------------------------------------
 
 
-def _terms(
-    affinity: dict[str, object], name: str, faults: Faults
-) -> tuple[list[Selector | None], list[WeightedSelector | None]]:
+def _terms(affinity: dict[str, object], name: str, faults: Faults) -> _AffinityTerms:
     """Compile the required and preferred terms of runAffinity or runAntiAffinity. A malformed term becomes None."""
     if not affinity:
-        return [], []
+        return _AffinityTerms([], [])
     path = f"spec.affinity.{name}"
     direction = _typed(dict, affinity.get(name), path, faults) or {}
-    return (
+    return _AffinityTerms(
         _each(_term, direction.get(_REQUIRED), f"{path}.{_REQUIRED}", faults),
         _each(_weighted_term, direction.get(_PREFERRED), f"{path}.{_PREFERRED}", faults),
     )
 
 
 def _each(compile_term: Callable[[object, str, Faults], T], raw: object, path: str, faults: Faults) -> list[T]:
+    """Compile each term of a list."""
     terms = _typed(list, raw, path, faults) or []
     if len(terms) > _MAX_TERMS:
         faults.unsupported(path, f"{len(terms)} terms, more than {_MAX_TERMS}")
@@ -203,6 +212,7 @@ def _each(compile_term: Callable[[object, str, Faults], T], raw: object, path: s
 
 
 def _term(raw: object, path: str, faults: Faults) -> Selector | None:
+    """Compile one affinity term, or return None if it cannot be used. The only topology is the Runtime Pod."""
     if not isinstance(raw, dict):
         faults.unsupported(path, raw)
         return None

@@ -1,4 +1,7 @@
-"""Translates a PersistentWorkspace to the fields that placement uses."""
+"""Translates a PersistentWorkspace to the fields that the filter in `plugins.workspace_placement` reads.
+
+A workspace is storage on one Runtime Pod. While the workspace is bound, the Runs that use it must go to that Pod.
+"""
 
 from berth_server.kinds.run.objects import RUN, PersistentWorkspace, WorkspaceStatus
 from berth_server.objects.candidate import PoolKey
@@ -28,5 +31,5 @@ def workspace_of(workspace: PersistentWorkspace) -> Related:
         bound_pod=status.bound_pod or "",
         bound_pod_uid=status.bound_pod_uid or "",
     )
-    near = PoolKey(RUN, metadata.namespace, "")
+    near = PoolKey(RUN, metadata.namespace, "")  # a change may affect the Runs of every runtime in the namespace
     return Related(near, workspace.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)

@@ -16,6 +16,7 @@ from berth_server.objects.writes import NOW, StatusPatch
 
 _MAX_MESSAGE_BYTES: Final = 1024
 _DIAGNOSIS: Final = re.compile(rf"0/\d+ {MESSAGES.candidates}: ")
+"""Matches the start of a message that says why no Runtime Pod fits."""
 
 
 class RunWrites(KindWrites):
@@ -30,8 +31,9 @@ class RunWrites(KindWrites):
 
     @override
     def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
-        """A Run has one reason for waiting, and no nomination."""
-        # The next leader reads the end of the message, so a long message is cut before it.
+        """Writes only the message. `reason` and `nominated` are for Pods: a Run's status has no place for them."""
+        # A new leader learns from the suffix NO_CALLER that no caller waited in line for this Run. So a long message is
+        # cut before that suffix.
         ending = NO_CALLER if message.endswith(NO_CALLER) else ""
         text = message.removesuffix(ending)
         if _DIAGNOSIS.match(text):
@@ -43,8 +45,8 @@ class RunWrites(KindWrites):
         """A cancelled Run ends as Cancelled, and any other Run as Failed."""
         message = _cut(message)
         phase = reason if reason == "Cancelled" else "Failed"
-        over = [OwnCondition(kind, "False", reason, message) for kind in ("Running", "Completed")]
-        return StatusPatch({"phase": phase, "message": message, "completionTime": NOW}, over)
+        conditions = [OwnCondition(kind, "False", reason, message) for kind in ("Running", "Completed")]
+        return StatusPatch({"phase": phase, "message": message, "completionTime": NOW}, conditions)
 
     @override
     def unassigned(self, reason: str, message: str) -> StatusPatch:
@@ -55,11 +57,13 @@ class RunWrites(KindWrites):
 
     @override
     def invalidate(self, sent: int, message: str = "", cause: str = "") -> StatusPatch:
+        """Changes the Run, so that an assignment that was sent for the resource version `sent` can no longer apply."""
         # The message includes the version, because a patch that changes nothing would not bump it.
         unknown = f"the outcome of an assignment at version {sent} was unknown" + (f" ({cause})" if cause else "")
         return StatusPatch({"message": f"{unknown}: scheduling again"})
 
 
 def _cut(message: str, ending: str = "") -> str:
-    room = _MAX_MESSAGE_BYTES - len(ending.encode())
-    return message.encode()[:room].decode(errors="ignore") + ending
+    """Return `message` plus `ending`, with `message` shortened so that both fit into the limit."""
+    bytes_left = _MAX_MESSAGE_BYTES - len(ending.encode())
+    return message.encode()[:bytes_left].decode(errors="ignore") + ending

@@ -1,7 +1,19 @@
-"""The registry of the plugins for Runs. Filters run in this order.
+"""The filters and scores for Runs. `PLUGINS` registers them, and the filters run in its order.
 
 In these plugins, the item is the Run, its pool is the Runtime Pods of its runtime and namespace, and a row is one of
-those Pods.
+those Pods. The filters:
+
+- `runtime_pod_availability`: the Pod is healthy and has the capacity.
+- `workspace_placement`: the Pod is the one to which the Run's workspace is bound.
+- `run_affinity`: the Run's own required affinity and anti-affinity hold.
+- `existing_run_anti_affinity`: the required anti-affinity of the Runs on the Pod holds.
+- `standing`: the Run leaves alone the capacity that is kept for items that have waited long.
+
+The scores:
+
+- `preferred_run_affinity`: prefers the Pods that satisfy the Run's preferred terms.
+- `least_loaded`: prefers the emptiest Pod. `load_order` compares loads exactly, and `rank_beside` finds the winner
+  without sorting when other scores count too.
 """
 
 from berth_server.framework.profile import Factory

@@ -3,6 +3,9 @@
 Pods are compared by the utilization of their most utilized resource, then by the sum of the utilizations of all their
 resources. As in kruntimes, scores are ranks and not ratios: two Pods at 50.0 % and 50.1 % score 100 and 0. Pods with
 equal loads get equal scores.
+
+`score` and `normalize` define the result. The methods from `measure` on are the shortcuts of `framework.fast_paths`,
+which find the best row (the "leader") without ranking all rows.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -55,8 +58,8 @@ class LeastLoaded(Comparable, RowArgmaxScore):
         count = len(keys)
         if count == 1:
             return np.array([MAX_NODE_SCORE], np.int64)
-        starts = np.searchsorted(np.sort(keys), keys, side="left")
-        return ((count - 1 - starts) * MAX_NODE_SCORE // (count - 1)).astype(np.int64)
+        smaller_loads = np.searchsorted(np.sort(keys), keys, side="left")
+        return ((count - 1 - smaller_loads) * MAX_NODE_SCORE // (count - 1)).astype(np.int64)
 
     @override
     def raw(self, prepared: LoadOrder, view: View, row: int) -> int:
@@ -68,6 +71,7 @@ class LeastLoaded(Comparable, RowArgmaxScore):
     def measure(
         self, prepared: LoadOrder, view: View, rows: Rows | slice, feasible: NDArray[np.bool_]
     ) -> Sequence[NDArray[Any]]:
+        """Return each row's largest utilization and its sum of utilizations. Infeasible rows sort last."""
         return prepared.masked(rows, feasible)
 
     @override
@@ -78,15 +82,17 @@ class LeastLoaded(Comparable, RowArgmaxScore):
     def leader_beside(
         self, prepared: LoadOrder, view: View, measures: Sequence[NDArray[Any]], others: Int64s, weight: int
     ) -> int | None:
-        """Among rows with equal other scores, the least loaded one has the best total."""
+        """Return the position of the best row once the `others` scores are added, or None if that needs a sort."""
         loads = prepared.integers(measures)
         return None if loads is None else best_beside(loads, others, weight)
 
     @override
     def comparables(self, prepared: LoadOrder, view: View, rows: Rows) -> list[Int64s] | None:
+        """Return the loads as exact integers, or None if the pool's capacities or use are too large for that."""
         loads = prepared.integers(prepared.measure(rows))
         return None if loads is None else list(loads)
 
     @override
     def leader(self, prepared: LoadOrder, view: View, measures: Sequence[NDArray[Any]]) -> int:
+        """Return the least loaded feasible row, or -1 if no row is feasible."""
         return prepared.first(measures)

@@ -1,12 +1,16 @@
-"""Compares the loads of Runtime Pods exactly, with numpy.
+"""Compares the loads of Runtime Pods exactly, with numpy, for the score LeastLoaded.
 
 A row is one Runtime Pod, and the pool is all Pods that a Run can use. Array shapes are written with R for the number of
 resources and N for the number of rows.
 
-A load is the pair (largest utilization, sum of utilizations) over the resources for which the Pod has capacity. Loads
-compare as rational numbers. If the pool's capacities have a small enough common denominator, the ratios become exact
-int64 values. Otherwise float64 orders the rows, and loads within 1e-12 of each other are compared as Fractions,
-computed once per distinct row.
+A load is the pair (largest utilization, sum of utilizations) over the resources for which the Pod has capacity. A Pod
+that uses 1 of 2 `runs` and 1 of 3 GPUs has the load (1/2, 5/6). Floats could split equal loads or merge different ones,
+and Fractions are slow. So there are two methods:
+
+- If the pool's capacities have a small enough common denominator, the ratios become exact int64 values. With the
+  denominator 6, the load above is (3, 5).
+- Otherwise float64 orders the rows. Loads within 1e-12 of each other are then *settled*: compared as Fractions, which
+  are computed once for each distinct row.
 """
 
 import math
@@ -26,7 +30,8 @@ from berth_server.state.view import Rows, View
 _DENOMINATOR_BOUND: Final = 2**50
 _TOO_FULL: Final = 2**62
 """Marks a load that overflows int64, on an extremely overcommitted Pod. Such loads are compared as Fractions."""
-_NONE: Final = 2**63 - 1
+_INFEASIBLE: Final = 2**63 - 1
+"""The load of an infeasible row, which sorts after every other load."""
 _NEAR: Final = 1e-12
 """The relative tolerance. It is far above the float64 rounding error, which is below 1e-15 per resource."""
 
@@ -55,6 +60,7 @@ class LoadOrder:
         self._columns = view.columns
         self._used = view.used
         self._asked = [0] * len(view.columns.resources)
+        """The requested amount of each resource, in the order of the pool's resources."""
         for resource, amount in requests:
             index = view.columns.resources.get(resource)
             if index is not None:
@@ -63,6 +69,7 @@ class LoadOrder:
         if "scale" not in view.pool.derived:
             view.pool.derived["scale"] = _scale(view.columns)
         self._scale: _Scale | None = view.pool.derived["scale"]
+        """None if the pool has no small common denominator, so that loads are measured as floats."""
 
     def measure(self, rows: Rows | slice) -> list[NDArray[Any]]:
         """Return two arrays: each row's largest utilization and its sum of utilizations.
@@ -70,26 +77,30 @@ class LoadOrder:
         They are exact int64 values if the pool's capacities have a small enough common denominator, else float64.
         """
         used = of_rows(self._used, rows)
-        if self._scale is not None and used.size and (within := self._within_limits(used, self._scale, rows)):
-            return within
+        if self._scale is not None and used.size and (loads := self._within_limits(used, self._scale, rows)):
+            return loads
         asked = np.array(self._asked, np.int64)[:, np.newaxis]
         units = np.minimum(used, MAX_REQUEST - asked) + asked  # twice MAX_UNITS is one more than an int64 holds
         if self._scale is None:
             capacity = self._columns.capacity[:, rows]
             ratios = np.divide(units, capacity, out=np.zeros(units.shape), where=capacity > 0)
             return [ratios.max(axis=0, initial=0.0), ratios.sum(axis=0)]
+        # Some product may overflow. Leave those out, and mark their rows, unless the row has no such resource.
         beyond = units > self._scale.limit[:, rows]
         ratios = np.where(beyond, 0, units) * self._scale.factor[:, rows]
-        counts = (beyond & (self._scale.factor[:, rows] > 0)).any(axis=0)
+        is_too_full = (beyond & (self._scale.factor[:, rows] > 0)).any(axis=0)
         return [
-            np.where(counts, _TOO_FULL, ratios.max(axis=0, initial=0)),
-            np.where(counts, _TOO_FULL, ratios.sum(axis=0)),
+            np.where(is_too_full, _TOO_FULL, ratios.max(axis=0, initial=0)),
+            np.where(is_too_full, _TOO_FULL, ratios.sum(axis=0)),
         ]
 
     def _within_limits(self, used: Int64s, scale: _Scale, rows: Rows | slice) -> list[Int64s] | None:
-        """Measure one resource at a time, to stay in the CPU cache. Return None if a product may overflow int64."""
+        """Like `measure`, for the usual case. Return None if a product may overflow int64.
+
+        This handles one resource at a time, to stay in the CPU cache.
+        """
         factor = of_rows(scale.factor, rows)
-        keys: list[Int64s] = []
+        keys: list[Int64s] = []  # the largest ratio and the sum of ratios of each row, over the resources so far
         for index, asked in enumerate(self._asked):
             if used.item(index, used[index].argmax()) + asked > scale.limit_of_all.item(index):
                 return None
@@ -113,7 +124,7 @@ class LoadOrder:
         """Return the result of `measure`, but give infeasible rows a load above all others."""
         largest, total = self.measure(rows)
         if np.count_nonzero(feasible) < len(feasible):
-            largest = np.where(feasible, largest, np.inf if self._scale is None else _NONE)
+            largest = np.where(feasible, largest, np.inf if self._scale is None else _INFEASIBLE)
         return [largest, total]
 
     def masked_row(self, row: int, *, feasible: bool) -> tuple[float, float]:
@@ -122,23 +133,23 @@ class LoadOrder:
             largest, total = self.measure(slice(row, row + 1))
             return (float(largest[0]) if feasible else math.inf), float(total[0])
         scale = self._scale
-        most = 0
-        whole = 0
-        beyond = False
+        largest_ratio = 0
+        sum_of_ratios = 0
+        is_too_full = False
         for index, asked in enumerate(self._asked):
             units = self._used.item(index, row) + asked
             factor = scale.factor.item(index, row)
             if units <= scale.limit.item(index, row):
-                most = max(most, units * factor)
-                whole += units * factor
+                largest_ratio = max(largest_ratio, units * factor)
+                sum_of_ratios += units * factor
             elif factor:
-                beyond = True
-        if beyond:
-            most = whole = _TOO_FULL
-        return (most if feasible else _NONE), whole
+                is_too_full = True
+        if is_too_full:
+            largest_ratio = sum_of_ratios = _TOO_FULL
+        return (largest_ratio if feasible else _INFEASIBLE), sum_of_ratios
 
     def first(self, masked: Sequence[NDArray[Any]]) -> int:
-        """Return the first feasible row with the smallest load, or -1 if no row is feasible."""
+        """Given a result of `masked`, return the first feasible row with the smallest load, or -1 if there is none."""
         largest, total = masked
         if not len(largest):
             return -1
@@ -146,7 +157,7 @@ class LoadOrder:
         least = largest.item(leader)
         if self._scale is None:
             return -1 if least == np.inf else self._settle_first(np.flatnonzero(largest <= least * (1 + _NEAR)))
-        if least == _NONE:
+        if least == _INFEASIBLE:
             return -1
         (ties,) = (largest == least).nonzero()
         if least == _TOO_FULL:
@@ -157,27 +168,29 @@ class LoadOrder:
         """Return dense ranks, 0 for the smallest load; rows share a rank exactly when their loads are equal."""
         largest, total = self.measure(rows)
         # Sorting twice by one key is several times faster than numpy's lexsort by two.
-        keys = _dense(largest) * len(rows) + _dense(total)
+        keys = _dense_ranks(largest) * len(rows) + _dense_ranks(total)
         if self.integers((largest, total)) is not None:
-            return _dense(keys)
+            return _dense_ranks(keys)
+        # The order is only approximate. Between each two neighbours in it, `is_step` says that the rank rises, and
+        # `joined` says that the measures cannot tell the two apart. Each stretch of joined rows is settled exactly.
         order = keys.argsort()
         largest = largest[order]
         total = total[order]
         if self._scale is not None:
-            steps = (np.diff(largest) != 0) | (np.diff(total) != 0)
+            is_step = (np.diff(largest) != 0) | (np.diff(total) != 0)
             unsettled = largest[1:] == _TOO_FULL
             joined = unsettled & (largest[:-1] == _TOO_FULL)
         else:
-            steps = np.ones(max(len(rows) - 1, 0), np.bool_)
+            is_step = np.ones(max(len(rows) - 1, 0), np.bool_)
             joined = np.diff(largest) <= largest[1:] * _NEAR
-        for start, end in _runs(joined):
-            order[start:end], steps[start : end - 1] = self._settle(rows, order[start:end])
+        for start, end in _linked_ranges(joined):
+            order[start:end], is_step[start : end - 1] = self._settle(rows, order[start:end])
         ranks = np.empty(len(rows), np.int64)
-        ranks[order] = np.concatenate(([0], np.cumsum(steps))) if len(rows) else order
+        ranks[order] = np.concatenate(([0], np.cumsum(is_step))) if len(rows) else order
         return ranks
 
     def utilizations(self, row: int) -> list[tuple[int, int]]:
-        """Return the units and the capacity of each resource for which the row has capacity."""
+        """Return (use including the requests, capacity) for each resource for which the row has capacity."""
         return [
             (self._used.item(index, row) + asked, capacity)
             for index, asked in enumerate(self._asked)
@@ -190,6 +203,7 @@ class LoadOrder:
         return max(ratios, default=Fraction(0)), sum(ratios, Fraction(0))
 
     def _settle_first(self, near: Rows) -> int:
+        """Return the first row with the smallest exact load, among rows that the measures cannot tell apart."""
         if len(near) == 1 or self._alike(near):
             return int(near[0])
         loads = self._loads(near)
@@ -210,6 +224,7 @@ class LoadOrder:
         return bool((pattern == pattern[0]).all())
 
     def _loads(self, rows: Rows) -> list[Load]:
+        """Return the exact load of each row. Rows with equal use and capacity share one computation."""
         known: dict[bytes, Load] = {}
         loads = []
         for row, pattern in zip(rows.tolist(), self._patterns(rows), strict=True):
@@ -220,10 +235,11 @@ class LoadOrder:
         return loads
 
     def _patterns(self, rows: Rows) -> Int64s:
+        """Return int64[N, 2R]: for each row, its use and then its capacity of every resource."""
         return np.ascontiguousarray(np.vstack((self._used[:, rows], self._columns.capacity[:, rows])).T)
 
 
-def _dense(values: NDArray[Any]) -> Int64s:
+def _dense_ranks(values: NDArray[Any]) -> Int64s:
     """Return the rank of each value, with 0 for the smallest. Equal values have equal ranks."""
     order = values.argsort()
     ascending = values[order]
@@ -248,7 +264,7 @@ def _scale(columns: Columns) -> _Scale | None:
     return _Scale(factor, limit, limit.min(axis=1, initial=2**62))
 
 
-def _runs(joined: NDArray[np.bool_]) -> list[tuple[int, int]]:
+def _linked_ranges(joined: NDArray[np.bool_]) -> list[tuple[int, int]]:
     """Return the ranges [start, end) of linked positions, where `joined[i]` links position i to i + 1."""
     edges = np.flatnonzero(np.diff(np.concatenate(([False], joined, [False])).astype(np.int8)))
     return [(int(start), int(end) + 1) for start, end in edges.reshape(-1, 2)]

@@ -1,4 +1,8 @@
-"""Scores Runtime Pods by a Run's preferred affinity and anti-affinity."""
+"""Scores Runtime Pods (rows) by a Run's preferred affinity and anti-affinity.
+
+A Pod satisfies an affinity term if a matching Run is on it, and an anti-affinity term if none is. For example, Pods
+whose satisfied terms have the weights 80, 20 and 0 in sum score 100, 25 and 0.
+"""
 
 from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar
@@ -22,14 +26,14 @@ class PreferredRunAffinity(Score):
 
     @override
     def prepare(self, item: Item, view: View) -> Int64s | None:
-        """Sum the weights of the satisfied terms for each row."""
+        """Sum the weights of the satisfied terms for each row. Return None if the Run has no preferred terms."""
         spec = parsed(item)
         if not spec.preferred_affinity and not spec.preferred_anti:
             return None
         sums = None
         for terms, attracts in ((spec.preferred_affinity, True), (spec.preferred_anti, False)):
             for weight, selector in terms:
-                present = np.sign(view.counts(selector, item.namespace))
+                present = np.sign(view.counts(selector, item.namespace))  # 1 on rows with a matching Run, else 0
                 points = present if attracts else 1 - present
                 points *= weight
                 sums = points if sums is None else sums + points

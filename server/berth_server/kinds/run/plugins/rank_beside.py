@@ -1,11 +1,14 @@
-"""Finds the best row (Runtime Pod) when the LeastLoaded score is added to other scores. Uses two passes, not a sort.
+"""Finds the best row (Runtime Pod) when the LeastLoaded score is added to other scores, without sorting the rows.
 
-The first pass groups the rows by the sum of their other scores. Within a group, the least loaded row has the best
-total. That row's rank, and thus its score, follows from the number of rows with a smaller load.
+A row's LeastLoaded score follows from its *rank*: the number of rows with a smaller load. Ranking all rows needs a
+sort. But the other scores usually have few distinct sums, such as 100 with a preferred affinity and 0 without. So:
 
-Scores are rounded down, so rows of different ranks can share the best total. That tie must be broken by name, which is
-the order of the rows. The second pass therefore finds the largest load that still gets the winning score, and takes the
-group's first row whose load is no larger.
+1. Split the rows into *tiers* with equal sums of the other scores. Within a tier, the least loaded row has the best
+   total, and one count gives that row's rank. Go through the tiers from the highest sum down, until no further tier can
+   win.
+2. Scores are rounded down, so rows of different ranks can share the best total. That tie must be broken by name, which
+   is the order of the rows. So for each winning tier, find the largest load that still gets the winning score, and take
+   the tier's first row whose load is no larger.
 """
 
 from typing import Final
@@ -19,64 +22,75 @@ from berth_server.state.view import Rows
 Loads = tuple[Int64s, Int64s]
 """The largest utilization and the sum of utilizations of each row, compared in that order."""
 _SEEN: Final = -1
-_MAX_GROUPS: Final = 24
-"""With more groups than this, sorting is cheaper."""
+"""Replaces the other scores of the rows whose tier has been handled."""
+_MAX_TIERS: Final = 24
+"""With more tiers than this, sorting is cheaper."""
 
 
 def best_beside(loads: Loads, others: Int64s, weight: int) -> int | None:
-    """Return the first row with the highest total, or None if the caller should sort. `others` must be at least 0."""
+    """Return the first row with the highest total, or None if the caller should sort.
+
+    A row's total is its entry in `others`, which must be at least 0, plus `weight` times its LeastLoaded score.
+    """
     count = len(others)
     if count == 1:
         return 0
-    best = -1
-    winners: list[tuple[int, Rows]] = []
-    left = others.copy()
-    for number in range(count):
-        value = left.item(left.argmax())
-        if value == _SEEN or value + MAX_NODE_SCORE * weight < best:
+    best_total = -1
+    winners: list[tuple[int, Rows]] = []  # the other score and the rows of each tier that reaches `best_total`
+    unseen = others.copy()
+    for tiers_seen in range(count):
+        other_score = unseen.item(unseen.argmax())
+        if other_score == _SEEN or other_score + MAX_NODE_SCORE * weight < best_total:
             break
-        if number == _MAX_GROUPS:
+        if tiers_seen == _MAX_TIERS:
             return None
-        (members,) = (left == value).nonzero()
-        left[members] = _SEEN
-        total = value + weight * _score(_rank_of_least(loads, members), count)
-        if total > best:
-            best = total
+        (tier_rows,) = (unseen == other_score).nonzero()
+        unseen[tier_rows] = _SEEN
+        total = other_score + weight * _score(_rank_of_least(loads, tier_rows), count)
+        if total > best_total:
+            best_total = total
             winners = []
-        if total == best:
-            winners.append((value, members))
-    return min(_first(loads, members, (best - value) // weight if weight else 0) for value, members in winners)
+        if total == best_total:
+            winners.append((other_score, tier_rows))
+    return min(
+        _first_with_score(loads, tier_rows, (best_total - other_score) // weight if weight else 0)
+        for other_score, tier_rows in winners
+    )
 
 
 def _score(rank: int, count: int) -> int:
+    """Return the LeastLoaded score of a rank among `count` rows, as `LeastLoaded.normalize` does."""
     return (count - 1 - rank) * MAX_NODE_SCORE // (count - 1)
 
 
-def _rank_of_least(loads: Loads, group: Rows) -> int:
-    """Count the rows whose load is below the smallest load in the group."""
+def _rank_of_least(loads: Loads, tier: Rows) -> int:
+    """Count the rows, of all tiers, whose load is below the smallest load in this tier."""
     largest, total = loads
-    row = group.item(0)
-    if len(group) > 1:
-        own = largest[group]
-        ties = group[own == own.item(own.argmin())]
+    row = tier.item(0)
+    if len(tier) > 1:
+        tier_largest = largest[tier]
+        ties = tier[tier_largest == tier_largest.item(tier_largest.argmin())]
         row = ties.item(total[ties].argmin())
-    least = largest.item(row)
-    second = total.item(row)
-    return int(np.count_nonzero(largest < least) + np.count_nonzero((largest == least) & (total < second)))
+    least_largest = largest.item(row)
+    least_total = total.item(row)
+    return int(
+        np.count_nonzero(largest < least_largest) + np.count_nonzero((largest == least_largest) & (total < least_total))
+    )
 
 
-def _first(loads: Loads, group: Rows, score: int) -> int:
-    """Return the first row of the group whose LeastLoaded score is at least `score`."""
-    if len(group) == 1:
-        return int(group[0])
+def _first_with_score(loads: Loads, tier: Rows, score: int) -> int:
+    """Return the first row of the tier whose LeastLoaded score is at least `score`."""
+    if len(tier) == 1:
+        return int(tier[0])
     largest, total = loads
     count = len(largest)
-    # (n - 1 - rank) * 100 // (n - 1) >= score, solved for the largest rank.
-    rank = count - 1 - -(-score * (count - 1) // MAX_NODE_SCORE)
-    bound = largest.min() if rank == 0 else np.partition(largest, rank)[rank]
-    below = largest < bound
-    ties = largest == bound
-    among = rank - int(np.count_nonzero(below))
-    second = np.partition(total[ties], among)[among]
-    among_best = below | (ties & (total <= second))
-    return int(group[among_best[group]][0])
+    # (count - 1 - rank) * 100 // (count - 1) >= score, solved for the largest rank. -(-a // b) rounds a / b up.
+    worst_rank = count - 1 - -(-score * (count - 1) // MAX_NODE_SCORE)
+    # Select the load at that rank: first its largest utilization, then its sum among the rows that tie in the first.
+    largest_bound = largest.min() if worst_rank == 0 else np.partition(largest, worst_rank)[worst_rank]
+    below = largest < largest_bound
+    ties = largest == largest_bound
+    rank_in_ties = worst_rank - int(np.count_nonzero(below))
+    total_bound = np.partition(total[ties], rank_in_ties)[rank_in_ties]
+    has_score = below | (ties & (total <= total_bound))
+    return int(tier[has_score[tier]][0])

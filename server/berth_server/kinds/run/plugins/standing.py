@@ -1,4 +1,8 @@
-"""Keeps the capacity of standing reservations from other Runs."""
+"""Registers the filter for standing reservations under its name for Runs. The logic is in `framework.standing`.
+
+A standing reservation keeps freed capacity for a Run or a group that has waited long, so that other Runs do not take
+it.
+"""
 
 from typing import ClassVar
 

@@ -16,6 +16,7 @@ from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHint, QueueingHints, Scope
 from berth_server.state.view import Rows, View
 
+# A filter returns a code for each row: 0 if the row is feasible, or else the position in REASONS, counted from 1.
 _MISMATCH, _LOST, _PINNED, _NOT_FOUND, _PENDING = range(1, 6)
 _LOST_PHASES = frozenset({"Lost", "Released"})
 
@@ -63,7 +64,7 @@ class WorkspacePlacement(Filter):
 
     @override
     def prepare(self, item: Item, view: View) -> _Filtered | None:
-        """Look up the workspace, and compute the result for all rows."""
+        """Look up the workspace, and compute the result for all rows. Return None if no workspace restricts the Run."""
         spec = parsed(item)
         name = spec.workspace_name
         if name is None:
@@ -87,8 +88,8 @@ class WorkspacePlacement(Filter):
 
     @override
     def filter(self, prepared: _Filtered, view: View, rows: Rows | slice) -> Codes:
-        numbers = np.arange(len(view.columns))[rows]
-        return np.where(numbers == prepared.pinned_to, np.uint8(0), np.uint8(prepared.code))
+        row_numbers = np.arange(len(view.columns))[rows]
+        return np.where(row_numbers == prepared.pinned_to, np.uint8(0), np.uint8(prepared.code))
 
     @override
     def detail(self, prepared: _Filtered, view: View, row: int, code: int) -> str:
@@ -102,6 +103,7 @@ class WorkspacePlacement(Filter):
 
 
 def _bound(workspace: Workspace, view: View) -> _Filtered:
+    """Accept only the Pod to which a bound workspace belongs. If that Pod is gone or replaced, accept none."""
     candidate = view.candidate_named(workspace.bound_pod)
     if candidate is None:
         return _Filtered(_LOST, -1, f"workspace {workspace.name} is bound to {workspace.bound_pod}, which is gone")
