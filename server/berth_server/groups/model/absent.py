@@ -1,18 +1,19 @@
-"""Counts the members of a minimum that nobody will create, so that a run that has started does not wait for them. Pure.
+"""Counts the *absent* members of a gang: the part of its minimum that nobody will create. Pure.
 
-A RayCluster with `min-count: "4"` is scaled down to a head and one worker, and then loses its head. The new head is the
-second of two Pods, and there will be no third. The worker shows that the run had started, so two members are absent,
-and the head needs a minimum of two.
+A gang run that has started must not wait for these. For example, a RayCluster with `min-count: "4"` is scaled down to a
+head and one worker, and then loses its head. The new head is the second of two Pods, and there will be no third. The
+worker shows that the run had started, so two members are absent, and the head needs a minimum of two.
 
-Only the objects say how many Pods are still to come:
+How many Pods Berth expects depends on their controller:
 
 | controller | Pods that Berth expects |
 |---|---|
-| a Job | those that it owes. Its own Pods always need the whole minimum: see `wave.py` |
+| a Job | the Pods that it owes: that it will run at once. They always need the whole minimum: see `wave.py` |
 | a StatefulSet or a ReplicaSet | its `replicas` |
-| any other | those that exist. The queue lets them stop arriving first: see `Wave.may_grow` |
+| any other ("custom") | the Pods that exist. The queue waits until they stop arriving: see `Wave.may_grow` |
 
-The cases are in tests/unit/placement/context/test_operator_runs.py.
+A *live* member has not ended and is not being deleted. The cases are in
+tests/unit/placement/context/test_operator_runs.py.
 """
 
 from collections import Counter
@@ -27,20 +28,23 @@ from berth_server.state.cluster import ClusterState
 
 
 def is_operated(item: Item) -> bool:
-    """Whether an item is a Pod whose controller is no Job."""
+    """Return True for a Pod whose controller is not a Job, such as a Pod of a StatefulSet or of a RayCluster."""
     return item.kind == BasePod.kind and bool(item.owners) and not direct_owner(item.owners).startswith(f"{JOB}/")
 
 
 def count_absent(
     state: ClusterState, group: Group, jobs: Sequence[JobProgress], live: Sequence[Item], ended: Sequence[Item]
 ) -> int:
-    """Return how many members of a run's minimum will not come. That is 0 unless the run has started."""
+    """Return how many members of a run's minimum will not come. That is 0 unless the run has started.
+
+    `jobs`, `live` and `ended` are the Jobs and the members of that run.
+    """
     if len(live) >= group.minimum or not any(map(is_operated, live)):
         return 0
     waiting = [item for item in live if not item.assigned]
     if not all(map(is_operated, waiting)):
-        return 0
-    # The Pods that another workload has left in a PodGroup say nothing about the first wave of this one.
+        return 0  # a waiting Pod of a Job, or one without a controller, needs the whole minimum
+    # The ended Pods of another workload do not show that this workload has started. `owners[:1]` is the top owner.
     workloads = {item.owners[:1] for item in waiting}
     own_ended = [item for item in ended if item.owners[:1] in workloads]
     if _shows_start(group, live, waiting):
@@ -54,40 +58,41 @@ def count_absent(
 
 
 def _shows_start(group: Group, members: Iterable[Item], waiting: Sequence[Item]) -> bool:
-    """Whether one of the members can only have been placed as a part of the whole minimum."""
-    controllers = {item.owner_uid for item in waiting}
-    workloads = {item.owners[:1] for item in waiting}
+    """Return True if one of `members` proves that the run has started: it was placed as a part of the whole minimum."""
+    controllers_of_waiting = {item.owner_uid for item in waiting}
+    workloads_of_waiting = {item.owners[:1] for item in waiting}
     for member in members:
         if not member.assigned or member.terminating or member.eviction_mark:
             continue  # a gang that is being evicted will need its whole minimum again
-        if member.uid in controllers:
+        if member.uid in controllers_of_waiting:
             continue  # a Spark driver runs before it creates the executors
+        # A Pod of another workload that declares a lower minimum may have started without the rest of this gang.
         own_minimum = member.declaration.minimum if member.declaration else 0
         started_with_fewer = 0 < own_minimum < group.minimum
-        if member.owners[:1] in workloads or not started_with_fewer:
+        if member.owners[:1] in workloads_of_waiting or not started_with_fewer:
             return True
     return False
 
 
 def _count_retries(group: Group, ended: Sequence[Item]) -> int:
-    """Count the retries that custom controllers owe to a run in which nothing runs.
+    """Count the replacements of failed Pods that custom controllers will still create, for a run in which nothing runs.
 
-    If four Pods have failed, the first retry waits for the other three. A failed Pod has had its retry if another Pod
-    was created after its end.
+    If four Pods have failed, the first replacement waits for the other three. A failed Pod has had its replacement if
+    another of the `ended` Pods was created after its end.
     """
-    newest = max(item.arrival for item in ended)
+    last_created = max(item.arrival for item in ended)
     failed = [item for item in ended if not item.succeeded and owner_of(item).is_custom]
-    owed = sum(item.ended is None or item.ended > newest or item.arrival == newest for item in failed)
+    owed = sum(item.ended is None or item.ended > last_created or item.arrival == last_created for item in failed)
     succeeded = sum(item.succeeded for item in ended)
     if owed + succeeded < group.minimum:
-        return 0  # Pods have been deleted, and these may have been the retries
+        return 0  # some Pods of the minimum have been deleted, and those may have been the replacements
     return owed
 
 
 def _count_expected(state: ClusterState, group: Group, jobs: Sequence[JobProgress], live: Sequence[Item]) -> int:
-    """Count the members that exist or are announced, by the table above."""
+    """Count the members that exist or that a controller has announced, by the table at the top of this file."""
     members = [state.items[uid] for uid in state.groups.linked(group)]
-    expected = Counter(map(revision_name, live))
+    expected = Counter(map(revision_name, live))  # by the `Kind/name` of the controller
     # A StatefulSet whose Pods are all being deleted has no live member, but it will replace them.
     for owner in set(map(owner_of, members)):
         expected[owner.title] = max(expected[owner.title], owner.replicas(state.related, group.namespace))

@@ -1,8 +1,17 @@
 """Builds a tree of groups from the cluster's objects, and checks that the tree is valid and ready to be evaluated.
 
-The leaves are PodGroups, whose members are Pods or Runs, and the inner nodes are CompositePodGroups. An invalid tree is
-reported as in kube-scheduler 1.38. An incomplete tree waits. Every traversal has a depth limit, so a cycle of parents
-cannot cause an endless loop. `relatives` finds the groups beyond that limit.
+The leaves are PodGroups, whose members are Pods or Runs, and the inner nodes are CompositePodGroups. `root_of` finds
+the root, and `assemble` returns one of three results for it:
+
+- `InvalidTree`, for example if a child has another priority than the root. The rules are those of kube-scheduler 1.38.
+- `IncompleteTree`, for example if only 3 of 4 Pods exist. The tree waits.
+- `ReadyTree`, which `groups.algorithm` can evaluate.
+
+A member's *seat* is the candidate on which it is assigned or reserved. A *run* is a gang run, such as one Job of a
+CronJob. Several runs can overlap in one PodGroup, and a tree is built for one run at a time: see `wave`.
+
+Every traversal has a depth limit, so a cycle of parents cannot cause an endless loop. `relatives` finds the groups
+beyond that limit.
 """
 
 from collections import defaultdict
@@ -57,9 +66,12 @@ class ReadyTree(Frozen):
     objects: Mapping[str, Group]
     """The tree's groups, by UID."""
     aside: tuple[Item, ...]
-    """The unfinished members that can neither be placed now nor count as scheduled."""
+    """The unfinished members that are left out of `tree`, such as terminating or gated members."""
     runs: Sequence[Sequence[str]] = ()
-    """If runs overlap in a PodGroup: the UIDs of the pending members of each, in turn. `tree` has only one run."""
+    """If runs overlap in a PodGroup: the UIDs of each run's pending members, in the order in which the runs are tried.
+
+    `tree` has the members of only one of these runs.
+    """
 
 
 Predicate = Callable[[Item], bool]
@@ -78,19 +90,20 @@ class _Members(Mutable):
 
 
 class Roster:
-    """Collects the members of a tree incrementally.
+    """Sorts the members of a tree into scheduled, pending, ended and left out.
 
-    `groups` holds the members by PodGroup name. `aside` is as in ReadyTree, and `gated` is the part of it that has
-    scheduling gates.
+    `add` can be called in portions, so that the caller can pause during a large tree. `groups` holds the members by
+    PodGroup name. `aside` is as in ReadyTree, and `gated` has those of its members that have scheduling gates.
     """
 
     def __init__(self, state: ClusterState, *, takes_part: Predicate, is_gated: Predicate, member: str = "") -> None:
         """`takes_part` checks that an unscheduled member can be placed now. `is_gated` checks for scheduling gates.
 
-        Of overlapping runs, that of the `member` with this UID counts, or else the first in turn.
+        `member` is the UID of a member. If runs overlap, the tree is built for the run of that member, or else for the
+        run that is tried first.
         """
         self._state = state
-        self._member = member
+        self._member_uid = member
         self._takes_part = takes_part
         self._is_gated = is_gated
         self.groups: defaultdict[str | None, _Members] = defaultdict(_Members)
@@ -117,16 +130,16 @@ class Roster:
                 (members.pending if self._takes_part(item) else self.aside).append(item)
 
     def waves(self, leaf: Group) -> list[Wave]:
-        """Return the wave of each run in a PodGroup, in turn. Call it after the last `add`."""
+        """Return the wave of each run in a PodGroup, in the order of trying. Call this after the last `add`."""
         members = self.groups[leaf.name]
         if not members.waves:
             members.waves = waves_of(self._state, leaf, members.live, members.ended)
         return members.waves
 
     def wave(self, leaf: Group) -> Wave:
-        """Return the members of a PodGroup that count now. Call it after the last `add`."""
+        """Return the wave of the run for which the tree is built. Call this after the last `add`."""
         first, *others = self.waves(leaf)
-        return next((wave for wave in others if any(item.uid == self._member for item in wave.live)), first)
+        return next((wave for wave in others if any(item.uid == self._member_uid for item in wave.live)), first)
 
     def runs(self) -> list[list[str]]:
         """Return `ReadyTree.runs`."""
@@ -139,23 +152,25 @@ class Roster:
 
 
 def refusal_of(group: Group) -> str:
-    """Return the message for a group that has a `refusal`."""
+    """Return the message for a group with a `refusal`: a declared gang that asks for something unsupported."""
     return f"{group.title}: {group.refusal}"
 
 
 def root_of(state: ClusterState, group: Group) -> Group | IncompleteTree | InvalidTree:
-    """Follow a group's parents up to the root of its tree. A group that Berth cannot honour has no root."""
+    """Follow a group's parents up to the root of its tree, or return why that is not possible."""
     if group.refusal:
         return IncompleteTree(IncompleteReason.NOT_JUDGED, refusal_of(group))
-    at = group
+    current = group
     for _ in range(MAX_DEPTH):
-        if not at.parent:
-            return at
-        parent = state.groups.parent(at)
+        if not current.parent:
+            return current
+        parent = state.groups.parent(current)
         if parent is None:
-            absent = f"CompositePodGroup {at.namespace}/{at.parent}"
-            return IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, f"{at.title} names {absent}, which does not exist")
-        at = parent
+            parent_title = f"CompositePodGroup {current.namespace}/{current.parent}"
+            return IncompleteTree(
+                IncompleteReason.GROUP_NOT_FOUND, f"{current.title} names {parent_title}, which does not exist"
+            )
+        current = parent
     return InvalidTree(f"its tree has more than {MAX_DEPTH} levels, or a cycle of parents")
 
 
@@ -186,20 +201,21 @@ def assemble_from(state: ClusterState, root: Group, roster: Roster) -> ReadyTree
 
 
 def _tree(state: ClusterState, group: Group, roster: Roster) -> Tree:
+    """Build the subtree of a group. Pending members of other runs are added to `roster.aside`."""
     if group.kind != POD_GROUP:
         children = tuple(_tree(state, child, roster) for child in state.groups.children(group))
         return Composite(group.name, group.minimum, children, group.key, group.uid)
     members = roster.groups[group.name]
     wave = roster.wave(group)
-    own = {item.uid for item in wave.live}
-    pending = [item for item in members.pending if item.uid in own]
-    roster.aside += [item for item in members.pending if item.uid not in own]
+    uids_of_run = {item.uid for item in wave.live}
+    pending = [item for item in members.pending if item.uid in uids_of_run]
+    roster.aside += [item for item in members.pending if item.uid not in uids_of_run]
     # Sort by priority, then age, then name. Stable sorts are faster than one sort by tuples.
     for key in ("kind", "name", "arrival"):
         pending.sort(key=attrgetter(key))
     pending.sort(key=attrgetter("own_priority"), reverse=True)
-    if required := _required(state, group, wave, pending, has_other_runs=len(own) < len(members.live)):
-        pending.sort(key=lambda item: item.uid not in required)
+    if required := _required(state, group, wave, pending, has_other_runs=len(uids_of_run) < len(members.live)):
+        pending.sort(key=lambda item: item.uid not in required)  # the required members go first
     # Succeeded members only make up for missing ones. A later wave that is complete is still placed all or nothing.
     minimum = group.minimum - wave.absent
     succeeded = min(wave.excused, max(minimum - len(members.seats) - len(pending), 0))
@@ -210,20 +226,25 @@ def _tree(state: ClusterState, group: Group, roster: Roster) -> Tree:
 def _required(
     state: ClusterState, group: Group, wave: Wave, pending: list[Item], *, has_other_runs: bool
 ) -> frozenset[str]:
-    """Return `Leaf.required`. The members of a task or a Job come from one template, so the first ones will do."""
+    """Return the UIDs of the pending members that must be among the placed ones, for `Leaf.required`.
+
+    Volcano's minTaskMember gives each *task*, such as "master" or "worker", a minimum of its own. The members of a task
+    or a Job come from one template, so it does not matter which are required, and the first ones are taken.
+    """
     if not (group.tasks or has_other_runs):
         return frozenset()
     seated = [item for item in wave.live if seat_of(state, item) is not None]
-    short = short_tasks(group, seated)
+    lacking_by_task = short_tasks(group, seated)
     required = set()
     for item in pending:
-        if short[task_of(item)] > 0:
-            short[task_of(item)] -= 1
+        if lacking_by_task[task_of(item)] > 0:
+            lacking_by_task[task_of(item)] -= 1
             required.add(item.uid)
     if has_other_runs:
-        # Their members fix the domain, but this run needs a minimum of its own.
-        others = [item.uid for item in pending if item.uid not in required]
-        required.update(others[: max(group.minimum - wave.absent - len(seated) - len(required), 0)])
+        # The placed members of other runs are among the leaf's seats, because they fix the domain. But they must not
+        # make up the minimum of this run, so require enough of its own members.
+        spare = [item.uid for item in pending if item.uid not in required]
+        required.update(spare[: max(group.minimum - wave.absent - len(seated) - len(required), 0)])
     return frozenset(required)
 
 
@@ -275,19 +296,19 @@ def members_below(state: ClusterState, group: Group) -> list[str]:
 
 
 class Count(Protocol):
-    """How much of a PodGroup's minimum is accounted for, as a Wave or a Headcount says it."""
+    """How much of a PodGroup's minimum is accounted for. A Wave and a Headcount both have these properties."""
 
     @property
     def size(self) -> int:
-        """The members that count, including the absent ones."""
+        """The number of members that count, including the absent ones."""
 
     @property
     def absent(self) -> int:
-        """See `Wave.absent`."""
+        """The number of members that nobody will create, and that a run that has started does without."""
 
 
 class UpperBound(NamedTuple):
-    """A Count that needs no pass over the members."""
+    """A Count that is made without a pass over the members, and may therefore be too high."""
 
     size: int
     absent: int = 0
@@ -295,30 +316,33 @@ class UpperBound(NamedTuple):
 
 def missing(state: ClusterState, root: Group, count: Callable[[Group], Count]) -> str:
     """Describe what a valid tree is waiting for, or return "" if it is ready. `count` counts a PodGroup's members."""
-    own = count(root) if root.kind == POD_GROUP else UpperBound(_strength(state, root, count))
-    if own.size >= root.minimum:
+    counted = count(root) if root.kind == POD_GROUP else UpperBound(_size_toward_minimum(state, root, count))
+    if counted.size >= root.minimum:
         return ""
     what = "members" if root.kind == POD_GROUP else "child groups with enough members"
-    present = own.size - own.absent
+    present = counted.size - counted.absent
     message = f"{root.title} has {present} of {root.minimum} {what}"
-    if own.absent:
-        message += f", and needs {root.minimum - own.absent} because it has started"
+    if counted.absent:
+        message += f", and needs {root.minimum - counted.absent} because it has started"
     if root.hint:
         return f"{message}; {root.hint}"
     if field := _field_to_lower(state, root):
-        return f"{message}; if the missing {root.minimum - own.size} will not be created, lower {field} to {present}"
+        return (
+            f"{message}; if the missing {root.minimum - counted.size} will not be created, lower {field} to {present}"
+        )
     return message
 
 
 def _field_to_lower(state: ClusterState, group: Group) -> str:
-    """Say where the minimum is set, if operators may never create the rest, as after a scale-down and a restart.
+    """Return the field in which a user can lower the minimum, for the message of a group that lacks members.
 
-    Return "" if a Pod waits that has no operator. A Job says for itself how many Pods it will create.
+    That advice is for controllers that may never create the rest, as after a scale-down and a restart. Return "" if a
+    waiting Pod has no controller, or belongs to a Job: a Job says for itself how many Pods it will create.
     """
     waiting = []
     for item in filter(is_waiting, map(state.items.__getitem__, state.groups.linked(group))):
         if not is_operated(item):
-            return ""  # the first Pod of a Job spares the pass over a large gang
+            return ""  # for a large Job, this ends the loop at its first waiting Pod
         waiting.append(item)
     if not waiting:
         return ""
@@ -331,7 +355,10 @@ def _field_to_lower(state: ClusterState, group: Group) -> str:
 
 
 def _missing_of_task(root: Group, roster: Roster) -> str:
-    """Only a declared group has tasks, and it is always a root."""
+    """Describe the first task that has fewer members than its own minimum, or return "" if there is none.
+
+    Only a declared group has tasks, and such a group is always a root.
+    """
     if not root.tasks:
         return ""
     wave = roster.wave(root)
@@ -342,11 +369,12 @@ def _missing_of_task(root: Group, roster: Roster) -> str:
     return ""
 
 
-def _strength(state: ClusterState, group: Group, count: Callable[[Group], Count]) -> int:
+def _size_toward_minimum(state: ClusterState, group: Group, count: Callable[[Group], Count]) -> int:
+    """Count the members of a PodGroup, or the children of a composite that have enough for their own minimum."""
     # Not a closure: a recursive one is a reference cycle, which would keep the state of a simulation alive.
     if group.kind == POD_GROUP:
         return count(group).size
-    return sum(_strength(state, child, count) >= child.minimum for child in state.groups.children(group))
+    return sum(_size_toward_minimum(state, child, count) >= child.minimum for child in state.groups.children(group))
 
 
 # --- validity -------------------------------------------------------------------------------------------------------
@@ -354,15 +382,15 @@ def _strength(state: ClusterState, group: Group, count: Callable[[Group], Count]
 
 def fault_of(state: ClusterState, root: Group) -> str:
     """Return why a tree is invalid, or "" if it is valid."""
-    level: list[tuple[Group, Group | None]] = [(root, None)]
+    level: list[tuple[Group, Group | None]] = [(root, None)]  # each group with its parent
     for depth in range(1, MAX_DEPTH + 1):
-        lower: list[tuple[Group, Group | None]] = []
+        next_level: list[tuple[Group, Group | None]] = []
         for group, parent in level:
             fault = _too_deep(group, depth) or group.fault or _mismatch(group, root, parent)
             if fault:
                 return f"{group.title}: {fault}"
-            lower.extend((child, group) for child in state.groups.children(group))
-        level = lower
+            next_level.extend((child, group) for child in state.groups.children(group))
+        level = next_level
     return ""
 
 

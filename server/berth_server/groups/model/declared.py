@@ -1,7 +1,15 @@
-"""Makes a Group of one run of a gang that is declared outside the Workload API. Pure.
+"""Builds the Group for one run of a *declared* gang: a gang that does not use the Workload API. Pure.
 
-Such a group depends on its members: they give it its priority, and with Berth's label all else too. The rest of the
-scheduler treats it as any PodGroup without a parent.
+Pods declare such a gang with Berth's label and annotations, or by naming a PodGroup of another project (Volcano or
+coscheduling). Which of these they use is the gang's *source*. For example, four Pods with the same label and
+`min-count: "4"` become a Group with the minimum 4, although no PodGroup exists.
+
+`declared_group` combines the *terms* (minimum, topology key and disruption mode) of the members and of the PodGroup, if
+there is one. The priority always comes from the members. If Berth cannot honour what they declare, the Group gets a
+*refusal*: a message that names the fix. The gang then waits, and is not placed in parts.
+
+`placement.context.declared_groups` stores the result. The rest of the scheduler treats it as a PodGroup without a
+parent.
 """
 
 import uuid
@@ -22,6 +30,7 @@ from berth_server.objects.related import FORBIDDEN, NOT_SERVED, Related, Related
 from berth_server.objects.resources import BasePod
 
 RUN_INFIX: Final = "-run-"
+"""Separates the gang's name from an ID in the name of an earlier run, as in `train-run-1a2b3c4d`."""
 _ANNOTATIONS: Final = {"minimum": MIN_COUNT, "key": TOPOLOGY_KEY, "disruption_mode": DISRUPTION_MODE}
 """The fields of a Declaration that members can set, with their annotations."""
 _JOB_NOT_SEEN: Final = f"{MIN_COUNT} is all, but Berth has not seen the Job of its Pods"
@@ -35,25 +44,28 @@ def membership_of(item: Item | None) -> Membership | None:
 
 @lru_cache(maxsize=4096)
 def uid_of(namespace: str, name: str) -> str:
-    """Return a UID that stands for whichever run has this name. Callers may have it from an earlier release."""
+    """Derive a UID from a group's name. It stands for whichever run has that name now.
+
+    Callers may have this UID from an earlier release of Berth.
+    """
     return str(uuid.uuid5(uuid.NAMESPACE_URL, f"{LABEL}/{namespace}/{name}"))
 
 
 def stored_group(related: _RelatedObjects, source: str, namespace: str, name: str) -> Related | None:
-    """Return the PodGroup of another project. Its value is a Declaration."""
+    """Return another project's PodGroup, whose value is a Declaration, or None if Berth has none of that name."""
     followed = FOREIGN_GROUPS.get(source)
     return None if followed is None else related.get((BasePod.kind, followed.kind, namespace, name))
 
 
 def _is_unavailable(related: _RelatedObjects, source: str) -> bool:
-    """Whether the list of another project's PodGroups fails, so that the terms of their gangs are unknown for now."""
+    """Return True if listing this source's PodGroups fails, so that the terms of their gangs are unknown for now."""
     followed = FOREIGN_GROUPS.get(source)
     marker = None if followed is None else related.get((BasePod.kind, FORBIDDEN, "", followed.kind))
     return marker is not None and bool(marker.value)
 
 
 def is_unreadable(related: _RelatedObjects, source: str) -> bool:
-    """Whether another project's PodGroups may exist although Berth has none, because it cannot or may not list them."""
+    """Return True if Berth cannot or may not list the PodGroups of this source, so that one may exist unseen."""
     followed = FOREIGN_GROUPS.get(source)
     return followed is not None and (BasePod.kind, FORBIDDEN, "", followed.kind) in related
 
@@ -69,7 +81,11 @@ def stored_key(related: _RelatedObjects, namespace: str, gang: str, members: Col
 
 
 def field_of_minimum(source: str, minimum: int, *, annotated: int, is_custom: bool) -> str:
-    """Say where a user can lower the minimum of a declared gang. `annotated` is the minimum that its Pods state."""
+    """Return the field in which a user can lower the minimum of a declared gang, for a message.
+
+    `annotated` is the minimum in the annotation of the gang's Pods. `is_custom` is True if the Pods have a controller
+    of a kind that Berth does not watch, such as a RayCluster.
+    """
     if annotated < minimum and source != LABEL:
         return "minMember in the PodGroup"
     if is_custom:
@@ -78,35 +94,42 @@ def field_of_minimum(source: str, minimum: int, *, annotated: int, is_custom: bo
 
 
 def run_uid(namespace: str, gang: str, founder: WorkloadStart) -> str:
-    """Return the UID of a run's group. It stays when the name passes to the next run."""
+    """Return the UID of a run's group. `founder` is the run's first workload, which identifies the run.
+
+    The UID stays the same when the gang's name passes to the next run.
+    """
     if not founder.workload:
         return uid_of(namespace, gang)  # Pods without a controller have only the name
     return uid_of(namespace, "/".join((gang, *founder)))
 
 
 def earlier_run_name(gang: str, founder: WorkloadStart) -> str:
-    """Return the name of the group of a run that is not the latest."""
+    """Return the name for the group of a run that is not the latest. The latest run has the gang's own name."""
     return f"{gang[:240]}{RUN_INFIX}{uid_of(*founder)[:8]}"
 
 
 def declared_group(
     related: _RelatedObjects, namespace: str, name: str, run: GangRun, given: Declaration | None = None
 ) -> Group:
-    """Return the group, with this name, that a run declares. A PodGroup that is `given` replaces the stored one."""
+    """Return the Group, named `name`, that the members of a run declare.
+
+    `given` is another project's PodGroup from a manifest. It replaces the stored PodGroup.
+    """
     # Members that have ended describe an earlier wave, unless no others are left.
     members = _up_to_date(related, namespace, [member for member in run.members if member.is_live] or run.members)
     gang = members[0].declaration.name if members else name
     sources = _sources(members) or [given.source if given and not members else LABEL]
-    own = given if given and given.source == sources[0] else _pod_group(related, sources[0], namespace, gang)
-    terms = _newest_terms(members)
+    pod_group = given if given and given.source == sources[0] else _pod_group(related, sources[0], namespace, gang)
+    annotated = _newest_terms(members)
     whole_jobs = _whole_jobs(related, run, members)
-    minimum = max(own.minimum, terms.minimum, whole_jobs.minimum)
-    refusal = own.refusal or _refusal(members, sources) or whole_jobs.refusal
-    is_awaited = _is_awaited(related, own, given, sources[0])
+    minimum = max(pod_group.minimum, annotated.minimum, whole_jobs.minimum)
+    refusal = pod_group.refusal or _refusal(members, sources) or whole_jobs.refusal
+    is_awaited = _is_awaited(related, pod_group, given, sources[0])
     refusal = _deciding_refusal(members, refusal, sources[0], minimum, is_awaited=is_awaited)
-    # With the lowest priority, no member gains the right to evict by joining. Its own priority still protects it.
+    # The group gets the lowest priority of its members, so that no member gains the right to evict by joining. A
+    # member's own priority still protects it from eviction.
     priority = min((member.priority for member in members), default=0)
-    arrival = own.arrival or min((member.arrival for member in members), default=0)
+    arrival = pod_group.arrival or min((member.arrival for member in members), default=0)
     return Group(
         uid=uid_of(namespace, name),
         kind=POD_GROUP,
@@ -115,28 +138,29 @@ def declared_group(
         version=0,
         minimum=minimum or 1,
         gang=minimum > 1,
-        key=own.key or terms.key,
+        key=pod_group.key or annotated.key,
         priority=priority,
         has_priority=False,
-        all_together=(own.disruption_mode or terms.disruption_mode) == "all",
+        all_together=(pod_group.disruption_mode or annotated.disruption_mode) == "all",
         arrival=arrival,
         source=sources[0],
         refusal=refusal,
         jobs=_job_names(run),
-        tasks=_tasks(own, members),
+        tasks=_tasks(pod_group, members),
         hint=_hint(run, members, sources[0], minimum),
     )
 
 
-def _tasks(own: Declaration, members: Collection[Membership]) -> tuple[tuple[str, int], ...]:
-    """Return `Group.tasks`. Subgroups count as tasks, if the members name their subgroup as their task.
+def _tasks(pod_group: Declaration, members: Collection[Membership]) -> tuple[tuple[str, int], ...]:
+    """Return `Group.tasks`: the minimum of each role, from minTaskMember or subGroupPolicy of Volcano's PodGroup.
 
-    That matters only with spare members. With Ray's autoscaler, four workers must not start in place of the head.
+    Subgroups count as tasks if the members name their subgroup as their task. That matters only if the gang has more
+    members than its minimum: with Ray's autoscaler, four workers must not start in place of the head.
     """
-    if own.tasks:
-        return own.tasks
-    names = dict(own.sub_groups)
-    return own.sub_groups if any(member.declaration.task in names for member in members) else ()
+    if pod_group.tasks:
+        return pod_group.tasks
+    sub_group_sizes = dict(pod_group.sub_groups)
+    return pod_group.sub_groups if any(member.declaration.task in sub_group_sizes for member in members) else ()
 
 
 def _job_names(run: GangRun) -> frozenset[str]:
@@ -146,7 +170,11 @@ def _job_names(run: GangRun) -> frozenset[str]:
 def _deciding_refusal(
     members: Collection[Membership], refusal: str, source: str, minimum: int, *, is_awaited: bool
 ) -> str:
-    """Return why the run cannot be placed as a gang, or "" if it can or if that keeps no member waiting."""
+    """Return the refusal that keeps the run waiting, or "" if its members may be placed.
+
+    `refusal` is the problem found so far, if any. A missing PodGroup or minimum is a problem too. A problem is ignored
+    if no member waits, or if all waiting members accept to be placed without their gang (`accepts_split`).
+    """
     if not refusal and (is_awaited or not minimum):
         refusal = _lacking(source)
     waiting = [member for member in members if member.waits]
@@ -158,45 +186,52 @@ def _deciding_refusal(
     return "" if all(member.declaration.accepts_split for member in waiting) else refusal
 
 
-def _is_awaited(related: _RelatedObjects, own: Declaration, given: Declaration | None, source: str) -> bool:
-    """Whether the members name a PodGroup that Berth has not seen, or cannot read."""
-    if not own.minimum and not own.refusal and source != LABEL:
+def _is_awaited(related: _RelatedObjects, pod_group: Declaration, given: Declaration | None, source: str) -> bool:
+    """Return True if the members name a PodGroup that Berth has not seen yet, or cannot read at the moment."""
+    if not pod_group.minimum and not pod_group.refusal and source != LABEL:
         return True
-    return own is not given and _is_unavailable(related, source)
+    return pod_group is not given and _is_unavailable(related, source)
 
 
 def _up_to_date(related: _RelatedObjects, namespace: str, members: list[Membership]) -> list[Membership]:
-    """Give the Pods of a Deployment or a StatefulSet the terms of its current template.
+    """Return the members, with the Pods of each Deployment or StatefulSet given the terms of its current template.
 
-    The age of a Pod does not show these, because an old ReplicaSet creates Pods too when its Deployment grows.
+    The newest Pod need not have the current terms, because an old ReplicaSet creates Pods too when its Deployment
+    grows.
     """
     current: list[Membership] = []
-    rolling: defaultdict[str, list[Membership]] = defaultdict(list)
+    pods_by_workload: defaultdict[str, list[Membership]] = defaultdict(list)
     for member in members:
         if member.owner.title.startswith("ReplicaSet/"):
-            rolling[member.owner.workload].append(member)
+            pods_by_workload[member.owner.workload].append(member)
         elif member.owner.title.startswith("StatefulSet/"):
-            rolling[member.owner.title].append(member)
+            pods_by_workload[member.owner.title].append(member)
         else:
             current.append(member)
-    for pods in rolling.values():
+    for pods in pods_by_workload.values():
         _, terms = max((_ranked_terms(related, namespace, pod) for pod in pods), key=itemgetter(0))
         current += [pod._replace(declaration=terms) for pod in pods]
     return current
 
 
 def _ranked_terms(related: _RelatedObjects, namespace: str, pod: Membership) -> tuple[tuple[object, ...], Declaration]:
-    """Return the terms of a Pod's template, or else its own, after a key that sorts the newest last."""
+    """Return a sort key that is largest for the newest template, and the terms of the Pod's template.
+
+    If Berth does not know that template, or the template names another gang, the Pod's own terms are returned.
+    """
     controller = pod.owner.stored(related, namespace)
     terms = pod.declaration
     if controller is not None and controller.gang is not None and controller.gang.name == terms.name:
         terms = replace(controller.gang, accepts_split=terms.accepts_split, hint=terms.hint)
-    # A controller that the watch has not shown yet is newer than all that it has.
+    # A controller that the watch has not shown yet is newer than every controller that the watch has shown.
     return (controller is None, terms.revision, pod.arrival, terms.minimum, repr(terms)), terms
 
 
 def _whole_jobs(related: _RelatedObjects, run: GangRun, members: Collection[Membership]) -> Declaration:
-    """Return the minimum that members ask for with `all`, or why it is not known."""
+    """Resolve `min-count: all`, which asks for all Pods of a Job.
+
+    The result has the sum of the sizes of these Jobs as its `minimum`, or a `refusal` if a size is unknown.
+    """
     owners = {member.owner for member in members if member.declaration.wants_all}
     if not all(owner.is_job for owner in owners):
         return Declaration(refusal=f"{MIN_COUNT} can be all only for the Pods of a Job: give a number")
@@ -209,7 +244,7 @@ def _whole_jobs(related: _RelatedObjects, run: GangRun, members: Collection[Memb
 
 
 def _hint(run: GangRun, members: Collection[Membership], source: str, minimum: int) -> str:
-    """Return `Group.hint`."""
+    """Return `Group.hint`: why the run may never get its missing members, with the fix. "" if no reason is known."""
     hints = {member.declaration.hint for member in members}
     if hints and "" not in hints:
         return min(hints)
@@ -224,13 +259,16 @@ def _hint(run: GangRun, members: Collection[Membership], source: str, minimum: i
 
 
 def _sources(members: Collection[Membership]) -> list[str]:
-    """Return the ways in which the members declare the gang. Berth's label alone joins a group of any source."""
+    """Return the sources by which the members declare the gang. More than one is an error.
+
+    A member that has Berth's label but no minimum adds no source, so it can join a group of any source.
+    """
     declarations = (member.declaration for member in members)
-    return sorted({said.source for said in declarations if said.source != LABEL or said.minimum or said.wants_all})
+    return sorted({terms.source for terms in declarations if terms.source != LABEL or terms.minimum or terms.wants_all})
 
 
 def _pod_group(related: _RelatedObjects, source: str, namespace: str, name: str) -> Declaration:
-    """Return what the gang's PodGroup says. That is nothing if it has none."""
+    """Return the terms of the gang's PodGroup: empty if it has none, or a refusal if Berth cannot read PodGroups."""
     if _is_unavailable(related, source):
         return Declaration(refusal=f"Berth cannot list {FOREIGN_GROUPS[source].api.resource}: check the API server")
     if stored := stored_group(related, source, namespace, name):
@@ -256,7 +294,10 @@ def _newest_terms(members: Collection[Membership]) -> Declaration:
 
 
 def _refusal(members: Collection[Membership], sources: list[str]) -> str:
-    """Return why the members' declarations cannot be honoured. Those of placed members no longer hold up the rest."""
+    """Return why the members' declarations cannot be honoured, or "" if they can.
+
+    Apart from the sources, only waiting members are checked, so a placed member cannot hold up the rest.
+    """
     if len(sources) > 1:
         return f"its members declare it through both {sources[0]} and {sources[1]}: give each gang its own name"
     waiting = {member.declaration for member in members if member.waits}
@@ -269,6 +310,7 @@ def _refusal(members: Collection[Membership], sources: list[str]) -> str:
 
 
 def _lacking(source: str) -> str:
+    """Return the refusal for a gang whose minimum is not stated anywhere."""
     if source == LABEL:
         return f"it has no minimum: set the annotation {MIN_COUNT} on its Pods"
     return f"its Pods name a PodGroup of {source} that does not exist: create it"

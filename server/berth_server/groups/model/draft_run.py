@@ -1,4 +1,9 @@
-"""Derives the group that manifests would declare, beside the members that the cluster has under that name. Pure."""
+"""Builds the Group of a declared gang for manifests that have not been applied, as in `berth why -f job.yaml`. Pure.
+
+The cluster may already have Pods under the gang's name. The manifests' Pods may join their gang run, as a launcher
+joins its workers, or begin a new run, as a second complete Job does. So this module divides the new and the existing
+members into runs by the usual rules (`runs`), and builds the group (`declared`) of the run that has the new members.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
@@ -23,37 +28,47 @@ def drafted_group(
     stored: Sequence[Item],
     pod_group: Declaration | None,
 ) -> Group | None:
-    """Return the group of the run that the `new` members would be part of, or None if nothing declares one."""
+    """Return the group of the run that the `new` members would be part of, or None if nothing declares a gang.
+
+    `new` are the Pods of the manifests, and `stored` are the gang's members in the cluster. `pod_group` is another
+    project's PodGroup from the manifests, if they have one.
+    """
     replaced = {item.name for item in new}
+    # A manifest replaces the stored member of the same name, unless that member is assigned or reserved.
     kept = [item for item in stored if item.name not in replaced or seat_of(state, item) is not None]
     added = _memberships_of_manifests(new, stored)
     members = {*added, *filter(None, map(membership_of, kept))}
     if not members and pod_group is None:
         return None
 
-    sizes = Counter(member.owner for member in added)
+    new_pods_by_owner = Counter(member.owner for member in added)
     jobs = _drafted_jobs(added)
     gang = next((member.declaration.name for member in members), name)
     terms = pod_group or Declaration(
         minimum=stored_minimum(state.related, namespace, gang, members),
         key=stored_key(state.related, namespace, gang, members),
     )
-    ours = GangRun()
-    live_pods = sizes + _count_live(stored, replaced)
-    for run in runs_of(
+    drafted_run = GangRun()
+    live_pods = new_pods_by_owner + _count_live(stored, replaced)
+    runs = runs_of(
         state, namespace, gang, members, terms.minimum, jobs, live_pods=live_pods, placed=_placed(kept), key=terms.key
-    ):
-        if not added or not run.owners.isdisjoint(sizes):
-            ours.absorb(run)
-    owners = ours.owners
-    others = frozenset(revision_name(item) for item in kept if item.declaration and owner_of(item) not in owners)
-    # The manifests' own templates count, and not those that are stored.
-    ours.members = [_detached(member) if member.owner in sizes else member for member in ours.members]
-    return replace(declared_group(state.related, namespace, name, ours, pod_group), past_runs=others)
+    )
+    for run in runs:
+        if not added or not run.owners.isdisjoint(new_pods_by_owner):
+            drafted_run.absorb(run)
+    owners = drafted_run.owners
+    other_controllers = frozenset(
+        revision_name(item) for item in kept if item.declaration and owner_of(item) not in owners
+    )
+    # The manifests' templates give the terms, even if a controller of the same name is stored with other terms.
+    drafted_run.members = [
+        _detached(member) if member.owner in new_pods_by_owner else member for member in drafted_run.members
+    ]
+    return replace(declared_group(state.related, namespace, name, drafted_run, pod_group), past_runs=other_controllers)
 
 
 def _count_live(stored: Sequence[Item], replaced: set[str]) -> Counter[GangOwner]:
-    """Count the live Pods of each controller, except those for which a manifest stands in."""
+    """Count the live Pods of each controller, except the Pods whose names are `replaced` by manifests."""
     members = (membership_of(item) for item in stored if item.name not in replaced)
     return Counter(member.owner for member in members if member and member.is_live)
 
@@ -69,7 +84,10 @@ def _placed(stored: Sequence[Item]) -> dict[GangOwner, list[str]]:
 
 
 def _memberships_of_manifests(new: Sequence[Item], stored: Sequence[Item]) -> list[Membership]:
-    """A manifest has no UID. It updates the controller of that name, if that has members."""
+    """Describe the new members. The controller in a manifest has no UID, so it is matched by its name.
+
+    If a controller of that name has live members, the manifest counts as an update of that controller.
+    """
     existing = {member.owner.title: member.owner for member in map(membership_of, stored) if member and member.is_live}
     return [
         member._replace(owner=existing.get(member.owner.title, member.owner))
@@ -85,4 +103,5 @@ def _drafted_jobs(added: Sequence[Membership]) -> dict[GangOwner, JobProgress]:
 
 
 def _detached(member: Membership) -> Membership:
+    """Give a member's controller a UID that no object has, so that `declared` finds no stored template for it."""
     return member._replace(owner=member.owner._replace(uid="draft"))

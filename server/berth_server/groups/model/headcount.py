@@ -1,6 +1,10 @@
-"""Counts how much of a group is currently scheduled.
+"""Counts how much of a group is currently scheduled, for its conditions, its rank in the queue and its binding.
 
-A member that has succeeded counts as scheduled, as far as `wave` allows. One that has failed or is leaving does not.
+For example, a PodGroup with the minimum 4 has two running Pods, one reserved and one waiting. Then `there` is 2,
+`coming` is 1 and `waiting` is 1.
+
+A member that has succeeded counts as scheduled, as far as `wave` allows. A member that has failed does not, and neither
+does one that is *leaving*: terminating, cancelled, or on a candidate that is gone.
 """
 
 from berth_server.groups.model.assembly import is_leaving
@@ -19,7 +23,7 @@ class Headcount(Frozen):
 
     minimum: int
     there: int
-    """The number of members that are assigned, or of children that have reached their minimum."""
+    """The number of members that are assigned or have succeeded, or of children that have reached their minimum."""
     coming: int
     """The amount by which `there` will grow once all reservations are bound."""
     active: int
@@ -27,7 +31,7 @@ class Headcount(Frozen):
     waiting: int
     """The members of the whole subtree that are not assigned, reserved, finished or leaving."""
     absent: int = 0
-    """The part of the minimum that nobody will create, and that a run that has started does without."""
+    """The part of the minimum that nobody will create, as after a scale-down. A gang that has started does without."""
 
     @property
     def succeeded(self) -> int:
@@ -51,7 +55,7 @@ class Headcount(Frozen):
 
     @property
     def may_bind(self) -> bool:
-        """Like `enough_soon`, but also true for a gang that was scaled below its minimum and has all that is left."""
+        """Like `enough_soon`, but a gang that was scaled below its minimum needs only the members that are left."""
         return self.there + self.coming + self.absent >= self.minimum
 
 
@@ -61,25 +65,27 @@ def headcount(state: ClusterState, group: Group) -> Headcount:
         children = state.groups.children(group)
         return _of_children(group, [headcount(state, child) for child in children])
     wave = next_wave(state, group)
-    seated = [item for item in wave.live if item.holds_capacity or item.uid in state.reserved]
-    active = sum(item.holds_capacity for item in seated)
-    # A Job takes a moment to replace a Pod that has succeeded. Until a member waits, the group has not lost any.
+    assigned_or_reserved = [item for item in wave.live if item.holds_capacity or item.uid in state.reserved]
+    active = sum(item.holds_capacity for item in assigned_or_reserved)
+    # A Job takes a moment to replace a Pod that has succeeded, and the group must not look degraded meanwhile. So all
+    # successes count while every live member is assigned. Otherwise only those count that `wave` excuses.
     succeeded = wave.done if active == len(wave.live) else wave.excused
-    # Spare members of one task do not make up for those that another lacks.
-    lacking = (short_tasks(group, seated) - wave.excused_by_task).total()
-    minimum = max(group.minimum, len(seated) + succeeded + lacking) if lacking else group.minimum
+    # With Volcano's minTaskMember, spare workers do not make up for a missing master. So raise the minimum by what the
+    # tasks lack.
+    lacking = (short_tasks(group, assigned_or_reserved) - wave.excused_by_task).total()
+    minimum = max(group.minimum, len(assigned_or_reserved) + succeeded + lacking) if lacking else group.minimum
     return Headcount(
         minimum=minimum,
         there=active + succeeded,
-        coming=len(seated) - active,
+        coming=len(assigned_or_reserved) - active,
         active=active,
-        waiting=len(wave.live) - len(seated),
+        waiting=len(wave.live) - len(assigned_or_reserved),
         absent=wave.absent,
     )
 
 
 def next_wave(state: ClusterState, group: Group) -> Wave:
-    """Return the wave of a PodGroup whose turn it is."""
+    """Return the wave of a PodGroup. If several gang runs overlap in it, return that of the run that is tried first."""
     members = [state.items[uid] for uid in state.groups.linked(group)]
     live = [item for item in members if item.stage is not Stage.TERMINAL and not is_leaving(state, item)]
     ended = [item for item in members if item.stage is Stage.TERMINAL]
@@ -87,6 +93,7 @@ def next_wave(state: ClusterState, group: Group) -> Wave:
 
 
 def _of_children(group: Group, children: list[Headcount]) -> Headcount:
+    """Return the Headcount of a composite from those of its children."""
     there = sum(child.enough for child in children)
     shrunk = sum(child.may_bind and not child.enough_soon for child in children)
     return Headcount(

@@ -18,6 +18,7 @@ from berth_server.objects.timestamps import micros
 
 API_GROUP: Final = "scheduling.k8s.io"
 MAX_KEYS: Final = 1
+"""The most topology constraints that a group may have."""
 
 
 class GroupSpec(msgspec.Struct, frozen=True, rename="camel"):
@@ -49,6 +50,7 @@ class GroupResource(Resource, frozen=True, rename="camel"):
 
     @override
     def detach(self) -> None:
+        """Copies the raw conditions, which would otherwise keep the whole list response in memory."""
         if self.status is not None and (raw := self.status.conditions):
             check_conditions(raw)
             msgspec.structs.force_setattr(self.status, "conditions", raw.copy())
@@ -86,9 +88,9 @@ def group_of(resource: GroupResource) -> Group:
     """Translate a group resource to a Group."""
     metadata = resource.metadata
     spec = resource.spec or GroupSpec()
-    counted = "minCount" if isinstance(resource, PodGroup) else "minGroupCount"
-    gang, minimum, fault = _policy(spec.scheduling_policy or {}, counted)
-    key, wrong = _key(spec.scheduling_constraints or {})
+    minimum_field = "minCount" if isinstance(resource, PodGroup) else "minGroupCount"
+    gang, minimum, policy_error = _policy(spec.scheduling_policy or {}, minimum_field)
+    key, key_error = _key(spec.scheduling_constraints or {})
     reference = spec.workload_ref or (spec.pod_group_template_ref or {}).get("workload")
     workload = (reference or {}).get("workloadName")
     if not isinstance(workload, str):
@@ -113,7 +115,7 @@ def group_of(resource: GroupResource) -> Group:
         all_together=_is_all(spec.disruption_mode),
         preemption_policy=spec.preemption_policy or "",
         arrival=arrival,
-        fault=fault or wrong,
+        fault=policy_error or key_error,
         conditions=resource.raw_conditions(),
         labels=labels,
         claims=claims,
@@ -121,17 +123,18 @@ def group_of(resource: GroupResource) -> Group:
 
 
 def _is_all(mode: Any) -> bool:
+    """Return True if `disruptionMode` says that the members are evicted together. v1alpha2 writes "PodGroup" for it."""
     return mode == "PodGroup" or (isinstance(mode, dict) and mode.get("all") is not None)
 
 
-def _policy(policy: dict[str, Any], counted: str) -> tuple[bool, int, str]:
-    """Return whether the policy is gang, its minimum, and a validation error or ""."""
+def _policy(policy: dict[str, Any], minimum_field: str) -> tuple[bool, int, str]:
+    """Parse `schedulingPolicy`. Return whether the policy is gang, its minimum, and a validation error or ""."""
     gang = policy.get("gang")
     if gang is None:
         return False, 1, "" if policy.get("basic") is not None else "spec.schedulingPolicy: must be basic or gang"
-    minimum = gang.get(counted) if isinstance(gang, dict) else None
+    minimum = gang.get(minimum_field) if isinstance(gang, dict) else None
     if not isinstance(minimum, int) or isinstance(minimum, bool) or minimum < 1:
-        return True, 1, f"spec.schedulingPolicy.gang.{counted}: must be an integer of at least 1"
+        return True, 1, f"spec.schedulingPolicy.gang.{minimum_field}: must be an integer of at least 1"
     return True, minimum, ""
 
 

@@ -1,6 +1,7 @@
 """The result of evaluating a tree of groups: where each group is placed, or why it is not.
 
-A leaf is a PodGroup and a composite is a CompositePodGroup. Members (Pods or Runs) are placed on candidates.
+A leaf is a PodGroup and a composite is a CompositePodGroup. Members (Pods or Runs) are placed on candidates. An
+`Outcome` has the shape of its tree: the outcome of a composite contains those of its children.
 """
 
 from dataclasses import field
@@ -16,7 +17,10 @@ from berth_server.objects.read_only import read_only
 NOBODY: Final = "no pods were schedulable"
 """kube-scheduler's message for a tree in which no member was placed."""
 Region = tuple[tuple[str, str], ...]
-"""(label key, value) pairs that select the candidates with all these labels. An empty tuple selects every candidate."""
+"""(label key, value) pairs that select the candidates with all these labels. An empty tuple selects every candidate.
+
+Each level of a tree that has a topology key adds a pair, as in (("zone", "b"), ("rack", "b1")).
+"""
 
 
 class OutcomeCode(Enum):
@@ -30,7 +34,10 @@ class OutcomeCode(Enum):
 
 
 class SearchEnd(Enum):
-    """How the search for another placement ended without one. The value extends the message of the answer."""
+    """How the search for another placement ended without finding one. The value is added to the group's message.
+
+    That search runs after the greedy placement has failed: see `groups.algorithm.search`.
+    """
 
     NOT_NEEDED = ""
     PROVEN = "no other placement of its members fits either"
@@ -51,7 +58,7 @@ class Refused(Frozen):
 
     item: Item
     why: Any = None
-    """The result of the caller's `explain` function."""
+    """The explanation, as returned by the `explain` function that the caller of the evaluation has supplied."""
 
 
 @read_only
@@ -95,7 +102,7 @@ class Outcome:
     tried: tuple[Tried, ...] = field(default=(), repr=False)
     """All domains that were tried, in name order. Empty if the group has no topology key."""
     search: SearchEnd = SearchEnd.NOT_NEEDED
-    """Set on a root that does not fit."""
+    """Whether it is proven that the tree does not fit. Set only on a root that does not fit."""
     skipped: bool = False
     """Set on a root if domains were skipped or not explained. `tried` and the refusals are then incomplete."""
 

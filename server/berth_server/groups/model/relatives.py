@@ -1,7 +1,7 @@
 """Finds all groups that their parents link together, however deep they are nested, and even if they form a cycle.
 
-`assembly` stops at the greatest depth of a valid tree. But every group of an invalid tree must show the error: a
-controller watches the root of six levels, while the only Pods are on the sixth.
+`assembly` stops at five levels, the greatest depth of a valid tree. But every group of an invalid tree must show the
+error. For example, a tree has six levels. Its only Pods are on the sixth, but its controller watches the root.
 """
 
 from collections.abc import Iterator
@@ -16,15 +16,15 @@ def top_of(state: ClusterState, group: Group) -> Group:
     If the parents form a cycle, the top is the group with the least UID in that cycle.
     """
     path: dict[str, Group] = {}
-    at = group
-    while at.uid not in path:
-        path[at.uid] = at
-        parent = state.groups.parent(at)
+    current = group
+    while current.uid not in path:
+        path[current.uid] = current
+        parent = state.groups.parent(current)
         if parent is None:
-            return at
-        at = parent
+            return current
+        current = parent
     uids = list(path)
-    cycle = uids[uids.index(at.uid) :]
+    cycle = uids[uids.index(current.uid) :]
     return path[min(cycle)]
 
 

@@ -1,8 +1,8 @@
 """Counts the members of a PodGroup that have succeeded, including those that were deleted since.
 
 Succeeded members count toward the minimum, but Pods and Runs are garbage collected. So Berth records their names in a
-condition of the PodGroup, which also survives a restart. Names make the record idempotent: a member that still exists
-is not counted twice.
+condition of the PodGroup, which also survives a restart. Its message, the *record*, reads "2 succeeded: a,b". Names
+make the record idempotent: a member that still exists is not counted twice.
 """
 
 import re
@@ -23,7 +23,7 @@ _MESSAGE: Final = re.compile(r"([0-9]{1,9}) succeeded: (.*)")
 
 
 class SucceededMembers(Frozen):
-    """The content of the MembersSucceeded condition. `count` exceeds the number of names if these were too long."""
+    """The content of the MembersSucceeded condition. `count` exceeds the number of names if not all names fit in it."""
 
     count: int = 0
     names: frozenset[str] = frozenset()
@@ -33,7 +33,7 @@ _EMPTY: Final = SucceededMembers()
 
 
 def has_succeeded(item: Item) -> bool:
-    """Whether a member finished its work. A Pod that exits with code 0 because it is deleted has not."""
+    """Return True if a member has finished its work. A Pod that exits with code 0 because it is deleted has not."""
     return item.succeeded and not item.terminating
 
 
@@ -43,9 +43,9 @@ def record_of(group: Group) -> SucceededMembers:
 
 
 def count_succeeded(group: Group, succeeded: AbstractSet[str], unfinished: AbstractSet[str]) -> int:
-    """Return how many members have succeeded, given the names of the existing members.
+    """Return how many members have succeeded: those in the record, and the existing members named in `succeeded`.
 
-    An unfinished member supersedes a recorded one of the same name.
+    `unfinished` has the names of the live members. A recorded name that such a member uses again does not count.
     """
     record = record_of(group)
     return max(record.count, len(record.names | succeeded)) - len(record.names & unfinished)
@@ -54,8 +54,8 @@ def count_succeeded(group: Group, succeeded: AbstractSet[str], unfinished: Abstr
 def condition_for(group: Group, succeeded: AbstractSet[str]) -> OwnCondition | None:
     """Return the condition that adds these names to the record, or None if no write is needed.
 
-    The record stops growing at the group's minimum. A root with a minimum of 1 never needs it, and a derived
-    group has no object that could keep it.
+    The record stops growing at the group's minimum. A root with a minimum of 1 never needs a record, and a declared
+    gang (one with a `source`) has no PodGroup of the Workload API that could store it.
     """
     record = record_of(group)
     names = [*sorted(record.names), *sorted(succeeded - record.names)][: group.minimum]

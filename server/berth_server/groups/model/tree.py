@@ -14,18 +14,21 @@ class Leaf(Frozen):
 
     name: str
     minimum: int
-    """`gang.minCount`, or 1 for a basic group, less the members that nobody will create."""
+    """`gang.minCount`, or 1 for a basic group, less the members that nobody will create (see `absent`)."""
     pending: tuple[Item, ...] = ()
     """The members to place, in the order in which they are tried."""
     seats: tuple[str, ...] = ()
-    """For each assigned or reserved member that is not leaving, the UID of its Node or Runtime Pod."""
+    """For each assigned or reserved member, the UID of its Node or Runtime Pod. Terminating members are left out."""
     key: str = ""
     """The topology key, or "" if the group has no topology constraint."""
     uid: str = ""
     succeeded: int = 0
     """The number of succeeded members that count toward the minimum."""
     required: frozenset[str] = frozenset()
-    """The UIDs of the pending members that no other can stand in for. They come first."""
+    """The UIDs of the pending members that must be placed, such as the one master among many workers.
+
+    They come first in `pending`, and the group fails if one of them does not fit.
+    """
 
     @property
     def needed(self) -> int:

@@ -1,8 +1,22 @@
-"""Says what the next wave of a PodGroup needs. A wave is the members that must start together.
+"""Computes the next wave of a PodGroup: the members that must start together, and what else counts for the minimum.
 
-Work that is done stands in for members, or no retry and no last wave could start. But it never stands in for a Pod that
-a Job still owes: a controller creates Pods in batches, and the first batch must wait for the others. Members that
-nobody will create lower the minimum: see `absent.py`.
+A gang with the minimum 4 does not always have four Pods to start. If three have succeeded and one is retried, the retry
+must start alone. So members that are *done* (have finished their work) *excuse* members of the minimum.
+
+But done work never excuses a Pod that a Job *owes*, which is a Pod that the Job will run at the same time as the
+others. A Job with 8 completions and a parallelism of 4 owes four Pods after the first four have succeeded. Its
+controller creates them in batches, and the first batch must wait for the others.
+
+`waves_of` does this:
+
+1. Drop the members that an earlier gang run has left behind (`leftovers`).
+2. If Jobs overlap in one PodGroup, as those of a CronJob can, divide the members into runs (`runs`).
+3. For each run, count the excused members, and the members that nobody will create (`absent`).
+4. Sort the runs' waves into the order in which they are tried.
+
+A *live* member has not ended and is not being deleted. A *task* is a role with a minimum of its own (Volcano's
+minTaskMember). The *record* is the PodGroup's list of succeeded members (`succeeded`). A group with a `source` is a
+declared gang (`declared`); any other is a PodGroup of the Workload API.
 
 The cases are in tests/unit/placement/context: test_gang_runs.py, test_operator_runs.py and test_run_identity.py.
 """
@@ -30,16 +44,16 @@ from berth_server.state.cluster import ClusterState
 
 
 class Wave(Frozen):
-    """The members of a PodGroup that count now."""
+    """What counts toward the minimum of one gang run now."""
 
     live: Sequence[Item]
-    """Those that are placed or may be placed."""
+    """The members that are placed, or may be placed."""
     excused_by_task: Counter[str]
-    """Like `excused`, for the minimum of each task."""
+    """For each task, how many members of the task's own minimum are excused."""
     done: int = 0
-    """How many have finished their work, including deleted ones."""
+    """How many members have finished their work, including deleted members."""
     excused: int = 0
-    """How many of these stand in for members of the minimum."""
+    """How many of the done members count toward the minimum."""
     absent: int = 0
     """How many further members of the minimum nobody will create. The run has started, and does without them."""
 
@@ -49,34 +63,44 @@ class Wave(Frozen):
         return len(self.live) + self.excused + self.absent
 
     def may_grow(self, minimum: int) -> bool:
-        """Whether the waiting members could start now, but may be only the first of those that a controller creates.
+        """Return True if the waiting members could start now, but their controller may still be creating more.
 
-        A Job says how many Pods it owes. An operator does not, so the queue waits until its Pods stop arriving.
+        A Job says how many Pods it owes. An operator does not: its first replacement Pod may be the only one, or the
+        first of three. So the queue holds such a wave back until its Pods stop arriving.
         """
         waiting = [item for item in self.live if not item.assigned and is_operated(item)]
         if not waiting or self.size < minimum:
             return False
         if len(self.live) < minimum:
-            return True
+            return True  # the wave has its minimum only with excused or absent members
         # Two RayClusters with two Pods each may share a gang of four, or each be half created.
-        pods = Counter(map(owner_of, self.live))
-        kinds = Counter(owner.kind for owner in pods if owner.is_custom)
-        return any(kinds[owner.kind] > 1 and pods[owner] < minimum for owner in map(owner_of, waiting))
+        pods_by_owner = Counter(map(owner_of, self.live))
+        owners_by_kind = Counter(owner.kind for owner in pods_by_owner if owner.is_custom)
+        return any(
+            owners_by_kind[owner.kind] > 1 and pods_by_owner[owner] < minimum for owner in map(owner_of, waiting)
+        )
 
 
 class _Turn(NamedTuple):
-    """Sorts the waves of one PodGroup. The first is tried first, and the group's status is about it."""
+    """The sort key of the waves of one PodGroup. The first wave is tried first, and the group's status describes it.
+
+    False sorts first. So a wave with unassigned members goes first, then one with reservations, and so on.
+    """
 
     is_placed: bool
     is_unreserved: bool
     is_incomplete: bool
     is_not_nominated: bool
     missing: int
+    """How many more members the wave must place to have its minimum, but at least 1."""
     has_minimum: bool
 
 
 def waves_of(state: ClusterState, group: Group, live: Sequence[Item], ended: Sequence[Item]) -> list[Wave]:
-    """Return the wave of each run in a PodGroup, in turn. There is at least one. `live` has no member that leaves."""
+    """Return the wave of each run in a PodGroup, in the order in which they are tried. There is at least one.
+
+    `live` must not contain a member that is terminating or cancelled, or whose candidate is gone.
+    """
     if any(item.owners for item in (*live, *ended)) or any(jobs_naming(state, group.namespace, group.name)):
         waves = _of_controllers(state, group, live, ended)
     else:
@@ -87,28 +111,31 @@ def waves_of(state: ClusterState, group: Group, live: Sequence[Item], ended: Seq
 
 
 def most_done(state: ClusterState, group: Group) -> int:
-    """Return an upper bound of the deleted members that count for a PodGroup, without a pass over its members."""
+    """Return an upper bound on the deleted members that count as done, without a pass over the PodGroup's members."""
     if group.source:
         return sum(job.done for job in _jobs_of(state, group))
-    # A Job with `spec.scheduling` does not name its PodGroup, but it owns all the members.
-    some = [owner_of(state.items[uid]) for uid in islice(state.groups.linked(group), 1)]
-    own = filter(None, (progress_of(owner.stored(state.related, group.namespace)) for owner in some))
-    return record_of(group).count + sum(job.done for job in {*own, *jobs_naming(state, group.namespace, group.name)})
+    # A Job with `spec.scheduling` does not name its PodGroup. But it owns all members, so any one member leads to it.
+    owner_of_any = [owner_of(state.items[uid]) for uid in islice(state.groups.linked(group), 1)]
+    owning_jobs = filter(None, (progress_of(owner.stored(state.related, group.namespace)) for owner in owner_of_any))
+    return record_of(group).count + sum(
+        job.done for job in {*owning_jobs, *jobs_naming(state, group.namespace, group.name)}
+    )
 
 
 def task_of(item: Item) -> str:
-    """Return the task of a member. See `Group.tasks`."""
+    """Return the task of a member, such as "worker", or "" if it has none."""
     return item.declaration.task if item.declaration else ""
 
 
 def short_tasks(group: Group, members: Iterable[Item]) -> Counter[str]:
-    """Return how many members each task needs besides these."""
+    """Return, for each task, how many members it lacks for its minimum if it has only these `members`."""
     if not group.tasks:
         return Counter()
     return Counter(dict(group.tasks)) - Counter(map(task_of, members))
 
 
 def _jobs_of(state: ClusterState, group: Group) -> list[JobProgress]:
+    """Return the Jobs of a declared gang's run, as far as Berth has seen them."""
     jobs = (state.related.get((BasePod.kind, JOB, group.namespace, name)) for name in group.jobs)
     return list(filter(None, map(progress_of, jobs)))
 
@@ -127,20 +154,21 @@ def _turn(state: ClusterState, wave: Wave, minimum: int) -> _Turn:
 
 
 def _without_controller(group: Group, live: Sequence[Item], ended: Sequence[Item]) -> Wave:
+    """Return the wave of a PodGroup whose members have no owners, such as bare Pods."""
     past = _of_past_runs(group, live, ended)
     succeeded = [item for item in _succeeded(group, ended) if item.uid not in past]
     return _wave(group, [], live, succeeded, has_record=not past)
 
 
 def _of_past_runs(group: Group, live: Sequence[Item], ended: Sequence[Item]) -> set[str]:
-    """Return the UIDs of the members that count for no new run. No member may belong to a Job."""
+    """Return the UIDs of the ended Pods that belong to a finished run. No member may belong to a Job."""
     if not (live and ended and live[0].kind == BasePod.kind):
         return set()
     past = of_finished_runs([*live, *ended], group.minimum)
     if group.source or not past:
         return past
-    # A PodGroup of the Workload API is one run for as long as it and its workload exist, so that a short last wave
-    # can start.
+    # A PodGroup of the Workload API is one run for as long as it and its workload exist, so that a short last wave can
+    # start. So drop only the Pods of other workloads, and the Pods that ended before the PodGroup was created.
     workloads = {owner_of(item).workload for item in live}
     of_other_workloads = {item.uid for item in ended if item.owners and owner_of(item).workload not in workloads}
     before_the_group = {item.uid for item in ended if (item.ended or item.arrival) < group.arrival}
@@ -148,11 +176,15 @@ def _of_past_runs(group: Group, live: Sequence[Item], ended: Sequence[Item]) -> 
 
 
 def _of_controllers(state: ClusterState, group: Group, live: Sequence[Item], ended: Sequence[Item]) -> list[Wave]:
+    """Return the unsorted waves of a PodGroup whose members have owners, or that a Job names."""
+    # To tell runs apart, one member for each controller and state is enough. The last entry for a key, the oldest,
+    # stays.
     newest_first = sorted((*ended, *live), key=attrgetter("arrival"), reverse=True)
     oldest = {(item.owners, item.owner_uid, item.stage, item.assigned): item for item in newest_first}
     members = [Membership.of(item) for item in oldest.values()]
     ended = [item for item in ended if revision_name(item) not in group.past_runs]
 
+    # The Pods of a deleted controller stop counting once another controller has a live Pod.
     gone = gone_owners(state, group.namespace, members)
     is_new_run = bool(gone) and any(member.is_live and member.owner not in gone for member in members)
     if is_new_run:
@@ -186,27 +218,30 @@ def _of_run(
     *,
     has_record: bool,
 ) -> Wave:
-    """Return the wave of one run whose Pods have controllers."""
+    """Return the wave of one run whose Pods have controllers. `has_record` is as in `_wave`."""
     wave = _wave(group, jobs, live, _succeeded(group, ended), has_record=has_record)
     absent = count_absent(state, group, jobs, live, ended)
     if not absent:
         return wave
-    # No task waits for members either, if the run has lost them for good.
+    # The run has lost members for good, so no task waits for its missing members either.
     by_task = wave.excused_by_task | short_tasks(group, live)
     return replace(wave, excused_by_task=by_task, absent=max(absent - wave.excused, 0))
 
 
 def _current_runs(state: ClusterState, group: Group, members: Sequence[Membership]) -> list[GangRun]:
-    """Return the runs that each need the minimum of a PodGroup of the Workload API, which can outlive many."""
+    """Return the runs in a PodGroup of the Workload API that each need its minimum. Such a PodGroup can outlive runs.
+
+    Runs stay separate only if they repeat a workload, as two Jobs of a CronJob do, or if a run's Jobs are unseen.
+    """
     runs = runs_of(state, group.namespace, group.name, members, group.minimum, live_pods={}, placed={})
     going = [run for run in runs if any(member.is_live for member in run.members)] or runs[-1:]
-    whole = GangRun()
+    merged = GangRun()
     for run in going:
-        whole.absorb(run)
-    repeats_workload = sum(len(run.workloads) for run in going) > len(whole.workloads)
+        merged.absorb(run)
+    repeats_workload = sum(len(run.workloads) for run in going) > len(merged.workloads)
     if group.gang and (repeats_workload or any(run.is_unseen for run in going)):
         return going
-    return [whole]  # different workloads that name one PodGroup are one gang, as in Kubernetes
+    return [merged]  # different workloads that name one PodGroup are one gang, as in Kubernetes
 
 
 def _succeeded(group: Group, ended: Sequence[Item]) -> list[Item]:
@@ -220,12 +255,14 @@ def _owned(items: Sequence[Item], members: Sequence[Membership]) -> list[Item]:
 
 
 def _has_record(state: ClusterState, group: Group, run: GangRun) -> bool:
-    """Whether the PodGroup's record of succeeded members is that of this run."""
+    """Return True if the PodGroup's record of succeeded members is about this run, and not about an earlier run."""
     if not record_of(group).count:
         return False
     if run.jobs:
         first_success = transition_time(group.conditions, MEMBERS_SUCCEEDED, TRUE)
         return not first_success or run.created < first_success
+    # A waiting Pod whose Job the watch has not shown yet may begin a new run, so the record does not count. But if
+    # Berth cannot list Jobs, that Job will never be seen.
     is_job_awaited = any(member.waits and member.owner.is_job and member.owner.uid for member in run.members)
     return not is_job_awaited or (BasePod.kind, FORBIDDEN, "", JOB) in state.related
 
@@ -238,23 +275,25 @@ def _wave(
     *,
     has_record: bool = True,
 ) -> Wave:
+    """Count the done and the excused members of one run. `has_record` says whether the PodGroup's record counts."""
     done = len(succeeded)
     if has_record and record_of(group).count:
         done = count_succeeded(group, {item.name for item in succeeded}, {item.name for item in live})
     by_task = _excused_by_task(group, jobs, succeeded)
     if not jobs or not (done or any(job.done for job in jobs)):
         return Wave(live, by_task, done, excused=done)
-    # A Job speaks for its own Pods, so collecting them changes nothing.
-    titles = {job.owner.title for job in jobs}
-    done = max(done, sum(job.done for job in jobs) + sum(revision_name(item) not in titles for item in succeeded))
-    owed = sum(job.owed for job in jobs) + sum(revision_name(item) not in titles for item in live)
+    # A Job's status counts its own Pods, including deleted ones. Only the Pods of other controllers are counted here.
+    job_titles = {job.owner.title for job in jobs}
+    done = max(done, sum(job.done for job in jobs) + sum(revision_name(item) not in job_titles for item in succeeded))
+    owed = sum(job.owed for job in jobs) + sum(revision_name(item) not in job_titles for item in live)
     return Wave(live, by_task, done, excused=min(done, max(group.minimum - owed, 0)))
 
 
 def _excused_by_task(group: Group, jobs: Sequence[JobProgress], succeeded: Sequence[Item]) -> Counter[str]:
+    """Apply the rule of `_wave` to each task: its done members count, but not in place of Pods that its Jobs owe."""
     excused = Counter[str]()
     for task, minimum in group.tasks:
-        own = [job for job in jobs if job.task == task]
-        done = max(sum(job.done for job in own), sum(task_of(item) == task for item in succeeded))
-        excused[task] = min(done, max(minimum - sum(job.owed for job in own), 0))
+        jobs_of_task = [job for job in jobs if job.task == task]
+        done = max(sum(job.done for job in jobs_of_task), sum(task_of(item) == task for item in succeeded))
+        excused[task] = min(done, max(minimum - sum(job.owed for job in jobs_of_task), 0))
     return excused

@@ -2,6 +2,7 @@
 
 `PodGroupInitiallyScheduled` becomes True once a group and all its ancestors reach their minimums, and then stays True.
 `berth.dev/MinCountSatisfied` also reports members that are lost later. The caller decides whether to write a condition.
+A condition with `final=True` is never changed again once it is True.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -43,7 +44,7 @@ Wanted = Iterator[tuple[Group, list[OwnCondition]]]
 
 
 def invalid(groups: Iterable[Group], message: str, first: Mapping[str, str]) -> Wanted:
-    """Yield the conditions for the groups of an invalid tree. See `wanted` for `first`."""
+    """Yield a False InitiallyScheduled condition for each group of an invalid tree. `first` is as in `wanted`."""
     for group in groups:
         yield group, [OwnCondition(first[group.kind], FALSE, INVALID[group.kind], message, final=True)]
 
@@ -66,7 +67,7 @@ def _wanted(
     state: ClusterState,
     group: Group,
     failures: Mapping[str, GroupFailure],
-    first: Mapping[str, str],
+    condition_types: Mapping[str, str],
     *,
     ancestors_ok: bool,
 ) -> Wanted:
@@ -74,24 +75,26 @@ def _wanted(
     count = headcount(state, group)
     ancestors_ok = ancestors_ok and count.enough
     stored = read_conditions(group.conditions)
-    kind = first[group.kind]
-    was_scheduled = kind in stored and stored[kind].status == TRUE
+    condition_type = condition_types[group.kind]
+    was_scheduled = condition_type in stored and stored[condition_type].status == TRUE
     conditions = []
     failure = failures.get(group.uid)
     if ancestors_ok:
-        conditions.append(OwnCondition(kind, TRUE, SCHEDULED, final=True))
+        conditions.append(OwnCondition(condition_type, TRUE, SCHEDULED, final=True))
     elif failure is not None and not was_scheduled:
-        conditions.append(OwnCondition(kind, FALSE, failure.reason, failure.message, final=True))
+        conditions.append(OwnCondition(condition_type, FALSE, failure.reason, failure.message, final=True))
     satisfied = _satisfied(group, count, was_scheduled=was_scheduled, has_condition=MIN_COUNT_SATISFIED in stored)
     yield group, conditions if satisfied is None else [*conditions, satisfied]
     for child in state.groups.children(group):
-        yield from _wanted(state, child, failures, first, ancestors_ok=ancestors_ok)
+        yield from _wanted(state, child, failures, condition_types, ancestors_ok=ancestors_ok)
 
 
 def _satisfied(group: Group, count: Headcount, *, was_scheduled: bool, has_condition: bool) -> OwnCondition | None:
     """Return the MinCountSatisfied condition, or None to leave the stored condition unchanged.
 
-    For example, the result is None for a group that has never had a scheduled member.
+    `has_condition` is True if the group already has this condition. The result is None while reservations are about to
+    complete the minimum, for a group that has never had a scheduled member, and for a group in which no member runs or
+    waits any more.
     """
     if count.enough:
         return OwnCondition(MIN_COUNT_SATISFIED, TRUE, SATISFIED)

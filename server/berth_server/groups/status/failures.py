@@ -28,7 +28,9 @@ class GroupFailure(Frozen):
     """False if the failure is inherited from an ancestor."""
 
 
-class _Failed(Frozen):
+class _FailedAncestor(Frozen):
+    """An ancestor that has failed. `error` is True for SchedulerError, and False for Unschedulable."""
+
     name: str
     error: bool
 
@@ -44,30 +46,36 @@ class _Failed(Frozen):
 def failures(outcome: Outcome, suffix: str = "") -> dict[str, GroupFailure]:
     """Return the failures of a tree's groups by UID, root first. The result is empty if all groups fit.
 
-    `suffix` says what preemption has found. A tree preempts as a whole, so every message ends with it.
+    `suffix` says what preemption has found. A tree preempts as a whole, so every message ends with the suffix.
     """
     found = _failures(outcome.group, outcome, None)
     return {uid: replace(failure, message=(failure.message + suffix)[:_MAX_MESSAGE]) for uid, failure in found}
 
 
-def _failures(tree: Tree, outcome: Outcome | None, above: _Failed | None) -> Iterator[tuple[str, GroupFailure]]:
-    """Yield the failures of a subtree.
+def _failures(
+    tree: Tree, outcome: Outcome | None, ancestor: _FailedAncestor | None
+) -> Iterator[tuple[str, GroupFailure]]:
+    """Yield the UID and the failure of each group in a subtree.
 
-    `outcome` is None if the evaluation did not reach the subtree. `above` is the nearest ancestor that failed.
+    `outcome` is None if the evaluation did not reach the subtree. `ancestor` is the nearest ancestor that failed. A
+    group reports that ancestor's failure unless it has a failure of its own that is at least as severe.
     """
     own = None if outcome is None or outcome.fits else _own(outcome)
-    if above is not None and (own is None or _is_inherited(own, above) or (above.error and not _is_error(own))):
-        yield tree.uid, above.inherited()
+    if ancestor is not None and (
+        own is None or _is_inherited(own, ancestor) or (ancestor.error and not _is_error(own))
+    ):
+        yield tree.uid, ancestor.inherited()
     elif own is not None:
         yield tree.uid, own
-        above = _Failed(tree.name, _is_error(own))
+        ancestor = _FailedAncestor(tree.name, _is_error(own))
     if isinstance(tree, Composite):
         tried = () if outcome is None else outcome.children
         for child, child_outcome in zip_longest(tree.children, tried):
-            yield from _failures(child, child_outcome, above)
+            yield from _failures(child, child_outcome, ancestor)
 
 
 def _own(outcome: Outcome) -> GroupFailure:
+    """Return the failure of a group from its own outcome."""
     reason = SCHEDULER_ERROR if outcome.verdict is OutcomeCode.ERROR else UNSCHEDULABLE
     return GroupFailure(reason, outcome.message)
 
@@ -76,6 +84,6 @@ def _is_error(failure: GroupFailure) -> bool:
     return failure.reason == SCHEDULER_ERROR
 
 
-def _is_inherited(own: GroupFailure, above: _Failed) -> bool:
+def _is_inherited(own: GroupFailure, ancestor: _FailedAncestor) -> bool:
     """Whether the group itself fits and failed only because of an ancestor."""
-    return own.message in (NOBODY, above.inherited().message)
+    return own.message in (NOBODY, ancestor.inherited().message)
