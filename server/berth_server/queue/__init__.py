@@ -1,5 +1,19 @@
 """The scheduling queue: decides when each pending item is tried, and which events it waits for.
 
 The package does no I/O. The caller passes in the time, as monotonic seconds, and the source of jitter. Rejection
-reasons are opaque strings here, and a table maps each one to its queueing hints.
+reasons are opaque strings here. docs/design/queue.md has the design. In reading order:
+
+- `key`: what the queue holds (one item or one tree of groups), its order, and its states.
+- `wait`: why a key waits after an attempt, and what ends the wait.
+- `events`: cluster events, and the queueing hints that say which events can end a rejection.
+- `pending`: `PendingQueue`, the queue as `placement` uses it. The remaining files are its parts.
+- `entry`: the queue's mutable record of one key.
+- `subqueues`: one container for each state, and the moves between them.
+- `active`: the keys that can be popped now.
+- `unschedulable`: the keys that wait for an event, in classes of equivalent keys.
+- `class_probe`: tries the keys of a class one at a time.
+- `inflight`: remembers the events that arrive during an attempt.
+- `precedence`: lets a key in backoff go before later keys, so that they do not take its capacity.
+- `backoff`: how long a key pauses after a failed attempt.
+- `hint_table`: looks up the queueing hints of rejection reasons.
 """

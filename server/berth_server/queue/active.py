@@ -23,7 +23,9 @@ class _Level:
 
     def __init__(self) -> None:
         self.pools: dict[PoolKey, LazyHeap[str, int]] = {}
+        """For each pool, the UIDs of its keys, ordered by `QueueKey.turn`."""
         self.turns: deque[PoolKey] = deque()
+        """The pools that have not had their turn in this round. A pool may have become empty since."""
 
     def push(self, key: QueueKey) -> None:
         self.pools.setdefault(key.pool, LazyHeap()).push(key.uid, key.turn)
@@ -50,15 +52,17 @@ class _Level:
         return uid
 
     def copy(self) -> "_Level":
-        twin = _Level()
-        twin.pools = {pool: heap.copy() for pool, heap in self.pools.items()}
-        twin.turns = self.turns.copy()
-        return twin
+        copied = _Level()
+        copied.pools = {pool: heap.copy() for pool, heap in self.pools.items()}
+        copied.turns = self.turns.copy()
+        return copied
 
     def _seniority(self, pool: PoolKey) -> tuple[int, PoolKey]:
+        """Return the sort key of a pool within a round: the turn of its first key."""
         head = self.pools[pool].head()
         assert head is not None
-        return head[0], pool
+        first_turn, _ = head
+        return first_turn, pool
 
 
 class ActiveQueue:
@@ -68,7 +72,9 @@ class ActiveQueue:
 
     def __init__(self) -> None:
         self._levels: dict[int, _Level] = {}
+        """The non-empty levels, by `QueueKey.level`."""
         self._numbers: LazyHeap[int, int] = LazyHeap()
+        """The keys of `_levels`, highest first."""
         self._size = 0
 
     def __len__(self) -> int:
@@ -89,26 +95,26 @@ class ActiveQueue:
         number = key.level
         level = self._levels[number]
         level.discard(key)
-        self._left(number, level)
+        self._after_removal(number, level)
 
     def pop(self) -> str | None:
         """Remove the next key and return its UID, or None if there is none."""
         head = self._numbers.head()
         if head is None:
             return None
-        number = head[1]
+        _, number = head
         level = self._levels[number]
         uid = level.pop()
-        self._left(number, level)
+        self._after_removal(number, level)
         return uid
 
     def in_order(self) -> Iterator[str]:
         """Yield the UIDs in pop order, from a copy of the queue that is taken when iteration starts."""
-        for rest in [self._levels[number].copy() for number in sorted(self._levels, reverse=True)]:
-            while rest.pools:
-                yield rest.pop()
+        for level in [self._levels[number].copy() for number in sorted(self._levels, reverse=True)]:
+            while level.pools:
+                yield level.pop()
 
-    def _left(self, number: int, level: _Level) -> None:
+    def _after_removal(self, number: int, level: _Level) -> None:
         self._size -= 1
         if not level.pools:
             del self._levels[number]

@@ -1,4 +1,4 @@
-"""Exponential backoff after a failed attempt."""
+"""Exponential backoff after a failed attempt: 1 s, 2 s, 4 s, 8 s, and then 10 s each time."""
 
 from collections.abc import Callable
 from math import sqrt
@@ -7,16 +7,18 @@ from typing import Final
 Jitter = Callable[[], float]
 """Returns a number in [0, 1)."""
 BASE: Final = 1.0
+"""The first backoff, in seconds."""
 LIMIT: Final = 10.0
+"""The longest backoff of a single item, in seconds."""
 PREEMPTOR_BACKOFF: Final = 5.0
-"""The backoff of a key while it waits for its victims."""
+"""The backoff, in seconds, of a key that waits for its victims to terminate."""
 _JITTER_SHARE: Final = 0.1
 _DOUBLINGS: Final = 9
 """Caps the exponent, because 2.0**1024 overflows. Nine doublings are 512 s."""
 
 
 def limit_of(size: int) -> float:
-    """Return the longest backoff for an entry of `size` items. Large groups wait longer, as they cost more to try."""
+    """Return the longest backoff for a key of `size` items. Large groups wait longer, as they cost more to try."""
     return LIMIT * sqrt(max(size, 1))
 
 

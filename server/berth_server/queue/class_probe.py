@@ -3,9 +3,14 @@
 A key is a queue entry: a Pod, a Run or a tree of groups. A class is a set of keys with the same signature, which is all
 the fields that filters read.
 
-A class is blocked when the filters reject one of its members, and cleared by an event that matches its queueing hints.
-The members of a cleared class then take turns, in queue order. A member's turn ends when it is reserved, finishes its
-attempt, is removed, changes, or times out. `PendingQueue` interprets the outcomes of attempts and calls this module.
+A class is *blocked* when the filters reject one of its members, and *cleared* by an event that matches its queueing
+hints. The members of a cleared class then take turns, in queue order. For example, 1,000 equal Pods wait, and a Node
+for three is added. Three Pods are tried and reserved, the fourth is rejected, and the class is blocked again.
+
+A member's turn ends when it is reserved, finishes its attempt, is removed, changes, or times out. `PendingQueue`
+interprets the outcomes of attempts and calls this module.
+
+Members that are never tried still need a status that says why they wait. `take_unreported` hands them out.
 """
 
 from collections import OrderedDict
@@ -33,17 +38,18 @@ def unlike_others(_uid: str) -> Signature:
 class ClassProbe:
     """Moves keys between the unschedulable pool and the other sub-queues. Only `PendingQueue` calls it."""
 
-    __slots__ = ("_ends", "_places", "_schedule_wakeup", "_signature", "_unreported")
+    __slots__ = ("_queues", "_schedule_wakeup", "_signature", "_turn_deadlines", "_unreported")
 
     def __init__(
-        self, places: SubQueues, signature: Callable[[str], Signature], schedule_wakeup: ScheduleWakeup
+        self, queues: SubQueues, signature: Callable[[str], Signature], schedule_wakeup: ScheduleWakeup
     ) -> None:
-        self._places = places
+        self._queues = queues
         self._signature = signature
         self._schedule_wakeup = schedule_wakeup
-        self._ends: LazyHeap[str, float] = LazyHeap()
+        self._turn_deadlines: LazyHeap[str, float] = LazyHeap()
         """The deadline of each in-flight turn, by UID."""
         self._unreported: OrderedDict[str, None] = OrderedDict()
+        """The UIDs of the keys whose status does not show the latest rejection of their class, oldest first."""
 
     # --- class membership -----------------------------------------------------------------------------------------
 
@@ -51,9 +57,9 @@ class ClassProbe:
         """Recompute the signature of a key that is not waiting as unschedulable. If it changed, end the key's turn.
 
         Signatures are expensive to compute. If the key has no class to join, as a Pod has none while only gangs wait,
-        the signature is left unset until `found` needs it.
+        the signature is left unset until `ensure_signature` needs it.
         """
-        signature = self._signature(entry.key.uid) if self._places.waiting.may_have_class_for(entry.key) else None
+        signature = self._signature(entry.key.uid) if self._queues.waiting.may_have_class_for(entry.key) else None
         if signature != entry.signature or entry.alone:
             self.step_aside(entry, now)
             entry.signature = signature
@@ -62,39 +68,40 @@ class ClassProbe:
     def joins_its_class(self, entry: Entry, now: float) -> bool:
         """Move a popped key into the unschedulable pool if its class waits there. Return whether it was moved."""
         self.refresh_signature(entry, now)
-        known = self._places.waiting.find(entry.class_id)
+        key_class = self._queues.waiting.find(entry.class_id)
         uid = entry.key.uid
-        if known is None or entry.own_turn or (known.is_clear and known.trying == uid):
+        # The key is tried if it has no class to join, if its item has changed, or if it has the turn of its class.
+        if key_class is None or entry.own_turn or (key_class.is_clear and key_class.trying == uid):
             return False
-        if known.trying == uid:
-            self._end(known)
-        self._places.enter(entry, KeyState.UNSCHEDULABLE)
-        entry.signature = known.signature
-        if known.is_clear:
-            known.newcomers.append(uid)
-            self.clear(known, now)
+        if key_class.trying == uid:
+            self._end_turn(key_class)
+        self._queues.enter(entry, KeyState.UNSCHEDULABLE)
+        entry.signature = key_class.signature
+        if key_class.is_clear:
+            key_class.newcomers.append(uid)
+            self.clear(key_class, now)
         else:
             self._unreported[uid] = None
         return True
 
-    def found(self, entry: Entry) -> None:
+    def ensure_signature(self, entry: Entry) -> None:
         """Compute the signature of a key that the filters rejected, so that its class shares the result."""
         if entry.signature is None:
             entry.signature = self._signature(entry.key.uid)
 
-    def settle(self, entry: Entry, hints: frozenset[QueueingHint]) -> None:
+    def block_class(self, entry: Entry, hints: frozenset[QueueingHint]) -> None:
         """Block the class of a newly unschedulable key until an event matches `hints`.
 
         Other members whose status does not show these rejection reasons yet are queued for a status update.
         """
-        known = self._places.waiting.class_of(entry.key.uid)
-        assert known is not None
-        entry.signature = known.signature
-        is_news = known.wait.reasons and known.wait.reasons != entry.wait.reasons
-        self._unreported.update(dict.fromkeys(known.members if is_news else known.newcomers))
+        key_class = self._queues.waiting.class_of(entry.key.uid)
+        assert key_class is not None
+        entry.signature = key_class.signature
+        reasons_changed = key_class.wait.reasons and key_class.wait.reasons != entry.wait.reasons
+        self._unreported.update(dict.fromkeys(key_class.members if reasons_changed else key_class.newcomers))
         self._unreported.pop(entry.key.uid, None)
-        known.newcomers.clear()
-        self._places.waiting.judge(known, hints, entry.wait)
+        key_class.newcomers.clear()
+        self._queues.waiting.judge(key_class, hints, entry.wait)
         if entry.wait.until is not None:
             self._schedule_wakeup(entry.wait.until)
 
@@ -105,84 +112,91 @@ class ClassProbe:
 
     # --- turns ----------------------------------------------------------------------------------------------------
 
-    def clear(self, known: KeyClass, now: float) -> bool:
+    def clear(self, key_class: KeyClass, now: float) -> bool:
         """Clear a class and activate its next member, unless one is being tried. Return whether a key was activated."""
-        known.is_clear = True
-        first = None if known.trying else known.line.head()
+        key_class.is_clear = True
+        first = None if key_class.trying else key_class.line.head()
         if first is None:
             return False
-        known.trying = first[1]
-        entry = self._places.entries[known.trying]
-        entry.wait = known.wait  # it may never have been tried itself
+        _, key_class.trying = first
+        entry = self._queues.entries[key_class.trying]
+        entry.wait = key_class.wait  # the member may never have been tried itself
         if entry.backoff_until > now:
-            self._trade_backoff(known, entry)
-        self._places.leave(entry)
-        self._places.enter(entry, KeyState.BACKOFF if entry.backoff_until > now else KeyState.ACTIVE)
+            self._trade_backoff(key_class, entry)
+        self._queues.leave(entry)
+        self._queues.enter(entry, KeyState.BACKOFF if entry.backoff_until > now else KeyState.ACTIVE)
         return True
 
-    def _trade_backoff(self, known: KeyClass, first: Entry) -> None:
-        """Give the first member the earliest backoff of the class, so that it is neither passed over nor in the way."""
-        earliest = known.backoffs.head()
-        if earliest is not None and earliest[0] < first.backoff_until:
-            other = self._places.entries[earliest[1]]
-            first.backoff_until, other.backoff_until = other.backoff_until, first.backoff_until
-            known.backoffs.push(other.key.uid, other.backoff_until)
+    def _trade_backoff(self, key_class: KeyClass, first: Entry) -> None:
+        """Swap the backoff of the first member with that of the member whose backoff ends first.
 
-    def begin(self, entry: Entry, now: float) -> None:
+        The first member then keeps its place in line, and does not hold up a member that could be tried now.
+        """
+        earliest = key_class.backoffs.head()
+        if earliest is not None and earliest[0] < first.backoff_until:
+            donor = self._queues.entries[earliest[1]]
+            first.backoff_until, donor.backoff_until = donor.backoff_until, first.backoff_until
+            key_class.backoffs.push(donor.key.uid, donor.backoff_until)
+
+    def start_timeout(self, entry: Entry, now: float) -> None:
         """Start the timeout of a popped key's turn, so that its class moves on even if the caller never responds."""
-        known = self._places.waiting.find(entry.class_id)
-        if known is not None and known.trying == entry.key.uid:
-            self._ends.push(entry.key.uid, now + TURN_SECONDS)
+        key_class = self._queues.waiting.find(entry.class_id)
+        if key_class is not None and key_class.trying == entry.key.uid:
+            self._turn_deadlines.push(entry.key.uid, now + TURN_SECONDS)
             self._schedule_wakeup(now + TURN_SECONDS)
 
     def has_successor(self, entry: Entry) -> bool:
         """Whether another key of the same class is activated as soon as this one is reserved."""
-        known = self._places.waiting.find(entry.class_id)
-        return known is not None and bool(known.line)
+        key_class = self._queues.waiting.find(entry.class_id)
+        return key_class is not None and bool(key_class.line)
 
     def succeeded(self, entry: Entry, now: float) -> None:
         """Record that the key was reserved, and try the next member of its class, which may fit too."""
-        known = self._places.waiting.find(entry.class_id)
-        if known is None:
+        key_class = self._queues.waiting.find(entry.class_id)
+        if key_class is None:
             return
-        if known.trying == entry.key.uid:
-            self._end(known)
-        self.clear(known, now)
+        if key_class.trying == entry.key.uid:
+            self._end_turn(key_class)
+        self.clear(key_class, now)
 
     def step_aside(self, entry: Entry, now: float, *, is_verdict: bool = False) -> None:
         """End the key's turn, if it has one, and activate the next member of a cleared class.
 
         With `is_verdict` no member is activated, because the key's rejection applies to the whole class.
         """
-        self._ends.discard(entry.key.uid)
-        known = self._places.waiting.find(entry.class_id)
-        if known is not None and known.trying == entry.key.uid:
-            self._end(known)
-            if known.is_clear and not is_verdict:
-                self.clear(known, now)
+        self._turn_deadlines.discard(entry.key.uid)
+        key_class = self._queues.waiting.find(entry.class_id)
+        if key_class is not None and key_class.trying == entry.key.uid:
+            self._end_turn(key_class)
+            if key_class.is_clear and not is_verdict:
+                self.clear(key_class, now)
 
-    def _end(self, known: KeyClass) -> None:
-        self._ends.discard(known.trying)
-        known.trying = ""
+    def _end_turn(self, key_class: KeyClass) -> None:
+        self._turn_deadlines.discard(key_class.trying)
+        key_class.trying = ""
 
     # --- time -----------------------------------------------------------------------------------------------------
 
     def next_due(self) -> float:
         """Return when the next turn or the next wait of a class ends, in monotonic seconds, or infinity."""
-        turn = self._ends.head()
-        wait = self._places.waiting.deadlines.head()
+        turn = self._turn_deadlines.head()
+        wait = self._queues.waiting.deadlines.head()
         return min(inf if turn is None else turn[0], inf if wait is None else wait[0][0])
 
     def pass_time(self, now: float) -> None:
         """End the waits and the turns that have timed out."""
-        deadlines = self._places.waiting.deadlines
-        while (head := deadlines.head()) is not None and head[0][0] <= now:
+        deadlines = self._queues.waiting.deadlines
+        while (head := deadlines.head()) is not None:
+            (deadline, _), key_class = head
+            if deadline > now:
+                break
             deadlines.pop()
-            self.clear(head[1], now)
+            self.clear(key_class, now)
+        # No wait is due any more, so whatever is still due is a turn.
         while self.next_due() <= now:
-            uid = self._ends.pop()
+            uid = self._turn_deadlines.pop()
             assert uid is not None
-            entry = self._places.entries.get(uid)
+            entry = self._queues.entries.get(uid)
             if entry is not None:
                 self.step_aside(entry, now)
 
@@ -196,10 +210,11 @@ class ClassProbe:
     def take_unreported(self) -> tuple[str, str] | None:
         """Return the UID of a key that needs a status update and its class's message, or None if it needs none."""
         uid, _ = self._unreported.popitem(last=False)
-        known = self._places.waiting.class_of(uid)
-        if known is None:
+        key_class = self._queues.waiting.class_of(uid)
+        if key_class is None:
             return None
-        if known.is_clear:
-            known.newcomers.append(uid)
+        if key_class.is_clear:
+            # The key may be placed in a moment. It is queued again if its class is blocked first.
+            key_class.newcomers.append(uid)
             return None
-        return uid, known.wait.message
+        return uid, key_class.wait.message

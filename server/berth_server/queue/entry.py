@@ -1,6 +1,7 @@
-"""The queue's record of one key: a Pod, a Run or a tree of groups. Only `PendingQueue` changes the record.
+"""The queue's record of one key: a Pod, a Run or a tree of groups. Only `PendingQueue` and its parts change it.
 
-Keys with the same signature (all the fields that filters read) form a class, and share the result of one attempt.
+Keys with the same signature (all the fields that filters read) form a class, and share the result of one attempt. To
+*activate* a key is to end its wait, so that it is tried again once its backoff is over.
 """
 
 from math import inf
@@ -32,15 +33,15 @@ class Entry(Mutable, eq=False):
     reset: bool = False
     """Whether that activation also resets the failure counts and the backoff."""
     alone: bool = False
-    """Whether the last outcome applies only to this key, and not to its class."""
+    """Whether the key waits in a class of its own, because its last outcome does not apply to equivalent keys."""
     own_turn: bool = False
     """Whether the item itself changed, so that it is tried even if its class is blocked."""
     has_waited: bool = False
-    """Whether the key has ever been unschedulable."""
+    """Whether the key has ever been unschedulable. Only such a key can go ahead of others during a backoff."""
     started: float = 0.0
     """When the latest attempt started."""
     is_early: bool = False
-    """Whether that attempt started during the backoff, in place of a later key's attempt."""
+    """Whether the latest attempt started during the backoff, in place of a later key's. See `queue.precedence`."""
     wait: Wait = NOT_TRIED
     """The latest wait. It stays after it has ended, so that listings can show the last rejection."""
 
@@ -52,9 +53,10 @@ class Entry(Mutable, eq=False):
         return self.key.pool, self.signature
 
     def begin(self, wait: Wait, now: float, jitter: Jitter) -> KeyState:
-        """Begin to wait after an attempt, and return the next state."""
+        """Record the wait with which an attempt ended, update the counts and the backoff, and return the next state."""
         self.errors = self.errors + 1 if wait.reason in FAILED else 0
         if wait.reason is WaitReason.MORE_MEMBERS:
+            # The group has made progress, so its earlier rejections no longer count.
             self.attempts = 0
             self.backoff_until = -inf
             self.wait = NOT_TRIED
@@ -62,6 +64,7 @@ class Entry(Mutable, eq=False):
             return KeyState.ACTIVE
         self.wait = wait
         if wait.reason in FAILED:
+            # `until` can be later than the backoff, for example if the API server sent a Retry-After.
             self.backoff_until = max(now + backoff(self.errors, jitter, limit_of(wait.size)), wait.until or now)
             return KeyState.BACKOFF
         if wait.reason in REJECTED:
@@ -73,7 +76,11 @@ class Entry(Mutable, eq=False):
 
     @property
     def is_preempting(self) -> bool:
-        """Every victim that goes is an event, so a preemptor gets a long backoff. Its last victim ends that."""
+        """Whether the key waits for its victims to terminate.
+
+        Every victim that goes is an event that wakes all preemptors, so they get a long backoff. A preemptor's backoff
+        is cut short when its own last victim has gone.
+        """
         return self.wait.reason is WaitReason.PREEMPTING
 
     @property

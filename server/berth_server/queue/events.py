@@ -1,5 +1,8 @@
 """Cluster events, and the queueing hints that match them to rejection reasons.
 
+Each filter declares which events can end its rejections. For example, a Pod that lacks CPU is tried again when capacity
+is released in its pool, but not when a Namespace changes.
+
 Events are coarse on purpose, so that the queue stores little. Each names a type of change and a pool, never an object.
 """
 
@@ -37,11 +40,11 @@ class ClusterEvent(Struct, frozen=True):
     pool: PoolKey
 
 
-Near = tuple[ChangeKind, str, str]
+EventIndexKey = tuple[ChangeKind, str, str]
 """An index key: (type of change, kind of the affected items, namespace of their pools)."""
 
 
-def near(change: ChangeKind, pool: PoolKey) -> Near:
+def index_key(change: ChangeKind, pool: PoolKey) -> EventIndexKey:
     """Return the index key of a change, which is the same for all pools of one kind and namespace."""
     return change, pool.kind, pool.namespace
 

@@ -1,4 +1,8 @@
-"""Looks up the queueing hints of rejection reasons."""
+"""Looks up the queueing hints of rejection reasons: the events after which a rejected key may fit.
+
+An item is often rejected for several reasons, such as a taint on some Nodes and too little CPU on the others. The end
+of any one reason may be enough, so `PendingQueue` lets the key wait for the hints of all of them.
+"""
 
 from berth_server.queue.events import QueueingHint, QueueingHints
 from berth_server.queue.unschedulable import NO_HINTS
@@ -15,9 +19,9 @@ class HintTable:
 
     def of(self, reasons: tuple[str, ...]) -> frozenset[QueueingHint]:
         """Return the hints of these reasons. Raises KeyError for a reason that no plugin declared."""
-        known = frozenset(reasons)
-        hints = self._of_reasons.get(known)
+        distinct = frozenset(reasons)
+        hints = self._of_reasons.get(distinct)
         if hints is None:
-            hints = NO_HINTS.union(*(self._hints[reason] for reason in known))
-            self._of_reasons[known] = hints
+            hints = NO_HINTS.union(*(self._hints[reason] for reason in distinct))
+            self._of_reasons[distinct] = hints
         return hints

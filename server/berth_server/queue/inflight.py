@@ -1,5 +1,9 @@
 """Logs the events that happen during scheduling attempts, so that a requeued item does not miss its wake-up.
 
+For example, a Plan finds no Node for a Pod, and another Pod ends before the driver calls Done. That event cannot wake
+the first Pod, which is not yet among the waiting keys. So `PendingQueue.done` asks this log what the attempt has
+missed.
+
 Each attempt decides on a snapshot of the cluster. The log keeps only the events that are newer than the oldest such
 snapshot, and stores equal events once. Its size is therefore bounded by the number of distinct events, and it is empty
 while no attempt is in flight.
@@ -9,21 +13,22 @@ from collections import OrderedDict
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.heap import LazyHeap
-from berth_server.queue.events import ClusterEvent, Near, QueueingHint, Scope, near
+from berth_server.queue.events import ClusterEvent, EventIndexKey, QueueingHint, Scope, index_key
 from berth_server.queue.key import QueueKey
 
 
 class InFlightLog:
     """The event log. A position is a sequence number of events. Only `PendingQueue` changes the log."""
 
-    __slots__ = ("_events", "_newest", "_position", "_views")
+    __slots__ = ("_events", "_newest", "_position", "_snapshots")
 
     def __init__(self) -> None:
         self._position = 0
-        self._views: LazyHeap[int, int] = LazyHeap()
+        self._snapshots: LazyHeap[int, int] = LazyHeap()
+        """For each attempt in flight, the position at which it took its snapshot. The oldest is first."""
         self._events: OrderedDict[ClusterEvent, int] = OrderedDict()
         """The latest position of each event, in ascending order."""
-        self._newest: dict[Near, int] = {}
+        self._newest: dict[EventIndexKey, int] = {}
         """The latest position for each (type of change, kind of item, namespace)."""
 
     def __len__(self) -> int:
@@ -31,49 +36,52 @@ class InFlightLog:
 
     def look(self, attempt: int) -> None:
         """Record that an attempt starts or takes a new snapshot, and so has seen every event until now."""
-        self._views.push(attempt, self._position)
+        self._snapshots.push(attempt, self._position)
         self._trim()
 
     def end(self, attempt: int) -> None:
         """Forget an attempt."""
-        self._views.discard(attempt)
+        self._snapshots.discard(attempt)
         self._trim()
 
     def append(self, event: ClusterEvent) -> None:
         """Keep `event` for the attempts in flight, if any."""
-        if not self._views:
+        if not self._snapshots:
             return
         self._position += 1
         self._events[event] = self._position
         self._events.move_to_end(event)
-        self._newest[near(event.kind, event.pool)] = self._position
+        self._newest[index_key(event.kind, event.pool)] = self._position
 
     def cured(self, attempt: int, key: QueueKey, hints: frozenset[QueueingHint]) -> bool:
         """Whether an event that matches `hints` for `key` happened after the attempt's snapshot."""
-        view = self._views[attempt]
-        if view == self._position:
+        snapshot = self._snapshots[attempt]
+        if snapshot == self._position:
             return False
-        return any(self._last(hint, key) > view for hint in hints)
+        return any(self._last_match(hint, key) > snapshot for hint in hints)
 
-    def _last(self, hint: QueueingHint, key: QueueKey) -> int:
+    def _last_match(self, hint: QueueingHint, key: QueueKey) -> int:
+        """Return the position of the latest event that matches `hint` in any pool of `key`, or 0 if there is none."""
         if key.others:
-            return max(self._last_in(hint, pool) for pool in (key.pool, *key.others))
-        return self._last_in(hint, key.pool)
+            return max(self._last_match_in(hint, pool) for pool in (key.pool, *key.others))
+        return self._last_match_in(hint, key.pool)
 
-    def _last_in(self, hint: QueueingHint, pool: PoolKey) -> int:
+    def _last_match_in(self, hint: QueueingHint, pool: PoolKey) -> int:
         if hint.scope is Scope.NAMESPACE:
-            return self._newest.get(near(hint.kind, pool), 0)
-        places = pool, pool._replace(name="")
-        return max(self._events.get(ClusterEvent(hint.kind, place), 0) for place in places)
+            return self._newest.get(index_key(hint.kind, pool), 0)
+        # An event whose pool has no name affects all pools of the namespace.
+        pools = pool, pool._replace(name="")
+        return max(self._events.get(ClusterEvent(hint.kind, affected), 0) for affected in pools)
 
     def _trim(self) -> None:
-        head = self._views.head()
+        """Drop the events that every attempt in flight has already seen."""
+        head = self._snapshots.head()
         oldest = self._position if head is None else head[0]
         while self._events:
             event, position = next(iter(self._events.items()))
             if position > oldest:
                 return
             del self._events[event]
-            here = near(event.kind, event.pool)
-            if self._newest[here] == position:
-                del self._newest[here]
+            indexed_as = index_key(event.kind, event.pool)
+            if self._newest[indexed_as] == position:
+                del self._newest[indexed_as]

@@ -1,6 +1,7 @@
 """Queue keys, and the values that the queue returns about them.
 
-A key identifies what is scheduled in one attempt: an item or a whole tree of groups.
+A key identifies what is scheduled in one attempt: an item or a whole tree of groups. Keys are ordered by *level* (the
+priority, with a boost for some groups), then by *turn* (a custom plugin's sort key, then the creation time).
 """
 
 from dataclasses import replace
@@ -12,7 +13,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.queue.wait import WaitReason
 
 _ABOVE_ALL: Final = 2**40
-"""A level above every priority, which is an int32."""
+"""Added to a level, this puts it above the level of every priority. Priorities are 32-bit integers."""
 _LAST: Final = 2**64
 """A sort key above all others."""
 
@@ -21,6 +22,7 @@ class Rank(IntEnum):
     """A boost in queue order for a group that is below its minimum."""
 
     FRESH = 0
+    """No boost. Every single item has this rank."""
     DEGRADED = 1
     """A running group that fell below its minimum. It goes before new work of the same priority."""
     PARTLY_BOUND = 2
@@ -57,9 +59,9 @@ class QueueKey(Frozen):
     """The pools of the tree's members, other than `pool`."""
     rank: Rank = Rank.FRESH
     sort_key: int = 0
-    """The answer of the QueueSort plugin. Smaller keys go first."""
+    """The result of a custom QueueSort plugin, or 0 without such a plugin. Smaller values go first."""
     ordinal: int = 0
-    """The position among the keys that were created in the same second, by when Berth first saw each."""
+    """Orders the keys that were created in the same second: the key that Berth saw first has the lowest number."""
 
     @property
     def turn(self) -> int:
@@ -70,6 +72,8 @@ class QueueKey(Frozen):
     @property
     def level(self) -> int:
         """The priority combined with the rank. Higher levels go first."""
+        # Doubling leaves a gap for DEGRADED. At priority 5 a fresh key has level 10 and a degraded group has 11, which
+        # is still below the 12 of priority 6.
         level = 2 * self.priority
         if self.rank is Rank.FRESH:
             return level
@@ -104,6 +108,7 @@ class PendingRow(Frozen):
     attempts: int
     """The number of consecutive unschedulable outcomes."""
     errors: int
+    """The number of consecutive attempts that ended in an error, such as a refused bind."""
     reasons: tuple[str, ...]
     """The rejection reasons of the last attempt. `message` has the same source.
 

@@ -1,10 +1,16 @@
 """The queue of pending work. Each key (a Pod, a Run or a tree of groups) has one entry.
 
-`pop` starts a scheduling attempt on a key, and only `done` requeues the key afterwards. Activating a key ends its wait
-for an event, but not its backoff. Otherwise a stream of events would retry every key at full speed. `Precedence` keeps
-a backoff from letting later keys take the capacity.
+An attempt on a key makes these calls:
 
-Keys with the same signature (all the fields that filters read) wait together as a class. A matching event clears the
+1. `pop` starts the attempt.
+2. `planned` marks the moment of its snapshot of the cluster, unless `is_outranked` says that it must be postponed.
+3. `reserved` or `decided` reports whether the plan has found a place.
+4. `done` removes the key, or requeues it with a `Wait`. No other call requeues a key that is in flight.
+
+To *activate* or *wake* a key is to end its wait for an event, but not its backoff. Otherwise a stream of events would
+retry every key at full speed. `Precedence` keeps a backoff from letting later keys take the capacity.
+
+Keys with the same signature (all the fields that filters read) wait together as a class. A matching event *clears* the
 class, and its members then take turns: one is activated, and the next follows as soon as that one is reserved, until
 the filters reject a member. A member that cannot be tried now is skipped.
 
@@ -58,7 +64,9 @@ class PendingQueue:
         self._hints = HintTable(hints)
         self._jitter = jitter
         self._places = SubQueues(schedule_wakeup, notify)
+        """The entries, each in the container of its state."""
         self._turns = ClassProbe(self._places, signature, schedule_wakeup)
+        """Decides which member of a class is tried next."""
 
     def __len__(self) -> int:
         return len(self._places.entries)
@@ -95,19 +103,19 @@ class PendingQueue:
         entry.alone = True
         entry.wait = Wait(WaitReason.NOT_ELIGIBLE, message, reasons=(reason,))
         self._places.enter(entry, KeyState.UNSCHEDULABLE)
-        self._turns.settle(entry, NO_HINTS)
+        self._turns.block_class(entry, NO_HINTS)
 
     def restore(self, row: PendingRow) -> None:
         """Add a key from a dump, so that listings show it as it was. No event wakes it."""
         if row.key.uid in self:
-            return  # the dump lists it twice, because it moved during the listing
+            return  # a dump lists a key twice if the key changed its state during the listing
         entry = self._places.entries[row.key.uid] = Entry(row.key, attempts=row.attempts, errors=row.errors, alone=True)
         if row.not_before is not None:
             entry.backoff_until = row.not_before
         entry.wait = Wait(row.wait_reason or NOT_TRIED.reason, row.message, row.not_before, row.reasons)
         self._places.enter(entry, row.state)
         if row.state is KeyState.UNSCHEDULABLE:
-            self._turns.settle(entry, NO_HINTS)
+            self._turns.block_class(entry, NO_HINTS)
 
     def rekey(self, key: QueueKey, now: float) -> None:
         """Replace the key of an in-flight entry, without activating it."""
@@ -139,7 +147,7 @@ class PendingQueue:
         The event is also logged for the attempts in flight, which check it when they are done.
         """
         self._places.log.append(event)
-        return sum(self._turns.clear(known, now) for known in self._places.waiting.woken_by(event))
+        return sum(self._turns.clear(key_class, now) for key_class in self._places.waiting.woken_by(event))
 
     def pop(
         self,
@@ -150,11 +158,13 @@ class PendingQueue:
     ) -> list[Popped]:
         """Start attempts on the next keys, at most `limit`.
 
-        A key for which `brake` returns a wait is not returned, but waits without an attempt. If no key
-        is active, the key whose backoff ends first is taken early, with the exceptions of `SubQueues.take_next`.
+        If no key is active, the key whose backoff ends first is taken early, with the exceptions of
+        `SubQueues.take_next`. Two sorts of keys are passed over, and wait without an attempt:
 
-        If a key's class is waiting for an event, the key joins that class and is not returned. Finding the class takes
-        time, so the call returns early once `must_pause()`, even if `ready` is still true.
+        - A key whose class is waiting for an event. The key joins that class.
+        - A key for which `brake` returns a wait, because the binds of its workload fail.
+
+        Finding a key's class takes time, so the call returns early once `must_pause()`, even if `ready` is still true.
         """
         self.pass_time(now)
         popped: list[Popped] = []
@@ -169,12 +179,13 @@ class PendingQueue:
             entry.own_turn = False
             entry.started = now
             self._places.enter(entry, KeyState.IN_FLIGHT)
-            self._turns.begin(entry, now)
+            self._turns.start_timeout(entry, now)
             popped.append(Popped(entry.attempt, entry.key))
             if self._turns.has_successor(entry):
                 # End the batch. The next key of this class may outrank the other active keys, and popping those first
                 # would let them take the capacity that it needs.
                 break
+            # Only a key whose signature was computed has taken noticeable time.
             if entry.signature is not None and must_pause():
                 break
         return popped
@@ -194,7 +205,7 @@ class PendingQueue:
         return True
 
     def decided(self, attempt: int, wait: Wait) -> None:
-        """Record that the attempt has placed nothing, and which wait its `done` will begin."""
+        """Record that the attempt has placed nothing, and the wait that its `done` will bring. See `is_outranked`."""
         if attempt in self._places.in_flight:
             self._places.decided[attempt] = wait
 
@@ -209,6 +220,7 @@ class PendingQueue:
         if uid is None:
             return False
         higher = self._places.entries[uid]
+        # If the higher key is in flight and was popped before this one, it is planned first anyway.
         return higher.state is not KeyState.IN_FLIGHT or higher.attempt > attempt
 
     def _is_behind_a_late_done(self, key: QueueKey, now: float) -> bool:
@@ -220,13 +232,14 @@ class PendingQueue:
             return False
         pools = {key.pool, *key.others}
         for attempt, wait in self._places.decided.items():
-            other = self._places.in_flight[attempt]
-            is_above = other.key.level > key.level and not pools.isdisjoint((other.key.pool, *other.key.others))
-            if is_above and self._is_woken_at_done(other, wait):
+            rival = self._places.in_flight[attempt]
+            is_above = rival.key.level > key.level and not pools.isdisjoint((rival.key.pool, *rival.key.others))
+            if is_above and self._is_woken_at_done(rival, wait):
                 return True
         return False
 
     def _is_woken_at_done(self, entry: Entry, wait: Wait) -> bool:
+        """Whether `done` with this wait would make the in-flight entry a woken key at once."""
         if wait.reason is WaitReason.POSTPONED:
             return entry.has_waited
         if wait.reason in FAILED or wait.reason in IMMEDIATE:
@@ -254,25 +267,28 @@ class PendingQueue:
             return True
         is_rejected = wait.reason in REJECTED
         hints = self._hints.of(wait.reasons) if is_rejected else NO_HINTS
-        cured = self._places.log.cured(attempt, entry.key, hints)
+        missed_event = self._places.log.cured(attempt, entry.key, hints)
         self._places.leave(entry)
         if wait.reason is WaitReason.POSTPONED or (entry.is_early and is_rejected):
+            # The attempt was spent on keeping the queue order and placed nothing, so it uses up the time allowance.
             self._places.precedence.charge(entry.started, now)
         if wait.reason in (WaitReason.PREEMPTING, WaitReason.NOMINATED):
             self._turns.succeeded(entry, now)  # the next key of its class may be able to preempt too
         state = entry.begin(wait, now, self._jitter)
-        is_news = cured or entry.activated
-        is_verdict = wait.shared and not is_news
+        # A matching event or a change of the item during the attempt makes its result outdated. Otherwise a shared
+        # rejection is the verdict for the whole class, and no further member is tried.
+        is_outdated = missed_event or entry.activated
+        is_verdict = wait.shared and not is_outdated
         if state is not KeyState.ACTIVE:
             self._turns.step_aside(entry, now, is_verdict=is_verdict)
         if is_verdict:
-            self._turns.found(entry)
+            self._turns.ensure_signature(entry)
         entry.alone = state is KeyState.UNSCHEDULABLE and not is_verdict
         self._places.enter(entry, state)
-        if is_news:
+        if is_outdated:
             self._activate(entry, now, reset=entry.reset, by_event=not entry.activated)
         elif state is KeyState.UNSCHEDULABLE:
-            self._turns.settle(entry, hints)
+            self._turns.block_class(entry, hints)
         entry.activated = entry.reset = False
         return True
 
@@ -327,14 +343,16 @@ class PendingQueue:
         return list(self._places.waiting.without_cure())
 
     def short_of_capacity(self, look_behind: Container[str] = ()) -> Iterator[QueueKey]:
-        """Yield the first key of each class that the end of an item would wake, and the keys that are already woken.
+        """Yield the keys that wait for capacity, from which the owners of standing reservations are chosen.
 
-        If the UID of a class's first key is in `look_behind`, yield all keys of that class.
+        These are the first key of each class that the end of an item would wake, and the keys that are already woken.
+        If the UID of a class's first key is in `look_behind`, all keys of that class are yielded.
         """
         freed = ChangeKind.CAPACITY_RELEASED, ChangeKind.TARGET_REMOVED
-        for known in self._places.waiting.classes():
-            if any(hint.kind in freed for hint in known.hints) and (first := known.line.head()):
-                uids = known.members if first[1] in look_behind else [first[1]]
+        for key_class in self._places.waiting.classes():
+            if any(hint.kind in freed for hint in key_class.hints) and (first := key_class.line.head()):
+                _, first_uid = first
+                uids = key_class.members if first_uid in look_behind else [first_uid]
                 yield from (self._places.entries[uid].key for uid in uids)
         yield from (self._places.entries[uid].key for uid in self._places.precedence.uids())
 
@@ -354,8 +372,8 @@ class PendingQueue:
 
     def waits_for_event(self, uid: str) -> bool:
         """Whether the key is retried only after an event, a change of the item itself, or the end of its wait."""
-        known = self._places.waiting.class_of(uid)
-        return known is not None and not known.is_clear
+        key_class = self._places.waiting.class_of(uid)
+        return key_class is not None and not key_class.is_clear
 
     @property
     def has_unreported(self) -> bool:
@@ -387,13 +405,18 @@ class PendingQueue:
     # --- moves ----------------------------------------------------------------------------------------------------
 
     def _activate(self, entry: Entry, now: float, *, reset: bool, by_event: bool = False) -> None:
-        """Move a waiting key to ACTIVE, or to BACKOFF if its backoff has not ended."""
+        """Move a waiting key to ACTIVE, or to BACKOFF if its backoff has not ended.
+
+        `by_event` is true if the cause is a cluster event, and false if this very key was activated.
+        """
         if entry.state is KeyState.IN_FLIGHT:
             entry.activated = True
             entry.reset |= reset
             return
-        is_hurried = entry.is_preempting and not by_event
-        if is_hurried:
+        # Any victim that goes is an event, so events leave a preemptor's long backoff alone. When the key itself is
+        # activated, as after its own last victim, it gets the ordinary backoff instead.
+        ends_preemptor_backoff = entry.is_preempting and not by_event
+        if ends_preemptor_backoff:
             entry.wait = replace(entry.wait, reason=WaitReason.UNSCHEDULABLE)
             entry.backoff_until = entry.started + backoff(entry.attempts, self._jitter, limit_of(entry.wait.size))
         if reset:
@@ -402,14 +425,14 @@ class PendingQueue:
         entry.own_turn = True
         if entry.state is KeyState.ACTIVE:
             return
-        stays_away = entry.backoff_until > now and entry.state is not KeyState.RETRY_DELAY
-        state = KeyState.BACKOFF if stays_away else KeyState.ACTIVE
-        if state is not entry.state or is_hurried:
+        must_back_off = entry.backoff_until > now and entry.state is not KeyState.RETRY_DELAY
+        state = KeyState.BACKOFF if must_back_off else KeyState.ACTIVE
+        if state is not entry.state or ends_preemptor_backoff:
             self._places.leave(entry)
             self._places.enter(entry, state)
 
     def _skip(self, entry: Entry, wait: Wait | None, now: float) -> bool:
-        """Let a popped key wait instead of being tried, if there is a wait. Return whether there is."""
+        """Let a popped key begin `wait` instead of being tried. Return False, with no effect, if `wait` is None."""
         if wait is None:
             return False
         self._turns.step_aside(entry, now)
@@ -419,6 +442,7 @@ class PendingQueue:
         return True
 
     def _rekey(self, entry: Entry, key: QueueKey, now: float) -> None:
+        """Replace an entry's key. A waiting entry is filed again, because its position depends on the key."""
         self._turns.step_aside(entry, now)
         if entry.state is KeyState.IN_FLIGHT:
             entry.key = key

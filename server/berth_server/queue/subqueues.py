@@ -25,8 +25,9 @@ if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
 
 _Timers = LazyHeap[str, tuple[float, int, int, str]]
-"""Ordered by the end of the timer, then by queue order."""
+"""The UIDs of keys, ordered by the end of the timer, then by queue order. See `Entry.order`."""
 _WOKEN = (KeyState.ACTIVE, KeyState.BACKOFF)
+"""The states of a key that needs no further event to be tried."""
 _ROWS_AFTER_ACTIVE = (
     KeyState.IN_FLIGHT,
     KeyState.BACKOFF,
@@ -59,18 +60,22 @@ class SubQueues:
     )
 
     def __init__(self, schedule_wakeup: ScheduleWakeup, notify: Callable[[], None]) -> None:
+        """`schedule_wakeup` is called with the end of each timer, and `notify` when a key enters ACTIVE or BACKOFF."""
         self._notify = notify
         self._schedule_wakeup = schedule_wakeup
         self._last_attempt = 0
         self.precedence = Precedence()
         self.entries: dict[str, Entry] = {}
+        """All entries, by the UID of their key."""
         self._backoff: _Timers = LazyHeap()
+        """The backoffs that end early when no key is active."""
         self._full_backoff: _Timers = LazyHeap()
-        """The backoffs that do not end early when the queue is idle: see `take_next`."""
+        """The backoffs that do not: those of groups, of preemptors, and after an error."""
         self._retry_delay: _Timers = LazyHeap()
         self._active = ActiveQueue()
         self.waiting = UnschedulablePool()
         self.in_flight: dict[int, Entry] = {}
+        """By the ID of the attempt."""
         self.decided: dict[int, Wait] = {}
         """The attempts that have placed nothing and lack only their Done, with the wait that Done will begin."""
         self.log = InFlightLog()
@@ -83,6 +88,7 @@ class SubQueues:
             entry.has_waited = True
             self.precedence.discard(key.uid)
         elif entry.has_waited and not entry.errors and state in _WOKEN:
+            # A preemptor already has a candidate held for it, so it needs to go only before lower priorities.
             self.precedence.add(key.last_of_level() if entry.is_preempting else key)
         if state in _WOKEN:
             self._notify()
@@ -97,7 +103,8 @@ class SubQueues:
                 self._retry_delay.push(key.uid, entry.order)
                 self._schedule_wakeup(entry.order[0])
             case KeyState.UNSCHEDULABLE:
-                # Within a class, only the backoff of the first group applies, because groups cost more to try.
+                # The members of a class can trade backoffs; see `ClassProbe._trade_backoff`. Groups cost more to try,
+                # so they offer none, and the first group of a class waits for its own backoff.
                 self.waiting.add(key, entry.class_id, inf if key.is_group else entry.backoff_until)
             case KeyState.IN_FLIGHT:
                 entry.attempt = self._last_attempt = self._last_attempt + 1
@@ -107,9 +114,9 @@ class SubQueues:
     def leave(self, entry: Entry) -> None:
         """Remove an entry from its container, leaving `entry.state` unchanged."""
         self.precedence.discard(entry.key.uid)
-        self._unlist(entry)
+        self._remove_from_container(entry)
 
-    def _unlist(self, entry: Entry) -> None:
+    def _remove_from_container(self, entry: Entry) -> None:
         uid = entry.key.uid
         match entry.state:
             case KeyState.ACTIVE:
@@ -133,17 +140,17 @@ class SubQueues:
         active. But a woken key is taken in place of a later key of its pool; see `Precedence`.
         """
         uid = self._active.pop() if self._active else self._backoff.pop()
-        return None if uid is None else self._or_earlier(self.entries[uid], now)
+        return None if uid is None else self._entry_or_predecessor(self.entries[uid], now)
 
-    def _or_earlier(self, entry: Entry, now: float) -> Entry:
-        """Return `found`, or put it back and return the key in backoff that goes before it."""
+    def _entry_or_predecessor(self, entry: Entry, now: float) -> Entry:
+        """Return `entry`, which was just taken, or put it back and return the key in backoff that goes before it."""
         uid = self.precedence.ahead_of(entry.key, now)
         first = entry if uid is None else self.entries[uid]
         entry.is_early = False
         if first is entry or first.state is not KeyState.BACKOFF:
             return entry
         self.enter(entry, entry.state)
-        self._unlist(first)
+        self._remove_from_container(first)
         first.is_early = True
         return first
 
@@ -169,16 +176,16 @@ class SubQueues:
         """Return why an entry waits, or None if it is active or in flight."""
         if entry.state in (KeyState.ACTIVE, KeyState.IN_FLIGHT):
             return None
-        known = self.waiting.class_of(entry.key.uid)
-        wait = entry.wait if known is None else known.wait
+        key_class = self.waiting.class_of(entry.key.uid)
+        wait = entry.wait if key_class is None else key_class.wait
         return None if wait.reason in IMMEDIATE else wait
 
     def waiting_by_reason(self) -> Counter[WaitReason]:
         """Count the waiting entries. A class costs the same whatever its size."""
         timed = chain(self._backoff, self._full_backoff, self._retry_delay)
         counts = Counter(self.entries[uid].wait.reason for uid in timed)
-        for known in self.waiting.classes():
-            counts[known.wait.reason] += len(known.line)
+        for key_class in self.waiting.classes():
+            counts[key_class.wait.reason] += len(key_class.line)
         return counts
 
     def row(self, entry: Entry, position: int, pool_position: int) -> PendingRow:
@@ -214,17 +221,18 @@ class SubQueues:
                 yield entry, position, in_pool[entry.key.pool]
             if must_pause():
                 yield None
-        groups: dict[KeyState, list[tuple[Any, int, Entry]]] = {state: [] for state in _ROWS_AFTER_ACTIVE}
+        # A heap for each state, so that a caller who stops early does not pay for a full sort. `number` breaks ties.
+        by_state: dict[KeyState, list[tuple[Any, int, Entry]]] = {state: [] for state in _ROWS_AFTER_ACTIVE}
         for number, entry in enumerate(others, 1):
-            if entry.state in groups:
-                groups[entry.state].append((entry.order, number, entry))
+            if entry.state in by_state:
+                by_state[entry.state].append((entry.order, number, entry))
             if must_pause():
                 yield None
-        for group in groups.values():
-            heapify(group)
+        for heap in by_state.values():
+            heapify(heap)
             in_pool.clear()
-            for position in range(1, len(group) + 1):
-                entry = heappop(group)[2]
+            for position in range(1, len(heap) + 1):
+                _, _, entry = heappop(heap)
                 in_pool[entry.key.pool] += 1
                 yield entry, position, in_pool[entry.key.pool]
                 if must_pause():
@@ -242,5 +250,6 @@ class SubQueues:
 
 
 def _due(timers: _Timers) -> float:
+    """Return when the first of the timers ends, or infinity if there is none."""
     head = timers.head()
     return inf if head is None else head[0][0]

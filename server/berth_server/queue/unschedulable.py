@@ -3,11 +3,12 @@
 A key is a queue entry: an item or a tree of groups. Its `pool` of candidates is unrelated to the name
 `UnschedulablePool`.
 
-Keys of one class are equal in every field that filters read, so they all get the same result. An event therefore only
-marks a class as clear, without touching its members, and one member is tried for all. The event costs the same whether
-ten items or a hundred thousand wait for it.
+Keys of one class, such as the replicas of a Deployment, are equal in every field that filters read, so they all get the
+same result. A class is *blocked* after a rejection. An event only marks it as *clear*, without touching its members,
+and `queue.class_probe` then tries one member for all. The event costs the same whether ten items or a hundred thousand
+wait for it.
 
-Classes with the same pools and the same hints share a bucket (`_Lot`), and only buckets are indexed. The cost of an
+Classes with the same pools and queueing hints share a bucket, called a *lot*. Only lots are indexed. The cost of an
 event thus depends only on the classes that it wakes.
 """
 
@@ -21,7 +22,7 @@ import msgspec
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.heap import LazyHeap
-from berth_server.queue.events import ClusterEvent, Near, QueueingHint, Scope, near
+from berth_server.queue.events import ClusterEvent, EventIndexKey, QueueingHint, Scope, index_key
 from berth_server.queue.key import QueueKey
 from berth_server.queue.wait import NOT_TRIED, Wait
 
@@ -43,6 +44,7 @@ class KeyClass(Mutable, eq=False):
     is_of_groups: bool
     """Whether the members are trees of groups. An item never shares a class with a tree."""
     hints: frozenset[QueueingHint] = NO_HINTS
+    """The events that clear the class."""
     wait: Wait = NOT_TRIED
     is_clear: bool = False
     """Whether a matching event happened since the last rejection. If so, members are tried one by one."""
@@ -67,75 +69,80 @@ class KeyClass(Mutable, eq=False):
 
 
 class _Lot(Mutable, eq=False):
-    """A bucket of the classes that have the same pools and hints, in insertion order."""
+    """A bucket of the classes that have the same pools and hints. `classes` is a set in insertion order."""
 
     key: _LotKey
     classes: dict[KeyClass, None] = msgspec.field(default_factory=dict)
 
 
 class UnschedulablePool:
-    """Holds each waiting key once, and each class while it has members. Only `PendingQueue` changes it."""
+    """Holds each waiting key once, and each class while it has members. Only the queue's own parts change it."""
 
     __slots__ = ("_class_of", "_classes", "_index", "_lots", "_pools", "_serials", "deadlines")
 
     def __init__(self) -> None:
         self._classes: dict[ClassId, KeyClass] = {}
         self._class_of: dict[str, KeyClass] = {}
+        """The class of each waiting key, by the key's UID."""
         self._pools: Counter[tuple[PoolKey, bool]] = Counter()
         """The number of waiting classes, by their pool and `is_of_groups`. Zero counts are removed."""
         self.deadlines: LazyHeap[KeyClass, tuple[float, int]] = LazyHeap()
-        """When the wait of a class ends without an event. It outlasts the member that was tried."""
+        """The classes whose wait has a time limit, by (that time, a serial number).
+
+        The class has the deadline, so it still applies if the member that was tried is deleted.
+        """
         self._serials = count()
+        """Breaks ties in `deadlines`, because classes cannot be compared."""
         self._lots: dict[_LotKey, _Lot] = {}
-        # Keyed by `Near`, then by pool name. The name is None for hints whose scope is the namespace.
-        self._index: dict[Near, dict[str | None, dict[_Lot, None]]] = {}
+        self._index: dict[EventIndexKey, dict[str | None, dict[_Lot, None]]] = {}
+        """The lots that an event wakes, by index key and pool name. The name is None for namespace-wide hints."""
 
     def __len__(self) -> int:
         return len(self._class_of)
 
     def add(self, key: QueueKey, class_id: ClassId, not_before: float) -> KeyClass:
         """Add a key that is not yet here to its class. Its backoff ends at `not_before` (monotonic seconds)."""
-        known = self._classes.get(class_id)
-        if known is None:
-            known = self._classes[class_id] = KeyClass(class_id, (key.pool, *key.others), key.is_group)
+        key_class = self._classes.get(class_id)
+        if key_class is None:
+            key_class = self._classes[class_id] = KeyClass(class_id, (key.pool, *key.others), key.is_group)
             self._pools[key.pool, key.is_group] += 1
-            self._enlist(known)
-        known.line.push(key.uid, key.order)
-        known.backoffs.push(key.uid, not_before)
-        self._class_of[key.uid] = known
-        return known
+            self._add_to_lot(key_class)
+        key_class.line.push(key.uid, key.order)
+        key_class.backoffs.push(key.uid, not_before)
+        self._class_of[key.uid] = key_class
+        return key_class
 
     def discard(self, uid: str) -> None:
         """Remove a key, which must be present."""
-        known = self._class_of.pop(uid)
-        known.line.discard(uid)
-        known.backoffs.discard(uid)
-        if not known.line:
-            self._delist(known)
-            self.deadlines.discard(known)
-            del self._classes[known.id]
-            counted_as = known.pools[0], known.is_of_groups
+        key_class = self._class_of.pop(uid)
+        key_class.line.discard(uid)
+        key_class.backoffs.discard(uid)
+        if not key_class.line:
+            self._remove_from_lot(key_class)
+            self.deadlines.discard(key_class)
+            del self._classes[key_class.id]
+            counted_as = key_class.pools[0], key_class.is_of_groups
             self._pools[counted_as] -= 1
             if not self._pools[counted_as]:
                 del self._pools[counted_as]
 
-    def judge(self, known: KeyClass, hints: frozenset[QueueingHint], wait: Wait) -> None:
+    def judge(self, key_class: KeyClass, hints: frozenset[QueueingHint], wait: Wait) -> None:
         """Record a rejection, and block the class until an event matches `hints` or the wait ends.
 
         With no hints, each member waits until its own item changes.
         """
-        if hints != known.hints:
-            self._delist(known)
-            known.hints = hints
-            self._enlist(known)
-        known.wait = wait
-        known.is_clear = False
-        self.deadlines.discard(known)
+        if hints != key_class.hints:
+            self._remove_from_lot(key_class)
+            key_class.hints = hints
+            self._add_to_lot(key_class)
+        key_class.wait = wait
+        key_class.is_clear = False
+        self.deadlines.discard(key_class)
         if wait.until is not None:
-            self.deadlines.push(known, (wait.until, next(self._serials)))
+            self.deadlines.push(key_class, (wait.until, next(self._serials)))
 
     def may_have_class_for(self, key: QueueKey) -> bool:
-        """Whether a key of the same pool waits that is also an item, or also a tree."""
+        """Whether the key's pool has a waiting class of the same sort: of items for an item, of trees for a tree."""
         return (key.pool, key.is_group) in self._pools
 
     def find(self, class_id: ClassId) -> KeyClass | None:
@@ -152,53 +159,55 @@ class UnschedulablePool:
 
     def woken_by(self, event: ClusterEvent) -> list[KeyClass]:
         """Return all classes with a hint that matches `event`."""
-        places = self._index.get(near(event.kind, event.pool))
-        if places is None:
+        by_pool_name = self._index.get(index_key(event.kind, event.pool))
+        if by_pool_name is None:
             return []
-        names = places if event.pool.name == "" else (event.pool.name, None)
-        lots = {lot: None for place in names for lot in places.get(place, ())}
-        return [known for lot in lots for known in lot.classes]
+        # An event without a pool name affects every pool of the namespace.
+        names = by_pool_name if event.pool.name == "" else (event.pool.name, None)
+        lots = {lot: None for pool_name in names for lot in by_pool_name.get(pool_name, ())}
+        return [key_class for lot in lots for key_class in lot.classes]
 
     def without_cure(self) -> Iterator[str]:
         """Return the UIDs of the keys that wait for an event, leaving out the members of cleared classes."""
-        return chain.from_iterable(known.members for known in self._classes.values() if not known.is_clear)
+        return chain.from_iterable(key_class.members for key_class in self._classes.values() if not key_class.is_clear)
 
-    def _enlist(self, known: KeyClass) -> None:
-        key = known.pools, known.hints
+    def _add_to_lot(self, key_class: KeyClass) -> None:
+        key = key_class.pools, key_class.hints
         lot = self._lots.get(key)
         if lot is None:
             lot = self._lots[key] = _Lot(key)
-            self._open(lot)
-        lot.classes[known] = None
+            self._add_to_index(lot)
+        lot.classes[key_class] = None
 
-    def _delist(self, known: KeyClass) -> None:
-        lot = self._lots[known.pools, known.hints]
-        del lot.classes[known]
+    def _remove_from_lot(self, key_class: KeyClass) -> None:
+        lot = self._lots[key_class.pools, key_class.hints]
+        del lot.classes[key_class]
         if not lot.classes:
             del self._lots[lot.key]
-            self._close(lot)
+            self._remove_from_index(lot)
 
-    def _open(self, lot: _Lot) -> None:
+    def _add_to_index(self, lot: _Lot) -> None:
         pools, hints = lot.key
         for pool, hint in product(pools, hints):
-            places = self._index.setdefault(near(hint.kind, pool), {})
-            places.setdefault(_place(hint, pool), {})[lot] = None
+            by_pool_name = self._index.setdefault(index_key(hint.kind, pool), {})
+            by_pool_name.setdefault(_pool_name_for(hint, pool), {})[lot] = None
 
-    def _close(self, lot: _Lot) -> None:
+    def _remove_from_index(self, lot: _Lot) -> None:
         pools, hints = lot.key
         for pool, hint in product(pools, hints):
             # Pools of one namespace share the index entry of a namespace-wide hint, so it may be gone already.
-            here = near(hint.kind, pool)
-            place = _place(hint, pool)
-            places = self._index.get(here, {})
-            if lot not in places.get(place, {}):
+            indexed_as = index_key(hint.kind, pool)
+            pool_name = _pool_name_for(hint, pool)
+            by_pool_name = self._index.get(indexed_as, {})
+            if lot not in by_pool_name.get(pool_name, {}):
                 continue
-            del places[place][lot]
-            if not places[place]:
-                del places[place]
-            if not places:
-                del self._index[here]
+            del by_pool_name[pool_name][lot]
+            if not by_pool_name[pool_name]:
+                del by_pool_name[pool_name]
+            if not by_pool_name:
+                del self._index[indexed_as]
 
 
-def _place(hint: QueueingHint, pool: PoolKey) -> str | None:
+def _pool_name_for(hint: QueueingHint, pool: PoolKey) -> str | None:
+    """Return the name under which a hint is indexed: that of the pool, or None if the hint covers the namespace."""
     return pool.name if hint.scope is Scope.POOL else None

@@ -1,4 +1,11 @@
-"""Why a key waits, and what ends that. docs/design/queue.md has the table of all reasons."""
+"""Why a key waits after a scheduling attempt, and what ends the wait.
+
+An attempt that leaves something to do ends with a `Wait`, which `placement` passes to `PendingQueue.done`. The reason
+decides where the key goes. Three sets of reasons are defined below: REJECTED, FAILED and IMMEDIATE. With any other
+reason, the key waits until `Wait.until` or until it is activated, for example because its item changed.
+
+docs/design/queue.md has a table of all reasons.
+"""
 
 from enum import Enum
 from typing import Final
@@ -7,15 +14,21 @@ from berth_server.objects.frozen import Frozen
 
 
 class WaitReason(Enum):
-    """The values are public: `why`, `get pending` and the gauge of waiting keys show them."""
+    """Why a key waits. The values are public: `berth why`, `berth get pending` and a gauge show them."""
 
     UNSCHEDULABLE = "Unschedulable"
     NOT_JUDGED = "NotJudged"
+    """The item has a constraint that Berth cannot evaluate."""
     PREEMPTING = "Preempting"
+    """The item's victims are terminating."""
     NOMINATED = "Nominated"
+    """A candidate is held for the item, but devices or volumes there are not released yet."""
     PREEMPTION_LIMITED = "PreemptionLimited"
+    """A configured limit on evictions is reached."""
     PREEMPTION_CONTESTED = "PreemptionContested"
+    """Another scheduler would take the capacity that an eviction frees."""
     PREEMPTION_BLOCKED = "PreemptionBlocked"
+    """Evicting is not safe now, for example because the view of the cluster is old."""
 
     BIND_REFUSED = "BindRefused"
     PRE_BIND_FAILED = "PreBindFailed"
@@ -23,16 +36,25 @@ class WaitReason(Enum):
     ERROR = "Error"
 
     NOT_ELIGIBLE = "NotEligible"
+    """The item cannot be scheduled as it is, for example because its group does not exist."""
     RESERVED_FOR_OTHER = "ReservedForOther"
+    """Someone else is placing the item, for example a caller that has reserved it."""
     RETRY_DELAY = "RetryDelay"
     WARMING_UP = "WarmingUp"
+    """The item's device selectors are being evaluated in the background."""
     HEAD_START = "HeadStart"
+    """Another scheduler may be binding to the same capacity, and gets a few seconds to finish."""
     STALE_VIEW = "StaleView"
+    """The bind conflicted with a change that the watch has not shown yet."""
     BRAKE = "Brake"
+    """The item's workload is paused, because its binds are refused or stall."""
 
     CONFLICT = "Conflict"
+    """The cluster changed between the decision and the bind."""
     POSTPONED = "Postponed"
+    """A key of higher priority was woken before this key was planned."""
     MORE_MEMBERS = "MoreMembers"
+    """Some members of a group were bound, and others remain."""
 
 
 REJECTED: Final = frozenset(
@@ -46,29 +68,29 @@ REJECTED: Final = frozenset(
         WaitReason.PREEMPTION_BLOCKED,
     }
 )
-"""No candidate fits. These also end with an event that matches a queueing hint, and then leave a backoff."""
+"""No candidate fits. An event that matches a queueing hint also ends these waits, but the backoff still applies."""
 FAILED: Final = frozenset(
     {WaitReason.BIND_REFUSED, WaitReason.PRE_BIND_FAILED, WaitReason.PLUGIN_FAILED, WaitReason.ERROR}
 )
-"""These last for the whole backoff."""
+"""The attempt ended in an error. The key waits for its whole backoff, even if the queue is idle."""
 IMMEDIATE: Final = frozenset({WaitReason.CONFLICT, WaitReason.POSTPONED, WaitReason.MORE_MEMBERS})
-"""The key waits only for its turn, and keeps its position."""
+"""The key is active again at once, and keeps its position in the queue."""
 
 PREEMPTION_LEAD: Final = "preemption: "
-"""In the message of a preemptor, this stands between the rejections and what preemption has found."""
+"""In a preemptor's message, this text separates the filters' rejections from the result of preemption."""
 
 
 class Wait(Frozen):
-    """The one value for "this key waits". It ends at `until`, or when the key is activated."""
+    """One wait of a key. It ends at `until`, or when the key is activated."""
 
     reason: WaitReason
     message: str = ""
     until: float | None = None
-    """In monotonic seconds."""
+    """In monotonic seconds. None if the wait has no time limit of its own."""
     reasons: tuple[str, ...] = ()
-    """The words of the filters, which select the queueing hints, or the word for why the key is not eligible."""
+    """The filters' rejection reasons, which select the queueing hints. For NOT_ELIGIBLE, the reason for that."""
     shared: bool = False
-    """Whether it applies to every key with the same signature."""
+    """Whether the rejection also applies to every key that looks the same to the filters."""
     size: int = 1
     """The number of items that the attempt tried to place. Large groups back off longer."""
 
@@ -78,3 +100,4 @@ class Wait(Frozen):
 
 
 NOT_TRIED: Final = Wait(WaitReason.POSTPONED)
+"""The placeholder for a key that has no wait yet. Its reason is in IMMEDIATE, so listings do not show it."""
