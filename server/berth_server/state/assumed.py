@@ -1,4 +1,9 @@
-"""Stores assumptions: the volumes and devices that reservations hold, and that writes in flight may have taken."""
+"""Stores assumptions: the volumes and devices that were chosen for claims, until the watch shows those choices.
+
+Without them, two Pods that are reserved one after the other would get the same free volume. A *holder* keeps an
+assumption alive. It is a reserved item, or a batch of writes in flight that may have taken the volume or device. Pods
+that share a claim hold equal assumptions, so a claim can have several holders.
+"""
 
 from collections.abc import Hashable, Mapping
 from collections.abc import Set as AbstractSet
@@ -19,38 +24,40 @@ class Assumed(Generic[H]):
     def __init__(self) -> None:
         self.by_holder: dict[H, Assumptions] = {}
         self._by_plugin: dict[str, dict[ClaimKey, Assumption]] = {}
+        """The plugin's name -> claim -> the assumption of the claim's oldest holder."""
         self._holders: dict[tuple[str, ClaimKey], dict[H, Assumption]] = {}
+        """(the plugin's name, claim) -> the assumption of each holder, oldest first."""
 
     def set(self, holder: H, assumed: Assumptions) -> None:
         """Replace a holder's assumptions. An empty tuple releases them."""
         for assumption in self.by_holder.pop(holder, ()):
             self._holders.get((assumption.plugin, assumption.claim), {}).pop(holder, None)
-            self._elect(assumption)
+            self._refresh_claim(assumption)
         if assumed:
             self.by_holder[holder] = assumed
         for assumption in assumed:
             self._holders.setdefault((assumption.plugin, assumption.claim), {})[holder] = assumption
-            self._elect(assumption)
+            self._refresh_claim(assumption)
 
     def of_holder(self, holder: H) -> Assumptions:
         """Return a holder's assumptions."""
         return self.by_holder.get(holder, ())
 
     def of_plugin(self, plugin: str, besides: AbstractSet[H]) -> Mapping[ClaimKey, Assumption]:
-        """Return a plugin's assumptions by claim, except those that only the holders `besides` hold."""
-        every = self._by_plugin.get(plugin, _NONE)
+        """Return a plugin's assumptions by claim. A claim is left out if all its holders are in `besides`."""
+        by_claim = self._by_plugin.get(plugin, _NONE)
         held = (assumption for holder in besides for assumption in self.of_holder(holder))
-        own = [assumption.claim for assumption in held if assumption.plugin == plugin]
-        if not own:
-            return every
-        others = dict(every)
-        for claim in own:
+        claims_of_excluded = [assumption.claim for assumption in held if assumption.plugin == plugin]
+        if not claims_of_excluded:
+            return by_claim
+        remaining = dict(by_claim)
+        for claim in claims_of_excluded:
             if self._holders[plugin, claim].keys() <= besides:
-                others.pop(claim, None)
-        return others
+                remaining.pop(claim, None)
+        return remaining
 
-    def _elect(self, changed: Assumption) -> None:
-        """Show the assumption of the claim's oldest holder, if it has any."""
+    def _refresh_claim(self, changed: Assumption) -> None:
+        """Update `_by_plugin` for the claim of `changed`, whose holders have changed."""
         claims = self._by_plugin.setdefault(changed.plugin, {})
         if holders := self._holders.get((changed.plugin, changed.claim)):
             claims[changed.claim] = next(iter(holders.values()))

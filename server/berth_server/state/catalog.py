@@ -1,6 +1,13 @@
 """Finds the terms and labels of placed items across namespaces, so that a decision reads only what concerns it.
 
-`Targets` counts them within one namespace, and reports here when one appears there or disappears.
+A *term* is anything in `Item.terms` through which a placed item affects others, such as an anti-affinity term or a host
+port. A new Pod must respect the anti-affinity of Pods in every namespace, and a cluster may have thousands of
+namespaces. The catalog answers two questions without visiting them all:
+
+- Which terms may select an item with these labels? See `selecting`.
+- Which namespaces may have items that this selector matches? See `namespaces`.
+
+`Targets` counts the terms and labels within one namespace, and reports here when one first appears there or disappears.
 """
 
 from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
@@ -12,6 +19,7 @@ from berth_server.state.selecting import BySelector
 OwnedTerm = tuple[str, Any]
 """The namespace of the items that have a term, and the term."""
 _Label = tuple[str, str]
+"""(key, value)."""
 
 
 class TargetCatalog:
@@ -21,11 +29,11 @@ class TargetCatalog:
 
     def __init__(self) -> None:
         self._selecting: dict[str | None, BySelector[OwnedTerm]] = {}
-        """The terms that select items, by `SelectingTerm.only_namespace`."""
+        """The terms that select items by label, keyed by the only namespace that they cover, or None for several."""
         self._by_type: dict[type, dict[OwnedTerm, None]] = {}
-        """All other terms."""
+        """All other terms, such as host ports, by their Python type. The inner dict is an ordered set."""
         self._namespaces: dict[_Label, list[str]] = {}
-        """Most labels occur in one namespace, and a set would take three times the memory."""
+        """The namespaces of each label. A label mostly has one, and a set would take three times a list's memory."""
 
     @property
     def has_terms(self) -> bool:
@@ -73,13 +81,14 @@ class TargetCatalog:
     def namespaces(self, selector: Selector) -> Collection[str] | None:
         """Return the namespaces in which the selector may match an item, or None if it requires no label's value."""
         if selector.requirements is None:
-            return ()
-        sources = [
-            [self._namespaces.get((wanted.key, value), []) for value in wanted.values]
-            for wanted in selector.requirements
-            if wanted.operator is Operator.IN
+            return ()  # this selector matches nothing
+        # A match must meet every In requirement, so the one that occurs in the fewest namespaces is enough.
+        by_requirement = [
+            [self._namespaces.get((requirement.key, value), []) for value in requirement.values]
+            for requirement in selector.requirements
+            if requirement.operator is Operator.IN
         ]
-        if not sources:
+        if not by_requirement:
             return None
-        rarest = min(sources, key=lambda lists: sum(map(len, lists)))
+        rarest = min(by_requirement, key=lambda lists: sum(map(len, lists)))
         return {namespace for namespaces in rarest for namespace in namespaces}

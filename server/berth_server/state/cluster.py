@@ -2,6 +2,13 @@
 
 Only `placement` updates the state, with watch events and reservations. Every method is synchronous and leaves the state
 consistent. Objects are identified by UID, so a new UID under a known name is a deletion followed by an addition.
+
+A change does three things. It records the old value in the journal, it updates the indexes, and it emits events if a
+waiting item may now fit. For example, `remove_item` of a running Pod lowers the usage of its Node and emits
+CAPACITY_RELEASED. `placement` collects the events with `take_events`, and passes them to the queue.
+
+A candidate's *availability* is 0 if it accepts items, and otherwise a code for the reason. A *nominee* is a waiting
+item for which a candidate is held; see `state.holds`.
 """
 
 from collections.abc import Set as AbstractSet
@@ -48,11 +55,14 @@ class ClusterState:
         """Incremented by every change."""
         self.journal = Journal()
         self.items: dict[str, Item] = {}
+        """All items by UID, whether they wait, run or have ended."""
         self.item_uids: dict[Named, str] = {}
         """Item UIDs by (kind, namespace, name)."""
         self.candidates: dict[str, Candidate] = {}
         self.candidate_uids: dict[Named, str] = {}
+        """Candidate UIDs by (kind of their items, namespace, name)."""
         self.related: dict[RelatedKey, Related] = {}
+        """The related objects. The records of holds and refusals are stored here too, so that dumps have them."""
         self.selectors = SelectorIndex()
         self.references = ReferenceIndex()
         self.groups = Groups()
@@ -68,8 +78,9 @@ class ClusterState:
         self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
         self.overcommits = Overcommits()
         self.indexes = Indexes(self.related)
-        self.removed: dict[str, Item | Group] = {}  # only a Fork has any; see View.removed
-        self._around = SharedState(
+        self.removed: dict[str, Item | Group] = {}
+        """The items and groups that a simulation has deleted, by UID. Only a Fork has any; see `View.removed`."""
+        self._shared = SharedState(
             self.occupancy,
             self.candidates,
             self.candidate_uids,
@@ -87,18 +98,18 @@ class ClusterState:
     # --- observations ---------------------------------------------------------------------------------------------
 
     def put_item(self, item: Item) -> None:
-        """Add or update an item. Its nomination is that of the table of holds, if that has one."""
-        self._store(self.holds.with_nomination(item))
+        """Add or update an item. A nomination in the table of holds overrides the one in the item's status."""
+        self._store_item(self.holds.with_nomination(item))
         if not is_waiting(item):
             self._end_holds(item.uid)
 
-    def _store(self, item: Item) -> None:
+    def _store_item(self, item: Item) -> None:
         name = (item.kind, item.namespace, item.name)
-        known = self.item_uids.get(name)
-        if known is not None and known != item.uid:
-            self.remove_item(known)
+        known_uid = self.item_uids.get(name)
+        if known_uid is not None and known_uid != item.uid:
+            self.remove_item(known_uid)
         before = self.items.get(item.uid)
-        self._changing(Table.ITEMS, item.uid, before)
+        self._record_change(Table.ITEMS, item.uid, before)
         self.groups.follow(before, item)
         self.items[item.uid] = item
         self.item_uids[name] = item.uid
@@ -113,7 +124,7 @@ class ClusterState:
         """Remove an item and free its capacity. The caller must release the item's reservation first."""
         item = self.items.pop(uid, None)
         if item is not None:
-            self._changing(Table.ITEMS, uid, item)
+            self._record_change(Table.ITEMS, uid, item)
             self.groups.follow(item, None)
             del self.item_uids[item.kind, item.namespace, item.name]
             self.occupancy.vacate(uid)
@@ -123,32 +134,33 @@ class ClusterState:
     def put_candidate(self, candidate: Candidate, *, monotonic: float, wall: int, pulse: Pulse | None = None) -> None:
         """Add or update a candidate. When loading a dump, pass `pulse` to set its heartbeat status permanently."""
         key = _name_of(candidate)
-        known = self.candidate_uids.get(key)
-        if known is not None and (known != candidate.uid or self.candidates[known].pool != candidate.pool):
-            self._withdraw(known)
-            if known != candidate.uid:
-                self.heartbeats.forget(known)
+        known_uid = self.candidate_uids.get(key)
+        # The candidate was recreated under the same name, or has moved to another pool.
+        if known_uid is not None and (known_uid != candidate.uid or self.candidates[known_uid].pool != candidate.pool):
+            self._withdraw_candidate(known_uid)
+            if known_uid != candidate.uid:
+                self.heartbeats.forget(known_uid)
         before = self.candidates.get(candidate.uid)
-        was = self.availability(before) if before is not None else None
+        old_availability = self.availability(before) if before is not None else None
         self.candidates[candidate.uid] = candidate
         self.candidate_uids[key] = candidate.uid
         if pulse is not None:
             self.heartbeats.pin(candidate.uid, pulse)
         elif candidate.silent is not None:
             self.heartbeats.observe(candidate.uid, candidate.stamp, monotonic=monotonic, wall=wall)
-        now = self.availability(candidate)
-        if before is not None and was == now and not _differ(before, candidate):
+        availability = self.availability(candidate)
+        if before is not None and old_availability == availability and not _affects_decisions(before, candidate):
             # Fast path: only the heartbeat changed, as in nearly every update.
             self.generation += 1
             return
-        self._changing(Table.CANDIDATES, candidate.uid, None if before is None else (before, was))
+        self._record_change(Table.CANDIDATES, candidate.uid, None if before is None else (before, old_availability))
         pool = self.pools.get(candidate.pool)
         if pool is None:
             pool = self.pools[candidate.pool] = Pool(candidate.pool)
         use = self.occupancy.ledger.use(candidate.uid)
-        pool.put(candidate, now, use)
+        pool.put(candidate, availability, use)
         self.overcommits.look(candidate, use)
-        self._events += candidate_events(candidate, before, was, now)
+        self._events += candidate_events(candidate, before, old_availability, availability)
         if before is None:
             self._follow_name(key)
 
@@ -156,33 +168,34 @@ class ClusterState:
         """Remove a candidate that was deleted or no longer qualifies. Its resource usage stays in the ledger."""
         candidate = self.candidates.get(uid)
         if candidate is not None:
-            self._withdraw(uid)
+            self._withdraw_candidate(uid)
             self.heartbeats.forget(uid)
             self._follow_name(_name_of(candidate))
 
     def put_related(self, related: Related) -> None:
-        """Add or update a related object."""
+        """Add or update a related object, and emit RELATED_CHANGED if the change may let a waiting item fit."""
         if related.kind == NOMINATION and is_waiting(self.items.get(related.uid)):
             # The item changes first, so that a replay has undone the record when it restores the item.
-            self._store(replace(self.items[related.uid], nominated=related.value.candidate))
+            self._store_item(replace(self.items[related.uid], nominated=related.value.candidate))
         before = self.related.get(related.key)
-        self._changing(Table.RELATED, related.key, before)
+        self._record_change(Table.RELATED, related.key, before)
         self.related[related.key] = related
         if related.kind in HOLD_KINDS:
             self._follow_hold(related, is_removed=False)
             return
         self.selectors.put(related)
         self.references.put(related)
-        self._around.indexes.changed(related.kind, before, related)
+        self._shared.indexes.changed(related.kind, before, related)
         if related.kind == REFUSAL:
-            return  # it only changes the order of feasible candidates
+            return  # a refusal only changes the order of feasible candidates, so it makes no item fit
         if before is not None and isinstance(related.value, Selector) and before.value == related.value:
             return  # only the status of a controller changed, which must not wake any item
         if isinstance(related.value, Budget) and (before is None or not related.value.is_looser_than(before.value)):
-            return
+            return  # only a budget that has become looser can help a waiting preemptor
         if related.kind == BaseNode.kind and (before is None or before.value != related.value):
-            self._relabelled(related.near.kind)
+            self._forget_domains(related.near.kind)
         if related.kind == DEVICE_CLASS:
+            # A DeviceClass can make devices provide a resource that no Node advertises.
             self._events.append(StateEvent(ChangeKind.CANDIDATE_CAPACITY, related.near, related.uid))
         self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
 
@@ -190,22 +203,22 @@ class ClusterState:
         """Remove a related object."""
         related = self.related.pop(key, None)
         if related is not None:
-            self._changing(Table.RELATED, key, related)
+            self._record_change(Table.RELATED, key, related)
             if related.kind in HOLD_KINDS:
                 self._follow_hold(related, is_removed=True)
                 return
             self.selectors.remove(key)
             self.references.remove(key)
-            self._around.indexes.changed(related.kind, related, None)
+            self._shared.indexes.changed(related.kind, related, None)
             if related.kind == BaseNode.kind:
-                self._relabelled(related.near.kind)
+                self._forget_domains(related.near.kind)
             if related.kind != REFUSAL:
                 self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
 
     def put_group(self, group: Group) -> None:
         """Add or update a group."""
         known = self.groups.named(group.kind, group.namespace, group.name)
-        self._changing(Table.GROUPS, group.uid, known or self.groups.get(group.uid))
+        self._record_change(Table.GROUPS, group.uid, known or self.groups.get(group.uid))
         self.groups.put(group)
         if known is None or known.priority != group.priority:
             self._reprioritized(group)
@@ -213,7 +226,7 @@ class ClusterState:
     def remove_group(self, uid: str) -> None:
         """Remove a group. Its members are not changed."""
         known = self.groups.get(uid)
-        self._changing(Table.GROUPS, uid, known)
+        self._record_change(Table.GROUPS, uid, known)
         if known is not None:
             self._reprioritized(known)
         self.groups.remove(uid)
@@ -222,10 +235,10 @@ class ClusterState:
         """Advance the time, and update the availability of candidates whose heartbeat status changed."""
         for uid in self.heartbeats.advance(monotonic=monotonic, wall=wall):
             candidate = self.candidates[uid]
-            now = self.availability(candidate)
-            was = self.pools[candidate.pool].show_availability(candidate.name, now)
-            self._changing(Table.CANDIDATES, uid, (candidate, was))
-            kind = ChangeKind.CANDIDATE_UNAVAILABLE if now else ChangeKind.CANDIDATE_AVAILABLE
+            availability = self.availability(candidate)
+            old_availability = self.pools[candidate.pool].show_availability(candidate.name, availability)
+            self._record_change(Table.CANDIDATES, uid, (candidate, old_availability))
+            kind = ChangeKind.CANDIDATE_UNAVAILABLE if availability else ChangeKind.CANDIDATE_AVAILABLE
             self._events.append(StateEvent(kind, candidate.pool, uid))
 
     # --- reservations ---------------------------------------------------------------------------------------------
@@ -233,11 +246,13 @@ class ClusterState:
     def reserve(self, item: Item, candidate_uid: str, by_name: str = "", assumed: Assumptions = ()) -> None:
         """Reserve capacity for `item` on a candidate, replacing any previous reservation.
 
-        `by_name` is the candidate's name, if the reservation should pass to a new candidate with that name.
+        `by_name` is the candidate's name, if the reservation should pass to a new candidate with that name. A Pod's
+        binding names only the Node, so it lands on a Node that was recreated meanwhile. `assumed` has the volumes and
+        devices that were chosen for the item.
         """
         if assumed:
             self._assume(item.uid, assumed)
-        self._changing(Table.HOLDS, item.uid, self._reservation_of(item.uid))
+        self._record_change(Table.HOLDS, item.uid, self._reservation_of(item.uid))
         self.reserved[item.uid] = candidate_uid
         if by_name:
             self._reserved_names[item.uid] = (item.kind, item.pool.namespace, by_name)
@@ -249,7 +264,7 @@ class ClusterState:
         if item_uid not in self.reserved:
             return
         self._assume(item_uid, ())
-        self._changing(Table.HOLDS, item_uid, self._reservation_of(item_uid))
+        self._record_change(Table.HOLDS, item_uid, self._reservation_of(item_uid))
         del self.reserved[item_uid]
         self._reserved_names.pop(item_uid, None)
         item = self.items.get(item_uid)
@@ -260,20 +275,21 @@ class ClusterState:
             self.occupancy.vacate(item_uid)
 
     def assume(self, holder: str, assumed: Assumptions) -> None:
-        """Replace the assumptions of a holder. An empty tuple releases them."""
+        """Replace the volumes and devices that a holder, such as a batch of writes, keeps. Pass () to release them."""
         self.generation += self._assume(holder, assumed)
 
     # --- reads ----------------------------------------------------------------------------------------------------
 
     def view(self, item: Item, besides: AbstractSet[str] = frozenset()) -> View:
-        """Return the cluster as a decision on `item` sees it now. See View for `besides`."""
-        return View(self._around, self.pools.get(item.pool) or Pool(item.pool), item, self.generation, besides)
+        """Return the cluster as a decision on `item` sees it now. The holds of the UIDs in `besides` are ignored."""
+        return View(self._shared, self.pools.get(item.pool) or Pool(item.pool), item, self.generation, besides)
 
     def availability(self, candidate: Candidate) -> int:
         """Return the code for why the candidate is unavailable, considering its heartbeat, or 0 if it is available."""
         if candidate.silent is None:
             return candidate.unavailable
         pulse = self.heartbeats.pulse(candidate.uid)
+        # `silent` has the code for a stale heartbeat, then the code for a skewed one.
         return candidate.unavailable if pulse is Pulse.FRESH else candidate.silent[pulse - 1]
 
     def candidate_named(self, near: PoolKey, name: str) -> Candidate | None:
@@ -284,8 +300,8 @@ class ClusterState:
     def reserved_on(self, item_uid: str) -> str | None:
         """Return the UID of the candidate of an item's reservation. One that binds by name follows a replacement."""
         name = self._reserved_names.get(item_uid)
-        now = None if name is None else self.candidate_uids.get(name)
-        return now or self.reserved.get(item_uid)
+        current_uid = None if name is None else self.candidate_uids.get(name)
+        return current_uid or self.reserved.get(item_uid)
 
     def take_events(self) -> list[StateEvent]:
         """Return and clear the pending events, oldest first."""
@@ -295,7 +311,7 @@ class ClusterState:
 
     # --- internals ------------------------------------------------------------------------------------------------
 
-    def _changing(self, table: Table, key: object, before: object) -> None:
+    def _record_change(self, table: Table, key: object, before: object) -> None:
         """Journal a change and start a new generation.
 
         Call this for every change that can affect a decision, because replays rebuild past states from the journal.
@@ -311,36 +327,40 @@ class ClusterState:
         self.journal.append((self.generation, Table.ASSUMED, holder, before or None))
         self.assumed.set(holder, assumed)
         if before:
+            # Volumes or devices may have been released. Only Pods use those, and the pool of Nodes has no namespace.
             self._events.extend(StateEvent(ChangeKind.RELATED_CHANGED, key) for key in self.pools if not key.namespace)
         return True
 
     def _reservation_of(self, item_uid: str) -> tuple[str, str] | None:
+        """Return an item's reservation as the journal stores it: the candidate's UID, and its name or ""."""
         uid = self.reserved.get(item_uid)
         if uid is None:
             return None
         name = self._reserved_names.get(item_uid)
         return uid, "" if name is None else name[2]
 
-    def _withdraw(self, uid: str) -> None:
+    def _withdraw_candidate(self, uid: str) -> None:
+        """Take a candidate out of its pool. Its usage stays in the ledger, and its heartbeat is not forgotten."""
         candidate = self.candidates.pop(uid)
         del self.candidate_uids[_name_of(candidate)]
         self.overcommits.forget(uid)
-        self._changing(Table.CANDIDATES, uid, (candidate, self.availability(candidate)))
+        self._record_change(Table.CANDIDATES, uid, (candidate, self.availability(candidate)))
         pool = self.pools[candidate.pool]
         pool.remove(candidate.name)
         if not pool:
             del self.pools[candidate.pool]
         self._events.append(StateEvent(ChangeKind.CANDIDATE_REMOVED, candidate.pool, uid))
 
-    def _relabelled(self, kind: str) -> None:
+    def _forget_domains(self, kind: str) -> None:
         """Drop the cached topology domains of a kind's pools, because a Node's labels changed."""
         for key, pool in self.pools.items():
             if key.kind == kind:
                 pool.forget_facets()
 
     def _follow_name(self, key: Named) -> None:
-        held = [uid for uid, name in self._reserved_names.items() if name == key and uid in self.items]
-        for uid in (*self.occupancy.named(key), *held):
+        """Move the items that know their candidate only by this name, after such a candidate appeared or vanished."""
+        reserved_by_name = [uid for uid, name in self._reserved_names.items() if name == key and uid in self.items]
+        for uid in (*self.occupancy.named(key), *reserved_by_name):
             self.occupancy.place(self.items[uid], self.reserved_on(uid))
 
     def _follow_hold(self, record: Related, *, is_removed: bool) -> None:
@@ -353,6 +373,7 @@ class ClusterState:
             self._follow_nominee(self.items[record.uid])
 
     def _standing_changed(self, old: Standing | None, new: Standing | None) -> None:
+        """Drop the cached results that rest on a standing reservation, and wake the items that it may now let in."""
         # No filter reads the soft parts, so their changes wake nobody, and leave the cached results valid.
         old = _blocking_part(old)
         new = _blocking_part(new)
@@ -363,6 +384,7 @@ class ClusterState:
             self.pools[key].standing_changed()
         if old is None:
             return
+        # The reservation has ended, has moved, or lets longer items use its capacity meanwhile.
         if new is None or (new.kept, new.assignments) != (old.kept, old.assignments) or new.window > old.window:
             self._events += [event for key in old.pools for event in hold_ended(key)]
 
@@ -372,29 +394,35 @@ class ClusterState:
             self.remove_related(record.key)
 
     def _follow_nominee(self, item: Item) -> None:
-        """Update the item's nomination. An item that has a reservation needs none."""
+        """Bring the table of holds in line with the item's nomination. An item that has a reservation needs none."""
         freed = self.holds.forget(item.uid) if item.uid in self.reserved else self.holds.follow(item)
         self._hold_ended_on(freed)
 
     def _reprioritized(self, group: Group) -> None:
-        """Emit CAPACITY_RELEASED for each candidate that a member is nominated to, after a group's priority changed."""
+        """Wake the items that the nominations of a group's members block, because the group's priority has changed.
+
+        A nomination counts only against equal and lower priorities, and a member has the priority of its group.
+        """
         for name in self.holds.where(self.groups.linked(group)):
             self._hold_ended_on(name)
 
     def _hold_ended_on(self, name: Named | None) -> None:
+        """Emit the events for a hold that has ended on the named candidate. None means that no hold has ended."""
         uid = None if name is None else self.candidate_uids.get(name)
         if uid is not None:
             self._events += hold_ended(self.candidates[uid].pool, uid)
 
     def _occupied(self, candidate_uid: str, item_uid: str, before: Presence | None, after: Presence | None) -> None:
+        """Update the pool and emit events, after `Occupancy` has added, changed or removed an item on a candidate."""
         candidate = self.candidates.get(candidate_uid)
         if candidate is None:
             return
         use = self.occupancy.ledger.use(candidate_uid)
         self.pools[candidate.pool].show_use(candidate.name, use)
         self.overcommits.look(candidate, use)
-        if before is not None and _less(before, after):
+        if before is not None and _requests_less(before, after):
             self._events.append(StateEvent(ChangeKind.CAPACITY_RELEASED, candidate.pool, candidate_uid))
+        # The item's labels and terms matter to the affinity of other items, in every pool of the namespace.
         if before is None or after is None or before.target != after.target:
             if before is not None:
                 self._events.append(StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, candidate.pool, item_uid))
@@ -406,18 +434,19 @@ def _name_of(candidate: Candidate) -> Named:
     return candidate.pool.kind, candidate.pool.namespace, candidate.name
 
 
-def _differ(before: Candidate, after: Candidate) -> bool:
+def _affects_decisions(before: Candidate, after: Candidate) -> bool:
     """Whether any field that decisions read has changed, other than availability."""
-    if before.status != after.status:  # it has the images, which are no trait
+    if before.status != after.status:  # the status includes the images, which `traits` leaves out
         return True
     return (before.capacity, before.traits, before.tallied) != (after.capacity, after.traits, after.tallied)
 
 
-def _less(before: Presence, after: Presence | None) -> bool:
+def _requests_less(before: Presence, after: Presence | None) -> bool:
     """Whether `after` requests less of any resource than `before`."""
     left = dict(after.requests) if after is not None else {}
     return any(left.get(resource, 0) < amount for resource, amount in before.requests)
 
 
 def _blocking_part(standing: Standing | None) -> Standing | None:
+    """Return the part of a standing reservation that filters read, or None if it blocks no item."""
     return None if standing is None or standing.is_soft else replace(standing, gathered=())

@@ -2,6 +2,8 @@
 
 A row is the index of one of a pool's N candidates. `View` computes the domains once for each label key, and caches them
 until a candidate's labels change.
+
+For example, four Nodes in the zones a, b, a and none have the codes [0, 1, 0, ABSENT].
 """
 
 from collections.abc import Mapping, Sequence
@@ -57,11 +59,14 @@ class Domains:
         return np.bincount(self._slots[rows], amounts[rows], len(self.values) + 1)[:-1].astype(np.int64)
 
     def around(self, amounts: Int64s) -> Int64s:
-        """Return for each row the sum of `amounts` in its domain; 0 where the label is missing."""
+        """Return for each row the sum of `amounts` in its domain; 0 where the label is missing.
+
+        With the codes [0, 1, 0, ABSENT], the amounts [1, 2, 3, 4] give [4, 2, 4, 0].
+        """
         return amounts * self._ones if self.are_rows else self.spread(self.sums(amounts))
 
     def spread(self, by_domain: Int64s) -> Int64s:
-        """Return for each row the amount of its domain; 0 where the label is missing."""
+        """Return for each row the amount that `by_domain` has for its domain; 0 where the label is missing."""
         padded = np.zeros(len(by_domain) + 1, np.int64)
         padded[:-1] = by_domain
         return padded.take(self._slots)

@@ -27,7 +27,10 @@ class StateEvent(Struct, frozen=True):
 
 
 def candidate_events(candidate: Candidate, before: Candidate | None, was: int | None, now: int) -> list[StateEvent]:
-    """Return the events of a candidate's update. `was` and `now` are its availability before and after."""
+    """Return the events of a candidate's update. `before` is None for a new candidate.
+
+    `was` and `now` are its availability before and after: 0 if it accepts items, else a code for the reason.
+    """
     kinds = []
     if before is None:
         kinds.append(ChangeKind.CANDIDATE_ADDED)
@@ -43,7 +46,10 @@ def candidate_events(candidate: Candidate, before: Candidate | None, was: int | 
 
 
 def hold_ended(pool: PoolKey, subject: str = "") -> list[StateEvent]:
-    """Return the events for all that a hold has kept: capacity, then ports and domains, then volumes and devices."""
+    """Return the events that wake the items which a hold has blocked.
+
+    A hold keeps capacity, host ports and anti-affinity domains, and volumes and devices. Each has its own event.
+    """
     return [
         StateEvent(ChangeKind.CAPACITY_RELEASED, pool, subject),
         StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, pool, subject),

@@ -1,7 +1,10 @@
 """A private copy of a part of the state, which a simulation may change in any way without affecting the original.
 
-A `Trial` reads the live state and can only place and remove items. A fork can also change candidates. Time stands still
-in a fork, so its heartbeats do not expire. It shares all immutable values with the original.
+A `Trial` reads the live state and can only place and remove items. A fork can also change candidates, for example to
+drain a Node or to add one. Time stands still in a fork, so its heartbeats do not expire. It shares all immutable values
+with the original.
+
+No queue listens to a fork, so its methods call `take_events` only to discard the events.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -33,7 +36,9 @@ class Fork(ClusterState):
         super().__init__()
         self._serial = count()
         self._copied_uids: Mapping[Named, str] = {}
+        """The original's item UIDs by name, as of the copy. Only `is_running` reads them."""
         self._undo: list[Callable[[], object]] | None = None
+        """The steps that undo the changes since `checkpoint`, oldest first. None while no changes are recorded."""
 
     def copy_from(
         self, state: ClusterState, namespaces: AbstractSet[str], only: Sequence[str] | None = None
@@ -44,7 +49,7 @@ class Fork(ClusterState):
         With `only`, the fork has just the candidates with these UIDs, and the items on them.
         """
         candidates, items = _all_of(state, namespaces) if only is None else _part_of(state, only)
-        where = state.occupancy.snapshot()
+        presences_by_item = state.occupancy.snapshot()
         groups = list(state.groups)
         self._copied_uids = state.item_uids.copy()
         self.related.update(state.related)
@@ -59,19 +64,20 @@ class Fork(ClusterState):
             uids = {candidate.uid for candidate, _ in candidates}
             # Add the items first, so that each candidate is written to its pool once, with its final usage.
             for item in items:
-                presences = where.pop(item.uid, {})
+                presences = presences_by_item.pop(item.uid, {})
                 if item.pool.namespace in namespaces or not uids.isdisjoint(presences):
-                    self._know(item)
+                    self._set_item(item)
                     self.occupancy.occupy(item.uid, presences)
                     if not item.assigned:
                         self._follow_nominee(item)
                 yield
             for candidate, availability in candidates:
+                # Store the current availability and turn off heartbeats, so that it stays as it is.
                 self.set_candidate(replace(candidate, unavailable=availability, silent=None))
                 yield
-            for thing in related:
-                self.selectors.put(thing)
-                self.references.put(thing)
+            for related_object in related:
+                self.selectors.put(related_object)
+                self.references.put(related_object)
                 yield
             for group in groups:
                 self.groups.put(group)
@@ -85,7 +91,10 @@ class Fork(ClusterState):
         return self._roll_back
 
     def is_running(self, like: Item) -> bool:
-        """Whether an item of the cluster with this kind and name runs in the fork, outside the group of `like`."""
+        """Whether the cluster has an item with the kind and name of `like` that still runs in the fork.
+
+        An item of the same group as `like` does not count.
+        """
         item = self.items.get(self._copied_uids.get((like.kind, like.namespace, like.name), ""))
         return item is not None and item.holds_capacity and not (like.group and like.group == item.group)
 
@@ -96,9 +105,9 @@ class Fork(ClusterState):
 
     @contextmanager
     def with_candidates(self, candidates: Sequence[Candidate], related: Sequence[Related]) -> Iterator[None]:
-        """Add new candidates and their related objects for a block that places nothing."""
-        for thing in related:
-            self.put_related(thing)
+        """Add new candidates and their related objects for the duration of a `with` block, which must place no item."""
+        for related_object in related:
+            self.put_related(related_object)
         for candidate in candidates:
             self.set_candidate(candidate)
         try:
@@ -106,26 +115,26 @@ class Fork(ClusterState):
         finally:
             for candidate in candidates:
                 self.remove_candidate(candidate.uid)
-            for thing in related:
-                self.remove_related(thing.key)
+            for related_object in related:
+                self.remove_related(related_object.key)
             self.take_events()
 
     def place(self, item: Item, candidate: str, assumed: Assumptions = ()) -> None:
-        """Put a known or new item on the candidate of that UID."""
-        item = replace(item, admitted=None)  # it exists from now on
-        self._remember(item.uid)
-        self._know(item)
+        """Reserve the candidate with that UID for a known or a new item."""
+        item = replace(item, admitted=None)  # only an item that is still a manifest has an admission result
+        self._save_for_undo(item.uid)
+        self._set_item(item)
         self._end_holds(item.uid)
         self.reserve(item, candidate, assumed=assumed)
         self.take_events()
 
     def move(self, item: Item, candidate: str, assumed: Assumptions) -> None:
-        """Let an item run on a candidate. It may have the UID of one that waits, or that was deleted."""
+        """Make an item run on a candidate. The item may reuse the UID of a waiting or a deleted one."""
         name = self.candidates[candidate].name
         item = replace(item, assigned_name=name, assigned_uid=candidate if item.assigned_uid else "")
-        self._remember(item.uid)
-        self._changing(Table.ITEMS, item.uid, None)
-        self._know(item)
+        self._save_for_undo(item.uid)
+        self._record_change(Table.ITEMS, item.uid, None)
+        self._set_item(item)
         self.holds.forget(item.uid)
         self._end_holds(item.uid)
         self.occupancy.place(item, None)
@@ -135,9 +144,9 @@ class Fork(ClusterState):
     def terminate(self, uid: str) -> None:
         """Mark an item as being deleted. It keeps its capacity, but topology spread no longer counts it."""
         if uid in self.items:
-            self._remember(uid)
+            self._save_for_undo(uid)
             self.generation += 1
-            self._know(replace(self.items[uid], terminating=True))
+            self._set_item(replace(self.items[uid], terminating=True))
             self.occupancy.place(self.items[uid], self.reserved_on(uid))
             self.take_events()
 
@@ -145,14 +154,14 @@ class Fork(ClusterState):
         """Place an anonymous item on a candidate. It is cheaper than `place`, but cannot be referred to later."""
         self.generation += 1
         uid = f"copy:{next(self._serial)}"
-        self._remember(uid)
+        self._save_for_undo(uid)
         self.occupancy.occupy(uid, {candidate: presence})
         self.assumed.set(uid, assumed)
         self.take_events()
 
     def delete(self, uid: str) -> None:
         """Remove an item, or a candidate with all that runs on it. A Runtime Pod is both."""
-        self._remember(uid)
+        self._save_for_undo(uid)
         self.unreserve(uid)
         self._assume(uid, ())
         if (item := self.items.pop(uid, None)) is not None:
@@ -165,12 +174,13 @@ class Fork(ClusterState):
         if uid in self.candidates:
             self._on_undo(partial(self.set_candidate, self.candidates[uid]))
             self.remove_candidate(uid)
-            for other in list(self.occupancy.ledger.items_on(uid)):
-                if other in self.items and self.items[other].holds_capacity:
-                    self.delete(other)
+            for occupant in list(self.occupancy.ledger.items_on(uid)):
+                if occupant in self.items and self.items[occupant].holds_capacity:
+                    self.delete(occupant)
                 else:
-                    self._remember(other)
-                    self.unreserve(other)
+                    # The item is only reserved here, so it goes back to waiting.
+                    self._save_for_undo(occupant)
+                    self.unreserve(occupant)
         self.take_events()
 
     @override
@@ -214,12 +224,12 @@ class Fork(ClusterState):
             yield
         self._undo = []
 
-    def _remember(self, uid: str) -> None:
-        """Note how to restore all that is stored under an item's UID."""
+    def _save_for_undo(self, uid: str) -> None:
+        """Record how to restore all that is stored under an item's UID. Call this before changing any of it."""
         if self._undo is None:
             return
         item = self.items.get(uid)
-        where = dict(self.occupancy.where(uid))
+        presences = dict(self.occupancy.where(uid))
         assumed = self.assumed.of_holder(uid)
         reserved = self.reserved.get(uid)
         was_removed = uid in self.removed
@@ -232,17 +242,18 @@ class Fork(ClusterState):
             if not was_removed:
                 self.removed.pop(uid, None)
             self.occupancy.vacate(uid)
-            self.occupancy.occupy(uid, where)
+            self.occupancy.occupy(uid, presences)
             self.assumed.set(uid, assumed)
             if item is not None:
-                self._know(item)
+                self._set_item(item)
                 self._follow_nominee(item)
             elif uid in self.items:
                 self.groups.follow(self.items.pop(uid), None)
 
         self._undo.append(restore)
 
-    def _know(self, item: Item) -> None:
+    def _set_item(self, item: Item) -> None:
+        """Store an item and its group membership. The caller updates the occupancy."""
         self.groups.follow(self.items.get(item.uid), item)
         self.items[item.uid] = item
 
@@ -257,6 +268,7 @@ def _all_of(state: ClusterState, namespaces: AbstractSet[str]) -> tuple[list[tup
 
 
 def _part_of(state: ClusterState, uids: Sequence[str]) -> tuple[list[tuple[Candidate, int]], list[Item]]:
+    """Return the candidates with these UIDs, each with its availability, and the items on them."""
     candidates = [state.candidates[uid] for uid in uids if uid in state.candidates]
     on_them = dict.fromkeys(item for uid in uids for item in state.occupancy.ledger.items_on(uid))
     items = [state.items[uid] for uid in on_them if uid in state.items]

@@ -24,7 +24,9 @@ class Pulse(IntEnum):
 
     FRESH = 0
     STALE = 1
+    """The timestamp is missing, or has not changed for too long."""
     SKEWED = 2
+    """The timestamp is more than MAX_SKEW_SECONDS away from Berth's wall clock."""
 
 
 class Heartbeat(Struct, frozen=True):
@@ -62,17 +64,18 @@ def observe(before: Heartbeat, stamp: int | None, *, monotonic: float) -> Heartb
 def judge(heartbeat: Heartbeat, *, monotonic: float, wall: int) -> tuple[Pulse, float]:
     """Return the pulse, and the monotonic time after which it may change without an event (infinity if never)."""
     if not heartbeat.moved:
-        left = heartbeat.seen_at + heartbeat.trusted_for - monotonic
+        seconds_left = heartbeat.seen_at + heartbeat.trusted_for - monotonic
         if heartbeat.skewed:
             return Pulse.SKEWED, math.inf
-        return (Pulse.FRESH, monotonic + left) if left >= 0 else (Pulse.STALE, math.inf)
-    left = heartbeat.seen_at + TRUST_SECONDS - monotonic
-    if left < 0:
+        return (Pulse.FRESH, monotonic + seconds_left) if seconds_left >= 0 else (Pulse.STALE, math.inf)
+    seconds_left = heartbeat.seen_at + TRUST_SECONDS - monotonic
+    if seconds_left < 0:
         return Pulse.STALE, math.inf
     assert heartbeat.stamp is not None
-    ahead = (heartbeat.stamp - wall) / SECOND
-    if abs(ahead) > MAX_SKEW_SECONDS:
+    seconds_ahead = (heartbeat.stamp - wall) / SECOND
+    if abs(seconds_ahead) > MAX_SKEW_SECONDS:
         # A future timestamp comes back within the bound as the wall clock advances.
-        back_in = ahead - MAX_SKEW_SECONDS if ahead > 0 else math.inf
-        return Pulse.SKEWED, monotonic + min(left, back_in)
-    return Pulse.FRESH, monotonic + min(left, ahead + MAX_SKEW_SECONDS)
+        seconds_until_valid = seconds_ahead - MAX_SKEW_SECONDS if seconds_ahead > 0 else math.inf
+        return Pulse.SKEWED, monotonic + min(seconds_left, seconds_until_valid)
+    # The pulse changes when the heartbeat expires, or when its timestamp falls too far behind the wall clock.
+    return Pulse.FRESH, monotonic + min(seconds_left, seconds_ahead + MAX_SKEW_SECONDS)

@@ -24,8 +24,11 @@ class Groups:
         """Incremented when a group is added, changed or removed."""
         self._by_uid: dict[str, Group] = {}
         self._by_name: dict[tuple[str, str, str], str] = {}
+        """(kind, namespace, name) -> the group's UID."""
         self._children: dict[_Named, set[str]] = {}
+        """The name of a CompositePodGroup -> the UIDs of the groups that name it as their parent."""
         self._members: dict[_Named, set[str]] = {}
+        """The name of a PodGroup -> the UIDs of the items that name it."""
 
     def put(self, group: Group) -> None:
         """Add or update a group. A new UID under a known name replaces the old group."""
@@ -83,11 +86,12 @@ class Groups:
 
     def linked(self, group: Group) -> AbstractSet[str]:
         """Return the UIDs of a PodGroup's members without copying. The set is valid until the next await."""
-        name = self._by_uid.get(group.uid, group).name  # a gang's run may have been renamed since the caller got it
+        # Use the current name, because the group of a gang run may have been renamed since the caller got it.
+        name = self._by_uid.get(group.uid, group).name
         return self.naming(group.namespace, name) if group.kind == POD_GROUP else frozenset()
 
     def naming(self, namespace: str, name: str) -> AbstractSet[str]:
-        """Like `linked`, for a PodGroup that need not exist."""
+        """Return the UIDs of the items that name this PodGroup, which need not exist. The set is not a copy."""
         return self._members.get((namespace, name), frozenset())
 
     def priority_of(self, item: Item) -> int:

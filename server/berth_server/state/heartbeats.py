@@ -30,8 +30,12 @@ class Heartbeats:
         self._heartbeats: dict[str, Heartbeat] = {}
         self._pulses: dict[str, Pulse] = {}
         self._due: LazyHeap[str, float] = LazyHeap()
-        """A heartbeat replaces its candidate's timer, so the timers of live candidates never fire."""
+        """The UIDs by the time at which their pulse may change.
+
+        A heartbeat replaces its candidate's timer, so the timers of live candidates never fire.
+        """
         self._offset: float | None = None
+        """Wall time minus monotonic time, in seconds. It changes only when the wall clock is set."""
 
     def observe(self, uid: str, stamp: int | None, *, monotonic: float, wall: int) -> Pulse:
         """Record a heartbeat's timestamp and return the current pulse."""
@@ -67,6 +71,7 @@ class Heartbeats:
         offset = wall / SECOND - monotonic
         due = []
         if self._offset is not None and abs(offset - self._offset) > _CLOCK_STEP_SECONDS:
+            # The wall clock has jumped, which changes the skew of every timestamp.
             self._offset = offset
             due = list(self._heartbeats)
         while (head := self._due.head()) is not None and head[0] <= monotonic:
@@ -85,6 +90,7 @@ class Heartbeats:
         return math.inf if head is None else head[0]
 
     def _judge(self, uid: str, monotonic: float, wall: int) -> Pulse:
+        """Evaluate a candidate's heartbeat, store and return its pulse, and set the timer for the next change."""
         if self._frozen_at is not None:
             monotonic = 0.0
             wall = self._frozen_at

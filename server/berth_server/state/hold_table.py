@@ -1,7 +1,15 @@
-"""The one table of holds: their records, and what they keep on each candidate. See `state.holds`.
+"""The table of holds: their records, and the sum of what they keep on each candidate. See `state.holds`.
 
-A *nominee* is an item with a hold of its own, or with a nomination that another process has written. Nominees are keyed
-by candidate name, so the candidate need not be known. Only `ClusterState` changes the table.
+Each `View` asks the table what its item must leave free. There are two sorts of answer:
+
+- A *nominee* is a waiting item for which one candidate is held: by a nomination, by a retry hold, or by a
+  `nominatedNodeName` that another process has written. Nominees are keyed by candidate name, so the candidate need not
+  be known.
+- A *standing reservation* keeps capacity on one or more candidates for its *owner*, an item or a tree of groups. A soft
+  one blocks no item, and only makes others use that capacity last.
+
+Amounts are int64[resources, candidates] arrays for one *layout* of a pool (`Columns`), in which each candidate is a
+row. Only `ClusterState` changes the table.
 """
 
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
@@ -25,25 +33,30 @@ from berth_server.state.occupancy import Named
 from berth_server.state.pool import Columns, Int64s
 
 Nominees = tuple[Sequence[HeldRow], Int64s | None]
-"""Nominees, and the sum of their requests if there are any."""
+"""The nominees with their rows, and the sum of their requests on each row. The sum is None without nominees."""
 NO_NOMINEES: Final[Nominees] = (), None
 _MOST: Final = MAX_UNITS - 1
 """Caps nominated amounts, so that free capacity minus this still fits an int64."""
 
 
-class _Counted(Mutable):
-    """The nominees of at least one priority, on one layout of a pool."""
+class _NomineeSums(Mutable):
+    """The nominees whose priority is `priority` or higher, on one layout of a pool."""
 
     columns: Columns
     priority: int
     groups_version: int
+    """`Groups.version` when this was computed. A member has its group's priority, so any change of a group voids it."""
     by_uid: dict[str, HeldRow]
     held: Int64s
-    """The sum of their requests. It is replaced and never changed, because views share it."""
+    """The sum of the nominees' requests. The array is replaced and never changed, because views share it."""
 
 
 class Wanted(Frozen):
-    """What some standing reservations want of one layout of a pool. The arrays have one column for each of `rows`."""
+    """The capacity that an item should use last, because standing reservations want it. See `framework.steering`.
+
+    `rows` and `row_set` are the candidates that any member wants. `kept` and `gathered` have one column for each of
+    them.
+    """
 
     columns: Columns
     rows: NDArray[np.intp]
@@ -59,14 +72,14 @@ class Wanted(Frozen):
 
 
 class HoldTable:
-    """It is false while nothing is held. An item that is reserved or assigned must not be among the nominees."""
+    """All holds. The table is false while it blocks no item. A reserved or assigned item must not be a nominee."""
 
     __slots__ = (
         "_by_name",
+        "_cached_sums",
+        "_candidate_of",
         "_groups",
         "_items",
-        "_known",
-        "_last",
         "_records",
         "_wanted",
         "all_standings",
@@ -77,16 +90,19 @@ class HoldTable:
         self._groups = groups
         self._items = items
         self._records: dict[tuple[str, str], Related] = {}
-        """By kind and the owner's UID."""
+        """All records, by (kind of the record, the owner's UID)."""
         self.all_standings: tuple[Standing, ...] = ()
-        """The standing reservations among them, in queue order. There are only a few."""
+        """All standing reservations, in the queue order of their owners. There are only a few."""
         self.standings: tuple[Standing, ...] = ()
-        """Those that block other items, that is, all but the soft ones."""
+        """The standing reservations that block other items, that is, all but the soft ones."""
         self._wanted: dict[tuple[object, ...], Wanted] = {}
-        """The results of `wanted_by_others`, by the pool and the UIDs of the owners."""
+        """Caches `wanted_by_others`, by the pool and the UIDs of the owners."""
         self._by_name: dict[Named, dict[str, Item]] = {}
-        self._known: dict[str, Named] = {}
-        self._last: _Counted | None = None
+        """The name of a candidate -> the UID of each of its nominees -> that item."""
+        self._candidate_of: dict[str, Named] = {}
+        """The UID of a nominee -> the name of its candidate."""
+        self._cached_sums: _NomineeSums | None = None
+        """The latest result of `_from_priority`. `_recount` keeps it up to date."""
 
     # --- records --------------------------------------------------------------------------------------------------
 
@@ -117,7 +133,12 @@ class HoldTable:
         return [self._records[key] for key in keys if key in self._records]
 
     def nomination(self, item: Item) -> Hold | None:
-        """Return what this process has decided about an item's nomination, if anything."""
+        """Return this process's own nomination of an item, or None if the item's status is to be believed.
+
+        The watch lags behind Berth's writes, so the record overrides the status. The record of a withdrawn nomination
+        gets the resourceVersion of the write that clears the status, and stops applying once the item has reached that
+        version.
+        """
         record = self._records.get((NOMINATION, item.uid))
         return None if record is None or 0 < record.version <= item.version else record.value
 
@@ -134,11 +155,11 @@ class HoldTable:
     # --- standing reservations ------------------------------------------------------------------------------------
 
     def standing(self, owner: str) -> Standing | None:
-        """Return the standing reservation of the item or root group with this UID. It may be soft."""
+        """Return the standing reservation of the item or root group with this UID, soft or not."""
         return next((standing for standing in self.all_standings if standing.uid == owner), None)
 
     def standing_of(self, member: str) -> Standing | None:
-        """Return the standing reservation that is kept for the item with this UID. It may be soft."""
+        """Return the standing reservation, soft or not, that has the item with this UID among its members."""
         return next((standing for standing in self.all_standings if member in standing.members), None)
 
     def is_owner(self, member: str) -> bool:
@@ -146,16 +167,20 @@ class HoldTable:
         return any(member in standing.members for standing in self.standings)
 
     def standings_against(self, item: Item) -> tuple[Standing, ...]:
-        """Return the standing reservations whose capacity the item may not use. It may if it will leave in time."""
+        """Return the standing reservations whose capacity the item may not use.
+
+        A reservation does not count if the item's maximum run time ends before the owner is expected to start
+        (backfill).
+        """
         if item.passes_kept_capacity:
             return ()
         seconds = item.max_run_time or inf
         return tuple(standing for standing in self._ahead_of(item, self.standings) if seconds > standing.window)
 
     def wanted_by_others(self, item: Item, columns: Columns) -> Wanted | None:
-        """Return the capacity that the item should use last, or None if no standing reservation goes before it.
+        """Return the capacity that the item should use last, or None if no standing reservation goes before the item.
 
-        A short item is no exception, because new Nodes may start a gang long before its expected start.
+        There is no backfill for short items here, because new Nodes may start a gang long before its expected start.
         """
         ahead = [standing for standing in self._ahead_of(item, self.all_standings) if standing.steers]
         if not ahead:
@@ -167,24 +192,26 @@ class HoldTable:
         return wanted if len(wanted.rows) else None
 
     def _wanted_of(self, standings: Sequence[Standing], columns: Columns) -> Wanted:
+        """Add up what these standing reservations want, on the rows where any member is planned or gathered."""
         gathered = np.zeros(columns.used.shape, np.int64)
-        whole = []
+        with_gathered = []
         for standing in standings:
             fitting = self.members_of([replace(standing, assignments=standing.gathered)], columns, ())
             gathered = np.maximum(gathered, summed(columns, ((row, item.requests) for row, item in fitting)))
-            both = dict.fromkeys((*standing.assignments, *standing.gathered))
-            whole.append(replace(standing, assignments=tuple(both)))
-        members = self.members_of(whole, columns, ())
+            assignments = dict.fromkeys((*standing.assignments, *standing.gathered))
+            with_gathered.append(replace(standing, assignments=tuple(assignments)))
+        members = self.members_of(with_gathered, columns, ())
         row_set = {row for row, _ in members}
         rows = np.array(sorted(row_set), np.intp)
         has_terms = any(item.terms for _, item in members)
         kept = kept_by(standings, columns)
-        return Wanted(columns, rows, row_set, kept[:, rows], gathered[:, rows], tuple(whole), has_terms)
+        return Wanted(columns, rows, row_set, kept[:, rows], gathered[:, rows], tuple(with_gathered), has_terms)
 
     def _ahead_of(self, item: Item, standings: Sequence[Standing]) -> tuple[Standing, ...]:
-        """Return those of `standings` that go before the item.
+        """Return the standing reservations, among `standings`, that go before the item in its pool.
 
-        That leaves out its own, those of lower priority, and, if it has one itself, those of later owners.
+        That leaves out the item's own reservation and those of lower priority. If the item has a reservation, it also
+        leaves out those whose owners come later in the queue.
         """
         own = next((standing for standing in standings if item.uid in standing.members), None)
         priority = self._groups.priority_of(item)
@@ -197,7 +224,7 @@ class HoldTable:
         return tuple(against)
 
     def members_of(self, standings: Iterable[Standing], columns: Columns, besides: Container[str]) -> list[HeldRow]:
-        """Return the members of standing reservations on the rows of `columns`, except those in `besides`."""
+        """Return the members of these standing reservations with their planned rows, except the UIDs in `besides`."""
         items = self._items
         row_of = columns.row_of_uid
         members: list[HeldRow] = []
@@ -210,21 +237,27 @@ class HoldTable:
     # --- nominees -------------------------------------------------------------------------------------------------
 
     def follow(self, item: Item) -> Named | None:
-        """Update an item's nomination. Return the candidate where this may have freed capacity, or None."""
-        before = self._kept(item.uid)
-        where = self.forget(item.uid)
-        candidate = self._wanted_by(item)
+        """Make the item a nominee of the candidate that is now held for it, if any.
+
+        Return the candidate that was held before, because other items may fit there now. Return None if there was none,
+        or if the hold is unchanged.
+        """
+        before = self._nominee(item.uid)
+        old_name = self.forget(item.uid)
+        candidate = self._held_candidate(item)
         if not candidate:
-            return where
+            return old_name
         name = (item.kind, item.pool.namespace, candidate)
         self._by_name.setdefault(name, {})[item.uid] = item
-        self._known[item.uid] = name
+        self._candidate_of[item.uid] = name
         self._recount(item.uid, name)
-        return None if before is not None and where == name and _held(before) == _held(item) else where
+        if before is not None and old_name == name and _effect_on_others(before) == _effect_on_others(item):
+            return None
+        return old_name
 
     def forget(self, uid: str) -> Named | None:
         """Remove an item's nomination. Return the candidate that it was nominated to, or None."""
-        name = self._known.pop(uid, None)
+        name = self._candidate_of.pop(uid, None)
         if name is not None:
             del self._by_name[name][uid]
             if not self._by_name[name]:
@@ -237,7 +270,7 @@ class HoldTable:
 
         `besides` has the UIDs of items that a what-if `Trial` has placed or removed. Their nominations are ignored.
         """
-        if not self._known:
+        if not self._candidate_of:
             return NO_NOMINEES
         counted = self._from_priority(columns, self._groups.priority_of(item))
         others = counted.by_uid
@@ -246,40 +279,41 @@ class HoldTable:
         if len(left_out) == len(others):
             return NO_NOMINEES
         if left_out:
+            # The cached sums include the item itself and the trial's items, so sum up their candidates without them.
             others = others.copy()
             for uid in left_out:
                 del others[uid]
-            held = self._summed_again(counted, others, {self._known[uid] for uid in left_out})
+            held = self._resummed(counted, others, {self._candidate_of[uid] for uid in left_out})
         return list(others.values()), held
 
-    def _from_priority(self, columns: Columns, priority: int) -> _Counted:
-        """Return the nominees of at least this priority. The last answer is kept up to date."""
-        last = self._last
+    def _from_priority(self, columns: Columns, priority: int) -> _NomineeSums:
+        """Return the nominees of at least this priority. The result is cached until the arguments or groups change."""
+        sums = self._cached_sums
         version = self._groups.version
-        if last is None or last.columns is not columns or (last.priority, last.groups_version) != (priority, version):
+        if sums is None or sums.columns is not columns or (sums.priority, sums.groups_version) != (priority, version):
             by_uid: dict[str, HeldRow] = {}
             for name, items in self._by_name.items():
                 row = _row_of(columns, name)
                 if row is None:
                     continue
-                for uid, other in items.items():
-                    if self._groups.priority_of(other) >= priority:
-                        by_uid[uid] = (row, other)
+                for uid, nominee in items.items():
+                    if self._groups.priority_of(nominee) >= priority:
+                        by_uid[uid] = (row, nominee)
             held = summed(columns, ((row, item.requests) for row, item in by_uid.values()))
-            last = self._last = _Counted(columns, priority, version, by_uid, held)
-        return last
+            sums = self._cached_sums = _NomineeSums(columns, priority, version, by_uid, held)
+        return sums
 
     def _recount(self, uid: str, name: Named) -> None:
-        """Update the last answer, after an item was nominated to a candidate or has lost that nomination."""
-        last = self._last
-        if last is None or (row := _row_of(last.columns, name)) is None:
+        """Update the cached sums, after an item was nominated to the named candidate or has lost that nomination."""
+        sums = self._cached_sums
+        if sums is None or (row := _row_of(sums.columns, name)) is None:
             return
-        last.by_uid.pop(uid, None)
-        if (item := self._kept(uid)) is not None and self._groups.priority_of(item) >= last.priority:
-            last.by_uid[uid] = row, item
-        last.held = self._summed_again(last, last.by_uid, [name])
+        sums.by_uid.pop(uid, None)
+        if (item := self._nominee(uid)) is not None and self._groups.priority_of(item) >= sums.priority:
+            sums.by_uid[uid] = row, item
+        sums.held = self._resummed(sums, sums.by_uid, [name])
 
-    def _summed_again(self, counted: _Counted, by_uid: Mapping[str, HeldRow], names: Collection[Named]) -> Int64s:
+    def _resummed(self, counted: _NomineeSums, by_uid: Mapping[str, HeldRow], names: Collection[Named]) -> Int64s:
         """Return a copy of the sums, in which the named candidates count only the nominees of `by_uid`."""
         held = counted.held.copy()
         for name in names:
@@ -294,33 +328,38 @@ class HoldTable:
 
     def where(self, uids: AbstractSet[str]) -> list[Named]:
         """Return the candidates that any of these items is nominated to."""
-        return sorted({name for uid, name in self._known.items() if uid in uids})
+        return sorted({name for uid, name in self._candidate_of.items() if uid in uids})
 
-    def _wanted_by(self, item: Item) -> str:
+    def _held_candidate(self, item: Item) -> str:
         """Return the name of the candidate that is held for an item, or ""."""
         if item.stage is not Stage.PENDING or item.assigned or item.terminating:
             return ""
         retry = self._records.get((RETRY_HOLD, item.uid))
         return item.nominated or ("" if retry is None else retry.value.candidate)
 
-    def _kept(self, uid: str) -> Item | None:
-        name = self._known.get(uid)
+    def _nominee(self, uid: str) -> Item | None:
+        """Return the nominee with this UID as `follow` last stored it, or None."""
+        name = self._candidate_of.get(uid)
         return None if name is None else self._by_name[name][uid]
 
     def nominees(self) -> AbstractSet[str]:
         """Return the UIDs of all nominees. The set is valid until the next change."""
-        return self._known.keys()
+        return self._candidate_of.keys()
 
     def is_nominee(self, uid: str) -> bool:
-        """Whether a candidate is held for this item alone."""
-        return uid in self._known
+        """Whether the item has a nomination or a retry hold. A standing reservation does not count."""
+        return uid in self._candidate_of
 
     def __bool__(self) -> bool:
-        return bool(self._known or self.standings)
+        return bool(self._candidate_of or self.standings)
 
 
 def _row_of(columns: Columns, name: Named) -> int | None:
-    return columns.row_of_name.get(name[2]) if name[:2] == columns.key[:2] else None
+    """Return the row of the named candidate, or None if it is not in this pool."""
+    kind, namespace, candidate_name = name
+    if kind != columns.key.kind or namespace != columns.key.namespace:
+        return None
+    return columns.row_of_name.get(candidate_name)
 
 
 def kept_by(standings: Iterable[Standing], columns: Columns) -> Int64s:
@@ -331,7 +370,7 @@ def kept_by(standings: Iterable[Standing], columns: Columns) -> Int64s:
 
 
 def summed(columns: Columns, kept: Iterable[tuple[int, Requests]], start: Int64s | None = None) -> Int64s:
-    """Add up what is kept on each row, as a read-only int64[resources, candidates]. `start` is changed in place."""
+    """Add up (row, requests) pairs, as a read-only int64[resources, candidates]. `start` is added to in place."""
     held = np.zeros(columns.used.shape, np.int64) if start is None else start
     for row, requests in kept:
         for resource, amount in requests:
@@ -342,6 +381,6 @@ def summed(columns: Columns, kept: Iterable[tuple[int, Requests]], start: Int64s
     return held
 
 
-def _held(item: Item) -> object:
+def _effect_on_others(item: Item) -> object:
     """Return the fields through which a nominated item affects other items."""
     return item.priority, item.requests, item.labels, item.terms

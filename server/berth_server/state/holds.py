@@ -1,20 +1,23 @@
-"""The records of the holds for items that still wait.
+"""The records of holds: places that Berth keeps for items that still wait.
 
-The remaining sort of hold is a reservation. It counts as the placed item itself, so `state.reservations` keeps it.
+For example, a Pod has evicted two victims from a Node, and one of them is still terminating. Without a hold, the next
+small Pod would take what the first victim has freed. A reservation is a hold too, but it counts as the placed item
+itself, so `state.reservations` keeps it.
 
-Each covers all that its owner needs on one candidate, also while only a part of that is free: capacity, host ports,
-devices, volumes, attach slots, and anti-affinity in the topology domain. It counts against equal and lower priorities,
-and ends when its owner no longer waits.
+A hold covers all that its *owner*, the waiting item or tree, needs on one candidate, also while only a part of that is
+free: capacity, host ports, devices, volumes, attach slots, and anti-affinity in the topology domain. It counts against
+items of equal and lower priority, and ends when its owner no longer waits.
 
-    cause                  is shown as          also ends when
-    preemption, claims     nominatedNodeName    the owner cannot fit there any more
-    retry                                       the time for the next retry has passed
-    standing reservation                        the owner makes no progress
+    record                  cause                           also ends when
+    nomination              preemption, or a slow bind      the owner cannot fit there any more
+    retry hold              a failed bind                   the time for the next retry has passed
+    standing reservation    a long wait                     the owner makes no progress
 
-Each record is a related object, so it is part of dumps, replays and simulations. `state.hold_table` indexes them, and
-filters read them as `View.holds`. Scores ignore holds, and so does required affinity: the owner may never come.
+A nomination is shown as the Pod's `nominatedNodeName`. Each record is a related object, so it is part of dumps, replays
+and simulations. `state.hold_table` indexes the records, and filters read them as `View.holds`. Scores ignore holds, and
+so does required affinity: the owner may never come.
 
-A standing reservation also has a soft form, which no filter reads. It only changes the order of the feasible
+A standing reservation also has a *soft* form, which no filter reads. It only changes the order of the feasible
 candidates: see `framework.steering`.
 """
 
@@ -36,22 +39,27 @@ STANDING: Final = "StandingReservation"
 HOLD_KINDS: Final = (NOMINATION, RETRY_HOLD, STANDING)
 """The kinds of the related objects. An owner can have one of each."""
 _ABOVE_ALL: Final = 2**31
-"""Priorities are 32-bit integers."""
+"""A priority above all real ones, which are 32-bit integers."""
 
 
 class HoldCause(Enum):
     """Why one item has a hold."""
 
     PREEMPTION = "preemption"
+    """The item has evicted others from the candidate."""
     CLAIMS = "claims"
     """The item is reserved, and its bind is slow: it waits for its claims, or for its caller."""
     RETRY = "retry"
+    """The item's bind has failed, and is about to be tried again."""
     WITHDRAWN = "withdrawn"
-    """Holds nothing. It overrides the item's status until that has the record's version, which its write sets."""
+    """Holds nothing: the nomination has ended, but the item's status may still show it.
+
+    The record hides that status until the watch shows the write that clears it. See `HoldTable.nomination`.
+    """
 
 
 class Hold(Frozen):
-    """The hold of one item, on the candidate of this name."""
+    """The hold of one item. `candidate` is the name of the candidate that is kept for it."""
 
     candidate: str
     cause: HoldCause = HoldCause.RETRY
@@ -63,7 +71,10 @@ class Hold(Frozen):
 
 
 class Standing(Frozen):
-    """The hold of an item or a tree that has waited long. `uid`, `kind`, `namespace` and `name` are its owner's."""
+    """A standing reservation: the hold of an item or a tree that has waited long.
+
+    `uid`, `kind`, `namespace` and `name` are those of its owner: the item, or the root group of the tree.
+    """
 
     uid: str
     kind: str
@@ -71,7 +82,7 @@ class Standing(Frozen):
     name: str
     priority: int
     order: tuple[int, int, str]
-    """The owner's position in queue order."""
+    """The owner's position in the queue, as `QueueKey.order`. Smaller goes first."""
     pools: tuple[PoolKey, ...]
     members: frozenset[str]
     """The UIDs of the owner's pending items."""
@@ -80,16 +91,18 @@ class Standing(Frozen):
     created_at: int
     """In wall microseconds, as is `expected_start`."""
     expected_start: int | None = None
-    """When declared maximum run times will have freed all of `kept`, or None if they do not."""
+    """When the items in the way will all have reached their maximum run time. None if that does not free `kept`."""
     window: float = 0.0
     """An item whose maximum run time is at most this many seconds may use the capacity (backfill)."""
     assignments: tuple[tuple[str, str], ...] = ()
-    """The UID of each member that is to be placed, with that of its candidate."""
+    """The planned placement, as (UID of a member, UID of its candidate)."""
     is_soft: bool = False
-    """True if it blocks nobody. Other items may then use `kept`, but only if they fit nowhere else."""
+    """True if the reservation blocks no item. Other items may then use `kept`, but only if they fit nowhere else."""
     gathered: tuple[tuple[str, str], ...] = ()
-    """Like `assignments`, for the members of a gang that would fit right now, for example on a Node that has just been
-    added. This part is always soft."""
+    """Like `assignments`, for the members of a gang that would fit right now. This part is always soft.
+
+    For example, an autoscaler has added the first of the four Nodes that the gang needs.
+    """
 
     @property
     def title(self) -> str:
@@ -98,7 +111,10 @@ class Standing(Frozen):
 
     @property
     def steers(self) -> bool:
-        """Whether items that it does not block use its capacity last. That of a single item has no such effect."""
+        """Whether the items that this reservation does not block should use its capacity last.
+
+        This is false only for the blocking reservation of a single item.
+        """
         return self.is_soft or len(self.members) > 1 or bool(self.gathered)
 
     def title_for(self, namespace: str) -> str:
@@ -112,5 +128,5 @@ class Standing(Frozen):
 
 
 def above_holds(item: Item) -> Item:
-    """Return the item as another scheduler sees it: no hold counts against it."""
+    """Return a copy of the item against which no hold counts, to predict where another scheduler could put it."""
     return replace(item, priority=_ABOVE_ALL, group=None, nominated="")

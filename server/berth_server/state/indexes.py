@@ -1,4 +1,9 @@
-"""Indexes over related objects that plugins define, such as the free volumes of each StorageClass."""
+"""Indexes over related objects that plugins define, such as the free volumes of each StorageClass.
+
+A plugin asks `View.index` for an index by its class. The first use builds the index, so a cluster that never needs it
+pays nothing. Building can take long, so `Indexes.build` can also do it ahead of time, in steps between which other work
+runs.
+"""
 
 from collections.abc import Iterator, Mapping
 from typing import ClassVar, Protocol, TypeVar, cast
@@ -28,7 +33,7 @@ class Indexes:
         self._related = related
         self._built: dict[type[RelatedIndex], RelatedIndex] = {}
         self._backlogs: dict[type[RelatedIndex], dict[RelatedKey, Related]] = {}
-        """For each index that is being built, the objects that it does not have yet."""
+        """For each index that is being built, the objects that the index does not have yet."""
 
     def get(self, index_type: type[T]) -> T:
         """Return the complete index of that type."""
@@ -38,11 +43,13 @@ class Indexes:
         return cast("T", self._built[index_type])
 
     def build(self, index_type: type[RelatedIndex]) -> Iterator[None]:
-        """Complete an index, and yield after each object. Anything may change, or use the index, at each yield."""
+        """Complete an index, and yield after each object. At a yield, objects may change and the index may be used."""
         if index_type not in self._built:
             self._built[index_type] = index_type()
-            every = reversed(list(self._related.items()))  # `popitem` takes the last one first
-            self._backlogs[index_type] = {key: thing for key, thing in every if thing.kind in index_type.KINDS}
+            last_first = reversed(list(self._related.items()))  # `popitem` takes the last one first
+            self._backlogs[index_type] = {
+                key: related for key, related in last_first if related.kind in index_type.KINDS
+            }
         while backlog := self._backlogs.get(index_type):
             self._built[index_type].apply(None, backlog.popitem()[1])
             yield
@@ -52,6 +59,7 @@ class Indexes:
         """Apply a change of one object to the indexes that follow its kind."""
         for index_type, index in self._built.items():
             if kind in index.KINDS:
+                # An unfinished index must get the old version first, because the change removes that one.
                 if before is not None and before.key in self._backlogs.get(index_type, ()):
                     index.apply(None, self._backlogs[index_type].pop(before.key))
                 index.apply(before, after)

@@ -2,6 +2,9 @@
 
 States are made of immutable values, so an entry is one reference and nothing is copied. A heartbeat that changes no
 decision is not logged. `ClusterState` is the only writer, and no decision may depend on this log.
+
+For example, to replay a decision of generation 100, a copy of the state undoes all entries from the newest back to that
+generation.
 """
 
 from collections import deque
@@ -13,7 +16,10 @@ CAPACITY: Final = 16_384
 
 
 class Table(Enum):
-    """The part of the state that an entry belongs to. A state can be rebuilt from these, in this order."""
+    """The part of the state that an entry belongs to. A state can be rebuilt from these, in this order.
+
+    Each member says what the key and the value of its entries are.
+    """
 
     RELATED = "related"
     """`RelatedKey` -> `Related`."""
@@ -42,6 +48,7 @@ class Journal(deque[Undo]):
     @property
     def horizon(self) -> int:
         """The oldest generation that the state can be rewound to."""
+        # Once the log is full, older entries are lost, and some of those may have the generation of the first.
         return self[0][0] + 1 if len(self) == self.maxlen else 0
 
     def changed_since(self, generation: int) -> bool:

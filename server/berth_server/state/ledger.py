@@ -22,6 +22,7 @@ class Ledger:
     def __init__(self) -> None:
         self._charges: dict[str, dict[str, Requests]] = {}
         self._sums: dict[str, dict[str, int]] = {}
+        """Candidate UID -> resource -> the sum of the charges. Zero sums are removed."""
 
     def charge(self, candidate: str, item: str, requests: Requests) -> None:
         """Charge `requests` to `candidate` for `item`, replacing the item's previous charge there."""

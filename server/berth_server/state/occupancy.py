@@ -1,8 +1,11 @@
 """Tracks which candidates each item occupies, and derives resource usage and affinity targets from that.
 
 An item occupies the candidate that it is assigned to and the one that it is reserved on. If they are the same
-candidate, the item counts once. A target is the labels and affinity terms of a placed item. Only `ClusterState` changes
-this data.
+candidate, the item counts once, so usage does not change when the watch shows a reserved Pod as bound. A *target* is
+the labels and terms of a placed item, which the affinity of other items can match.
+
+A Pod names its Node without a UID, and may be observed before that Node. Such an item counts on whichever candidate has
+the name, and `named` finds it again when that changes. Only `ClusterState` changes this data.
 """
 
 from collections import defaultdict
@@ -28,7 +31,7 @@ _NOWHERE: Mapping[str, "Presence"] = MappingProxyType({})
 
 
 class Presence(Struct, frozen=True):
-    """What one item contributes to one candidate. `requests` includes the item's tally."""
+    """What one item contributes to one candidate. `requests` includes `Item.tally`, which no capacity limits."""
 
     place: Place
     requests: Requests
@@ -52,25 +55,27 @@ class Occupancy:
     )
 
     def __init__(self, resolve: Callable[[Named], str | None], touched: Touched) -> None:
-        """`resolve` returns the UID of the known candidate with a given name, or None."""
+        """`resolve` returns the UID of the candidate with a given name, or None. `touched` hears of every change."""
         self.ledger = Ledger()
         self.targets: dict[Place, Targets] = {}
         self.catalogs: defaultdict[str, TargetCatalog] = defaultdict(TargetCatalog)
-        """By the kind of the items."""
+        """The index over the `targets` of all namespaces, by the kind of the items."""
         self.priorities: dict[tuple[str, int], int] = {}
-        """The number of presences for each (kind, priority) that has any."""
+        """The number of presences for each (kind, priority) that has any. It shows cheaply if preemption can help."""
         self._resolve = resolve
         self._touched = touched
         self._where: dict[str, dict[str, Presence]] = {}
         self._by_name: dict[Named, set[str]] = {}
+        """The name of a candidate -> the UIDs of the items that are assigned to it by name only."""
         self._name_of: dict[str, Named] = {}
+        """The inverse of `_by_name`."""
 
     def place(self, item: Item, reserved_on: str | None) -> None:
         """Make `item` occupy exactly its assigned candidate and the candidate `reserved_on`."""
-        self._unfollow_name(item.uid)
+        self._unindex_by_name(item.uid)
         wanted: dict[str, Presence] = {}
         if item.holds_capacity:
-            assigned = item.assigned_uid or self._resolve(self._follow_name(item))
+            assigned = item.assigned_uid or self._resolve(self._index_by_name(item))
             if assigned is not None:
                 wanted[assigned] = presence_of(item)
         if reserved_on is not None:
@@ -79,7 +84,7 @@ class Occupancy:
 
     def vacate(self, uid: str) -> None:
         """Remove an item from every candidate that it occupies."""
-        self._unfollow_name(uid)
+        self._unindex_by_name(uid)
         self.occupy(uid, {})
 
     def occupy(self, uid: str, wanted: dict[str, Presence]) -> None:
@@ -118,12 +123,12 @@ class Occupancy:
             if self._resolve(name) is None:
                 yield from uids
 
-    def _follow_name(self, item: Item) -> Named:
+    def _index_by_name(self, item: Item) -> Named:
         key = self._name_of[item.uid] = _name_of(item)
         self._by_name.setdefault(key, set()).add(item.uid)
         return key
 
-    def _unfollow_name(self, uid: str) -> None:
+    def _unindex_by_name(self, uid: str) -> None:
         key = self._name_of.pop(uid, None)
         if key is not None:
             self._by_name[key].discard(uid)
@@ -131,6 +136,7 @@ class Occupancy:
                 del self._by_name[key]
 
     def _change(self, uid: str, candidate: str, before: Presence | None, after: Presence | None) -> None:
+        """Replace the presence of an item on one candidate. None means that the item is not there."""
         if before == after:
             return
         if before is not None:
@@ -162,7 +168,7 @@ def presence_of(item: Item) -> Presence:
 
 @lru_cache(maxsize=1024)
 def _label_set(labels: tuple[tuple[str, str], ...]) -> LabelSet:
-    """The Pods of one controller share a set, which saves memory, and lets each lookup succeed by identity."""
+    """Return the labels as a cached set. The Pods of one controller share it, which saves memory and comparisons."""
     return frozenset(labels)
 
 

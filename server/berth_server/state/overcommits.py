@@ -17,10 +17,11 @@ class Overcommits:
     finished. A new overcommit is therefore counted only if it still exists when `settle` is called.
     """
 
-    __slots__ = ("_counted", "_new", "_now")
+    __slots__ = ("_counted", "_current", "_new")
 
     def __init__(self) -> None:
-        self._now: dict[str, None] = {}
+        self._current: dict[str, None] = {}
+        """The UIDs of the candidates that are overcommitted now, as an ordered set."""
         self._new: set[str] = set()
         """The overcommitted candidates that are not counted yet."""
         self._counted = 0
@@ -29,16 +30,16 @@ class Overcommits:
         """Check a candidate whose usage or capacity may have changed. Only advertised resources are checked."""
         for resource, amount in (candidate.capacity or {}).items():
             if use.get(resource, 0) > amount:
-                if candidate.uid not in self._now:
-                    self._now[candidate.uid] = None
+                if candidate.uid not in self._current:
+                    self._current[candidate.uid] = None
                     self._new.add(candidate.uid)
                 return
         self.forget(candidate.uid)
 
     def forget(self, uid: str) -> None:
         """Record that a candidate was removed or is no longer overcommitted."""
-        if self._now:
-            self._now.pop(uid, None)
+        if self._current:
+            self._current.pop(uid, None)
             self._new.discard(uid)
 
     def settle(self) -> None:
@@ -54,7 +55,7 @@ class Overcommits:
         return count
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._now)
+        return iter(self._current)
 
     def __len__(self) -> int:
-        return len(self._now)
+        return len(self._current)

@@ -1,6 +1,8 @@
 """Lists the terms (`Item.terms`) of the placed items row by row, for filters that count them, such as attach limits.
 
-`View.terms` builds one array for each distinct term, which is too slow if every item has terms of its own.
+A row is the index of one candidate in a pool. Each claim of a placed Pod is a term, so the terms on a row show which
+volumes that Node has attached. `View.terms` builds one array for each distinct term, which is too slow if every item
+has terms of its own, as the Pods of a StatefulSet do.
 """
 
 from collections import Counter
@@ -21,11 +23,11 @@ class PlacedTerms(Frozen):
     pool: Pool
     occupancy: Occupancy
     added: Mapping[Place, Targets]
-    """The placements of a trial."""
+    """The items that a what-if `Trial` has placed, by kind and namespace."""
     removed: Mapping[Place, Targets]
-    """The removals of a trial."""
+    """The items that the trial has removed, by kind and namespace."""
     own: Sequence[Mapping[str, Target]]
-    """The entries of the item that is being placed, by candidate UID."""
+    """Where the item that is being placed is itself counted, by candidate UID: in the state, and in the trial."""
 
     def in_state(self, row: int) -> Iterator[Hashable]:
         """Yield the terms that the state has on a row, the item's own included. A trial does not change them."""
@@ -68,6 +70,7 @@ class PlacedTerms(Frozen):
             yield from ((uid, term, -1) for uid, target in placed.items() for term in target.terms)
 
     def _by_row(self, layer: Mapping[Place, Targets], query: OfTypes, name: str) -> Int64s:
+        """Count the query's matches in a layer of the trial, for each row. The counts are cached under `name`."""
         sources = [targets for (kind, _), targets in layer.items() if kind == self.pool.key.kind]
         if not sources:
             return np.zeros(len(self.pool.columns()), np.int64)

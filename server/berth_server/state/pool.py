@@ -24,9 +24,11 @@ from berth_server.objects.quantity import MAX_UNITS
 
 Int64s = NDArray[np.int64]
 NOT_ADVERTISED = -1
+"""The capacity of a resource that a candidate does not list."""
 Array = TypeVar("Array", NDArray[np.uint8], Int64s)
 T = TypeVar("T")
 _LOG_BOUND = 4096
+"""The log of changed rows is emptied at this length."""
 MAX_IMAGE_FACETS = 256
 _epochs = count(1)
 
@@ -36,12 +38,13 @@ class Columns(Frozen):
 
     key: PoolKey
     epoch: int
-    """Changes only when rows are added, removed or get a new UID."""
+    """A number for the set of candidates. It changes only when rows are added, removed or get a new UID."""
     names: tuple[str, ...]
     uids: tuple[str, ...]
     row_of_name: Mapping[str, int]
     row_of_uid: Mapping[str, int]
     resources: Mapping[str, int]
+    """The name of a resource -> its index in `capacity` and `used`."""
     availability: NDArray[np.uint8]
     """uint8[N]: 0, or a code as in `Candidate.unavailable`."""
     capacity: Int64s
@@ -62,7 +65,14 @@ class _Row(Mutable):
 
 
 class Pool(Mutable):
-    """The live columns of one pool, and a bounded log of the rows that changed."""
+    """The live columns of one pool, a bounded log of the rows that changed, and caches that rest on the columns.
+
+    `_rows` has the source values, and the arrays are derived from them. A reader with cached results remembers
+    `position`, and later asks `changed_since` which rows it must compute again.
+
+    A *facet* is a cached value that is computed from the labels, taints and other `traits` of all candidates, such as
+    the zone of each Node. Traits rarely change, so a facet outlasts changes of usage.
+    """
 
     key: PoolKey
     capacity_generation: int = 0
@@ -70,18 +80,24 @@ class Pool(Mutable):
     derived: dict[str, Any] = msgspec.field(default_factory=dict)
     """A cache for per-row values that other modules compute. It is reset when any capacity or the layout changes."""
     facet_generation: int = 0
-    """Incremented when `facets` is reset or an `image_facet` is dropped. What was computed from them is then void."""
+    """Incremented when `facets` is reset or an `image_facet` is dropped. Results that rest on them are then stale."""
     facets: dict[Hashable, Any] = msgspec.field(default_factory=dict)
-    """A cache for values computed only from `Candidate.traits`. It is reset when any, or the layout, changes."""
+    """The facets, by a name that their user chooses. Reset when a candidate's traits or the layout change."""
     occupants: Any = None
-    """The index of preemption, once one was planned. It is costly to build, so it outlasts a layout."""
+    """Preemption's index of the items on each candidate, or None before the first preemption.
+
+    The index is costly to build, so it is kept when the layout changes.
+    """
     health_changed: set[str] = msgspec.field(default_factory=set)
-    """The candidates, by name, on which an item's phase or readiness has changed since that index last took them."""
+    """The names of the candidates on which an item's phase or readiness has changed. `occupants` consumes them."""
     is_contested: bool = False
-    """Whether the pool has ever had a standing reservation."""
+    """Whether the pool has ever had a blocking standing reservation. See `framework.standing`."""
     _image_facets: dict[tuple[str, tuple[str, ...]], Any] = msgspec.field(default_factory=dict)
+    """The results of `image_facet`, by its arguments `name` and `images`."""
     _rows: dict[str, _Row] = msgspec.field(default_factory=dict)
+    """By the candidate's name."""
     _columns: Columns | None = None
+    """The current layout, or None if the next read must rebuild it."""
     _candidates: list[Candidate] = msgspec.field(default_factory=list)
     _uids: tuple[str, ...] = ()
     _epoch: int = msgspec.field(default_factory=lambda: next(_epochs))
@@ -89,14 +105,16 @@ class Pool(Mutable):
     _capacity: Int64s = msgspec.field(default_factory=lambda: np.zeros((0, 0), np.int64))
     _used: Int64s = msgspec.field(default_factory=lambda: np.zeros((0, 0), np.int64))
     _log: list[int] = msgspec.field(default_factory=list)
+    """The rows that have changed, oldest first. A row can occur many times."""
     _log_start: int = 0
+    """The position of the first entry of `_log`."""
 
     def put(self, candidate: Candidate, availability: int, use: Mapping[str, int]) -> None:
         """Add or update a candidate's row. The update is in place unless it needs a new layout."""
         row = self._rows.get(candidate.name)
         self._rows[candidate.name] = _Row(candidate, availability, dict(use))
-        same = row is not None and row.candidate.uid == candidate.uid
-        if not same or not self._has_columns_for(candidate):
+        is_same_candidate = row is not None and row.candidate.uid == candidate.uid
+        if not is_same_candidate or not self._has_columns_for(candidate):
             self._columns = None
         elif row is not None:
             if row.candidate.capacity != candidate.capacity:
@@ -105,7 +123,7 @@ class Pool(Mutable):
                 self.forget_facets()
             elif candidate.images != row.candidate.images:
                 self._forget_images({name for name, _ in row.candidate.images.items() ^ candidate.images.items()})
-        self._refresh(candidate.name)
+        self._write_row(candidate.name)
 
     def remove(self, name: str) -> None:
         """Remove the candidate with that name."""
@@ -124,7 +142,7 @@ class Pool(Mutable):
         row = self._rows[name]
         before = row.availability
         row.availability = availability
-        self._refresh(name)
+        self._write_row(name)
         return before
 
     def columns(self) -> Columns:
@@ -144,12 +162,12 @@ class Pool(Mutable):
 
     def snapshot(self) -> "Pool":
         """Return a read-only copy of the current columns and candidates, which stays valid across an await."""
-        now = self.columns()
+        current = self.columns()
         columns = replace(
-            now,
-            availability=_read_only(now.availability.copy()),
-            capacity=_read_only(now.capacity.copy()),
-            used=_read_only(now.used.copy()),
+            current,
+            availability=_read_only(current.availability.copy()),
+            capacity=_read_only(current.capacity.copy()),
+            used=_read_only(current.used.copy()),
         )
         return replace(self, _columns=columns, _candidates=list(self._candidates))
 
@@ -161,7 +179,10 @@ class Pool(Mutable):
         self._image_facets = {}
 
     def image_facet(self, name: str, images: tuple[str, ...], compute: Callable[[], T]) -> T:
-        """Return `compute()`, cached like a facet, but also only until one of `images` changes on a candidate."""
+        """Return `compute()`, cached like a facet, but also dropped when one of `images` changes on a candidate.
+
+        Nodes pull images all the time, and that must not drop the facets that rest on labels and taints.
+        """
         if (name, images) not in self._image_facets:
             computed = compute()
             if len(self._image_facets) >= MAX_IMAGE_FACETS:
@@ -194,13 +215,18 @@ class Pool(Mutable):
         return bool(self._rows)
 
     def _has_columns_for(self, candidate: Candidate) -> bool:
+        """Whether the current layout has a column for each of the candidate's resources."""
         return self._columns is not None and all(
             resource in self._columns.resources for resource in (*(candidate.capacity or ()), *candidate.tallied)
         )
 
     def _forget_images(self, changed: set[str]) -> None:
-        kept = {key: value for key, value in self._image_facets.items() if changed.isdisjoint(key[1])}
-        self.facet_generation += len(kept) < len(self._image_facets)
+        """Drop the image facets that depend on any of the `changed` images."""
+        kept = {
+            (name, images): facet for (name, images), facet in self._image_facets.items() if changed.isdisjoint(images)
+        }
+        if len(kept) < len(self._image_facets):
+            self.facet_generation += 1
         self._image_facets = kept
 
     def _capacity_changed(self) -> None:
@@ -208,6 +234,7 @@ class Pool(Mutable):
         self.derived = {}  # not cleared: a snapshot may share it
 
     def _lay_out(self) -> Columns:
+        """Build all arrays anew from `_rows`, and reset the caches and the log, whose row numbers no longer hold."""
         self._capacity_changed()
         self.forget_facets()
         self._log_start = self.position()
@@ -239,7 +266,8 @@ class Pool(Mutable):
             used=_read_only(self._used),
         )
 
-    def _refresh(self, name: str) -> None:
+    def _write_row(self, name: str) -> None:
+        """Copy one candidate's source values into the arrays, unless those are about to be rebuilt anyway."""
         if self._columns is None:
             return
         number = self._columns.row_of_name[name]
@@ -252,6 +280,7 @@ class Pool(Mutable):
         self._write_use(number, row.use, resources)
 
     def _write_use(self, number: int, use: Mapping[str, int], resources: Mapping[str, int]) -> None:
+        """Write the usage of the row `number`, and log that row as changed."""
         for resource, index in resources.items():
             self._used[index, number] = min(use.get(resource, 0), MAX_UNITS)
         if len(self._log) >= _LOG_BOUND:

@@ -1,4 +1,7 @@
-"""Finds related objects by the name that they refer to, such as the VolumeAttachments of a Node."""
+"""Finds related objects by the name that they refer to, such as the VolumeAttachments of a Node.
+
+`ClusterState` keeps the index up to date, and plugins read it through `View.referring`.
+"""
 
 from collections.abc import Collection
 
@@ -6,16 +9,18 @@ from berth_server.objects.related import Referring, Related, RelatedKey
 
 
 class ReferenceIndex:
-    """Indexes the related objects whose value is a Referring, by its target."""
+    """Indexes the related objects whose value is a `Referring`, by the name that they refer to: their target."""
 
     __slots__ = ("_buckets", "_targets")
 
     def __init__(self) -> None:
         self._buckets: dict[tuple[str, str, str], dict[RelatedKey, Referring]] = {}
+        """The objects by (kind of the affected items, the object's own kind, target)."""
         self._targets: dict[RelatedKey, str] = {}
+        """The target of each indexed object."""
 
     def put(self, related: Related) -> None:
-        """Add or update an object. One with another type of value is ignored."""
+        """Add or update an object. An object whose value is no `Referring` is ignored."""
         key = related.key
         value = related.value
         self.remove(key)
@@ -26,10 +31,10 @@ class ReferenceIndex:
     def remove(self, key: RelatedKey) -> None:
         """Remove an object, if it is indexed."""
         if key in self._targets:
-            place = (*key[:2], self._targets.pop(key))
-            del self._buckets[place][key]
-            if not self._buckets[place]:
-                del self._buckets[place]
+            bucket_key = (*key[:2], self._targets.pop(key))
+            del self._buckets[bucket_key][key]
+            if not self._buckets[bucket_key]:
+                del self._buckets[bucket_key]
 
     def to(self, item_kind: str, kind: str, target: str) -> Collection[Referring]:
         """Return the values of the objects of one kind that refer to `target`."""

@@ -1,7 +1,11 @@
-"""Places that have refused an item, and that similar items get only if no other is feasible.
+"""Candidates on which an item could not be bound, and which similar items get only if no other is feasible.
 
-A refused place stays empty and ties go by name, so every retry would choose it again. Refusals are related objects, so
-dry runs, simulations and replays rank as the scheduler does. `placement/binding/refused_candidates.py` writes them.
+For example, a Pod's volume cannot be provisioned on node-1. That Node stays empty and ties go by name, so every retry
+would choose it again. A refusal moves node-1 to the end of the ranking, for the Pod and for the other Pods of its
+controller.
+
+Refusals are related objects, so dry runs, simulations and replays rank as the scheduler does.
+`placement/binding/refused_candidates.py` writes them, and `framework.choice` applies them.
 """
 
 from collections.abc import Iterable, Mapping
@@ -29,14 +33,14 @@ class RefusedPlace:
     candidate: str
     """The candidate's UID."""
     subjects: tuple[str, ...] = ()
-    """The `Kind/name` of items, controllers and claims."""
+    """Who avoids the candidate: the `Kind/name` of items, of their controllers, and of claims that they use."""
     labels: tuple[Mapping[str, str], ...] = field(default=(), metadata=PSEUDONYM)
     """Items without a controller also avoid the place if they have exactly one of these sets of labels."""
     devices: tuple[DeviceName, ...] = ()
     """The devices at fault, the latest last."""
 
     def concerns(self, item: Item, subjects: AbstractSet[str]) -> bool:
-        """Whether an item with these subjects avoids the place."""
+        """Whether an item avoids the candidate. `subjects` has the `Kind/name` of its controller and its claims."""
         return not subjects.isdisjoint(self.subjects) or (not item.owners and item.labels in self.labels)
 
 
@@ -47,6 +51,7 @@ class Refusals:
 
     def __init__(self) -> None:
         self._by_tenant: dict[tuple[str, str], dict[str, Related]] = {}
+        """(kind of the items, namespace) -> the refusal's name -> the refusal."""
 
     def __bool__(self) -> bool:
         return bool(self._by_tenant)
@@ -67,5 +72,5 @@ class Refusals:
         if refusals is None:
             return []
         subjects = {revision_name(item), *claims}
-        own = (refusal for refusal in refusals.values() if refusal.value.concerns(item, subjects))
-        return [refusal.value for refusal in sorted(own, key=attrgetter("version"))]
+        relevant = (refusal for refusal in refusals.values() if refusal.value.concerns(item, subjects))
+        return [refusal.value for refusal in sorted(relevant, key=attrgetter("version"))]

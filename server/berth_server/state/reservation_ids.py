@@ -1,7 +1,11 @@
-"""The IDs of reservations. A new leader has no record of a reservation that was bound, so its ID must show that.
+"""The format of reservation IDs, which lets a new leader recognize a reservation that an earlier leader has bound.
 
-An ID has 32 hex digits: 8 for the process, 10 for the item, 6 for the item's place and owner, and 8 random ones.
-Callers must treat it as opaque.
+A caller may ask about its reservation after a failover, when the item is already bound and no record of the reservation
+is left. The ID therefore contains hashes of the item, the candidate and the owner. The new leader finds the item by its
+hash, and checks whether the ID was made for the candidate that the item is now assigned to.
+
+An ID has 32 hex digits: 8 for the process, 10 for the item, 6 for the item with its candidate and owner, and 8 random
+ones. Callers must treat it as opaque.
 """
 
 import re
@@ -11,6 +15,7 @@ from typing import Final
 
 ID_PATTERN: Final = re.compile(r"\A[0-9a-f]{32}\Z")
 ITEM_DIGITS: Final = slice(8, 18)
+"""Where an ID has the result of `item_digits`."""
 
 
 def new_prefix() -> str:
@@ -25,13 +30,13 @@ def item_digits(item_uid: str) -> str:
 
 def new_id(prefix: str, item_uid: str, candidate_name: str, owner: str) -> str:
     """Return an ID for a reservation."""
-    return prefix + _subject(item_uid, candidate_name, owner) + secrets.token_hex(4)
+    return prefix + _hashed_digits(item_uid, candidate_name, owner) + secrets.token_hex(4)
 
 
 def is_id_of(reservation_id: str, item_uid: str, candidate_name: str, owner: str) -> bool:
-    """Whether any process made the ID for this item, place and owner."""
-    return reservation_id.startswith(_subject(item_uid, candidate_name, owner), ITEM_DIGITS.start)
+    """Whether the ID was made for this item, candidate and owner, by whichever process."""
+    return reservation_id.startswith(_hashed_digits(item_uid, candidate_name, owner), ITEM_DIGITS.start)
 
 
-def _subject(item_uid: str, candidate_name: str, owner: str) -> str:
+def _hashed_digits(item_uid: str, candidate_name: str, owner: str) -> str:
     return item_digits(item_uid) + blake2b(f"{item_uid} {candidate_name} {owner}".encode(), digest_size=3).hexdigest()

@@ -3,14 +3,18 @@
     HELD ──▶ (PRE_BINDING) ──▶ BINDING ──success──▶ BOUND ──seen──▶ handed over
                                   └──unknown──▶ UNCONFIRMED ──seen──▶ handed over
 
-Every state can also be dropped. HELD means that no write is in flight, and it is the only state that expires. In
-PRE_BINDING the item's claims are written; those writes hold their own assumptions, so the reservation may end at any
-time. From BINDING on, it ends only when the write's outcome is known, because with a lagging watch a timeout would free
-the capacity too early. Only `placement` calls this module, and `ended` reports every end.
+*The write* is the request that binds the item. HELD means that no write is in flight, and it is the only state that
+expires. In PRE_BINDING the item's claims are written; those writes keep their volumes and devices themselves, so the
+reservation may end at any time. From BINDING on, it ends only when the write's outcome is known, because with a lagging
+watch a timeout would free the capacity too early. The diagram leaves out the other ends; `End` lists them.
 
-A caller's reservation returns to HELD when its write is known to have failed for a reason that passes.
+A *driver's* reservation belongs to an attempt of the queue, and is bound at once. A *caller's* was made through the
+API, and its owner renews it for a *term* of some seconds. It returns to HELD when its write fails for a temporary
+reason.
 
-A tree is a root group with all its descendant groups. The write is the request that binds an item.
+The reservations of a tree (a root group with all its descendants) end together, until `commit` starts to bind them.
+
+Only `placement` calls this module, and the callback `ended` reports every end.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -56,8 +60,10 @@ class End(Enum):
     HANDED_OVER = "handed_over"
     """The watch showed the item assigned to the reserved candidate, so the assignment replaces the reservation."""
     RELEASED = "released"
+    """The reservation was given back on purpose, for example by its owner."""
     EXPIRED = "expired"
     LEASE_ENDED = "lease_ended"
+    """The lease of the driver's attempt ended."""
     ITEM_GONE = "item_gone"
     ITEM_CHANGED = "item_changed"
     """The item started another attempt, finished, was cancelled or is terminating."""
@@ -69,7 +75,7 @@ class End(Enum):
     RESIZED = "resized"
     """A running item has grown into its place."""
     CROWDED = "crowded"
-    """Other items are in its way, and neither of the last two is known to be why."""
+    """Other items are in the way, and neither TAKEN nor RESIZED is known to be the cause."""
     CANDIDATE_SHRUNK = "candidate_shrunk"
     DEVICE_GONE = "device_gone"
     REFUSED = "refused"
@@ -94,6 +100,7 @@ class Reservation:
     candidate: Candidate
     owner: str
     attempt_id: str
+    """The attempt of the queue that the reservation belongs to, or empty."""
     held_until: float
     """Monotonic seconds. HELD: when it expires. PRE_BINDING: when PreBind times out."""
     created_at: int
@@ -112,33 +119,33 @@ class Reservation:
     waived: tuple[int, ...] = ()
     """Filter rejection codes to ignore in a recheck, because members of the tree that were placed later cause them."""
     pre_bound: Assumptions = ()
-    """The assumptions for which PreBind has been started."""
+    """The chosen volumes and devices for which PreBind has been started."""
     waiting_for: str = ""
     """PRE_BINDING: what the item waits for."""
     term: float = 0.0
-    """The seconds for which its caller last asked. 0 if it was made for a single bind, as a driver's is."""
+    """The seconds for which the caller last asked. 0 if the reservation was made for one bind, as a driver's is."""
     fingerprint: int = field(default=0, metadata=OMITTED)
-    """For a caller's: the `fingerprint_of` its item when that was last known to fit."""
+    """Only for a caller's reservation: a checksum of the item when it last fitted. It reveals later changes."""
     is_inherited: bool = False
-    """Whether it comes from a stored record, and its owner has not renewed it since."""
+    """Whether an earlier leader made the reservation, and its owner has not renewed it since."""
     devices: tuple[ReservedDevice, ...] = field(default=(), metadata=OMITTED)
-    """Set only for a caller's."""
+    """Only for a caller's reservation: the devices that were chosen for the item's claims."""
     evicted_priority: int | None = field(default=None, metadata=OMITTED)
-    """For a caller's: the highest priority that a preemption has evicted for this place, if any."""
+    """Only for a caller's reservation: the highest priority that a preemption has evicted for this place, if any."""
 
     @property
     def key(self) -> str:
-        """What the reservations that end together share: the UID of their root, or else the ID."""
+        """The key of the reservations that end together: the UID of their tree's root, or the ID of a single one."""
         return self.group or self.id
 
     @property
     def outlasts_bind(self) -> bool:
-        """Whether it stays after a write that can be tried again."""
+        """Whether the reservation stays after a failed write that can be tried again."""
         return self.is_callers and self.term > 0
 
     @property
     def is_callers(self) -> bool:
-        """Whether a caller relies on it. A driver binds at once, and has the queue to fall back on."""
+        """Whether a caller relies on the reservation. A driver binds at once, and has the queue to fall back on."""
         return not self.attempt_id and self.owner != EXTENDER
 
 
@@ -179,16 +186,17 @@ class Reservations:
         self.began: Callable[[Reservation], None] = lambda _: None
         """Called with each new reservation."""
         self.held_again: Callable[[Reservation], None] = lambda _: None
-        """Called with a reservation that is back in HELD, whose term must start again."""
+        """Called with a reservation that is back in HELD after a failed write. The callee must start its term again."""
         self.term_changed: Callable[[Reservation], None] = lambda _: None
+        """Called with a caller's reservation whose `term` has changed."""
         self.id_prefix = new_prefix()
         """Tells the IDs of this process from those of an earlier leader."""
         self._flush_events = flush_events
         self._state = state
         self._ended = ended
         self._schedule_wakeup = schedule_wakeup
-        self._holds: LazyHeap[str, float] = LazyHeap()
-        """The HELD reservations, ordered by expiry."""
+        self._expiries: LazyHeap[str, float] = LazyHeap()
+        """The IDs of the HELD reservations, ordered by expiry. An entry may be earlier than `held_until`."""
         self._by_id: dict[str, Reservation] = {}
         self._by_item: dict[str, Reservation] = {}
         self._by_group: dict[str, dict[str, Reservation]] = {}
@@ -218,11 +226,11 @@ class Reservations:
         return frozenset(held.item.uid for held in self if held.state is State.PRE_BINDING and not held.is_callers)
 
     def of_callers(self) -> dict[str, Reservation]:
-        """Return the callers' reservations that can still end without splitting a tree, by the UID of the item."""
+        """Return the callers' reservations for which `is_revocable` is true, by the UID of the item."""
         return {held.item.uid: held for held in self if held.is_callers and self.is_revocable(held)}
 
     def is_revocable(self, held: Reservation) -> bool:
-        """Whether no bind has been sent for the item, or for its tree."""
+        """Whether no bind has been sent for the item or its tree, so that ending it leaves no tree partly bound."""
         return held.state.is_unsent and (not held.group or held.id in self._by_group.get(held.group, ()))
 
     def __iter__(self) -> Iterator[Reservation]:
@@ -234,7 +242,7 @@ class Reservations:
 
     def next_due(self) -> float:
         """Return the monotonic time at which the next HELD reservation may expire, or infinity if there is none."""
-        head = self._holds.head()
+        head = self._expiries.head()
         return inf if head is None else head[0]
 
     # --- decisions ------------------------------------------------------------------------------------------------
@@ -268,25 +276,25 @@ class Reservations:
         taken = [assignment for assignment in assignments if assignment.item.uid in self._by_item]
         assert not taken, f"{taken[0].item.uid} is reserved already"
         held = []
-        for wanted in assignments:
-            new = Reservation(
-                new_id(self.id_prefix, wanted.item.uid, wanted.candidate.name, terms.owner),
-                wanted.item,
-                wanted.candidate,
+        for assignment in assignments:
+            reservation = Reservation(
+                new_id(self.id_prefix, assignment.item.uid, assignment.candidate.name, terms.owner),
+                assignment.item,
+                assignment.candidate,
                 owner=terms.owner,
-                attempt_id=wanted.attempt_id,
+                attempt_id=assignment.attempt_id,
                 held_until=terms.held_until,
                 created_at=terms.wall,
                 profile=terms.profile,
                 group=terms.group,
                 term=terms.term,
             )
-            held.append(self._hold(new, wanted.assumed))
+            held.append(self._hold(reservation, assignment.assumed))
         self._flush_events()
         return held
 
     def inherit(self, held: Sequence[Reservation]) -> None:
-        """Add the reservation of one item, or those of one tree, that an earlier leader made. They are unchecked."""
+        """Add the reservations that an earlier leader made for one item or one tree. No filter has checked them yet."""
         for reservation in held:
             self._hold(reservation, ()).checked_generation = UNCHECKED
             if reservation.group:
@@ -353,7 +361,7 @@ class Reservations:
     def start_term(self, reservation: Reservation, term: float, now: float) -> None:
         """Renew a reservation for its owner, who asks for `term` seconds."""
         if reservation.is_inherited and reservation.state is State.HELD:
-            self._hold_until(reservation, now + term)  # its end was only this leader's guess
+            self._hold_until(reservation, now + term)  # may shorten it, as this leader had only guessed its end
         elif reservation.held_until < now + term and reservation.state is State.HELD:
             reservation.held_until = now + term  # thousands are renewed each second, so `pass_time` updates the heap
         reservation.is_inherited = False
@@ -379,7 +387,7 @@ class Reservations:
         if self._by_id.pop(reservation.id, None) is None:
             return
         del self._by_item[reservation.item.uid]
-        self._holds.discard(reservation.id)
+        self._expiries.discard(reservation.id)
         self._state.unreserve(reservation.item.uid)
         self._ended(reservation, end)
         if reservation.id in self._by_group.get(reservation.group, ()):
@@ -391,16 +399,17 @@ class Reservations:
 
     def pass_time(self, now: float) -> None:
         """Expire the HELD reservations that are due at or before `now`."""
-        while (head := self._holds.head()) is not None and head[0] <= now:
+        while (head := self._expiries.head()) is not None and head[0] <= now:
             reservation = self._by_id[head[1]]
             if reservation.held_until > now:
+                # `start_term` has renewed the reservation without moving it in the heap.
                 self._hold_until(reservation, reservation.held_until)
             else:
                 self.drop(reservation, End.EXPIRED)
 
     def _hold_until(self, reservation: Reservation, until: float) -> None:
         reservation.held_until = until
-        self._holds.push(reservation.id, until)
+        self._expiries.push(reservation.id, until)
         self._schedule_wakeup(until)
 
     # --- the write ------------------------------------------------------------------------------------------------
@@ -408,7 +417,7 @@ class Reservations:
     def pre_bind(self, reservation: Reservation, timeout_at: float) -> None:
         """Record that PreBind starts. The reservation no longer expires, because PreBind enforces `timeout_at`."""
         assert reservation.state is State.HELD
-        self._holds.discard(reservation.id)
+        self._expiries.discard(reservation.id)
         reservation.state = State.PRE_BINDING
         reservation.held_until = timeout_at
         reservation.pre_bound = self._state.assumed.of_holder(reservation.item.uid)
@@ -417,7 +426,7 @@ class Reservations:
         """Record that the bind is being sent, conditional on the resourceVersion `version`."""
         assert reservation.state.is_unsent
         assert reservation.id not in self._by_group.get(reservation.group, ()), "its group is not committed"
-        self._holds.discard(reservation.id)
+        self._expiries.discard(reservation.id)
         reservation.state = State.BINDING
         reservation.version = version
 
@@ -440,14 +449,18 @@ class Reservations:
         self._apply_newest(reservation)
 
     def not_written(self, reservation: Reservation, end: End) -> None:
-        """Record that the write has failed, and could succeed later. Unless it `outlasts_bind`, it ends with `end`."""
+        """Record that the write has failed, and could succeed later.
+
+        A reservation that `outlasts_bind` returns to HELD, if its item and candidate still allow that. Any other ends
+        with `end`.
+        """
         if reservation.id not in self._by_id:
             return
         item = self._state.items[reservation.item.uid]
         if not reservation.outlasts_bind:
             self.drop(reservation, end)
-        elif not _still_ours(reservation, item):
-            self.drop(reservation, _end_by(item))
+        elif not _is_still_placeable(reservation, item):
+            self.drop(reservation, _end_caused_by(item))
         elif reservation.candidate.uid not in self._state.candidates:
             self.drop(reservation, End.CANDIDATE_GONE)
         else:
@@ -456,7 +469,7 @@ class Reservations:
             reservation.held_until = 0.0
             reservation.checked_generation = UNCHECKED
             if reservation.group:
-                # The members that are left form a hold again, which a repeated BindGroup completes.
+                # The unbound members end together again, until a repeated BindGroup binds them.
                 self._by_group.setdefault(reservation.group, {})[reservation.id] = reservation
             self.held_again(reservation)
 
@@ -469,14 +482,15 @@ class Reservations:
             return
         if item.group and item.group != reservation.item.group:
             root = self._state.groups.get(reservation.group)
-            if root is not None and root.source and root.name == item.group:  # its run was only renamed
+            if root is not None and root.source and root.name == item.group:
+                # The group of a gang run was only renamed. The item is in the same tree, and keeps its reservation.
                 reservation.item = replace(reservation.item, group=item.group)
         if reservation.state.is_unsent:
             if reservation.is_callers and self._state.occupancy.assigned_to(item) == reservation.candidate.uid:
                 # A write of the previous leader may land late. The other members of a tree keep their places.
                 self.exclude(reservation, End.HANDED_OVER)
-            elif not _still_ours(reservation, item):
-                self.drop(reservation, _end_by(item))
+            elif not _is_still_placeable(reservation, item):
+                self.drop(reservation, _end_caused_by(item))
             return
         if reservation.newest is None or item.version >= reservation.newest.version:
             reservation.newest = item
@@ -510,8 +524,8 @@ class Reservations:
             return
         # In BOUND, `version` is the result of the write, so that version already shows the outcome. In UNCONFIRMED,
         # `version` is the write's precondition, so only a later version does.
-        telling = reservation.version if reservation.state is State.BOUND else reservation.version + 1
-        if seen.version < telling:
+        conclusive_version = reservation.version if reservation.state is State.BOUND else reservation.version + 1
+        if seen.version < conclusive_version:
             return
         if self._state.occupancy.assigned_to(seen) == reservation.candidate.uid:
             self.drop(reservation, End.HANDED_OVER)
@@ -521,11 +535,13 @@ class Reservations:
             self.drop(reservation, End.ITEM_CHANGED)
 
 
-def _end_by(item: Item) -> End:
+def _end_caused_by(item: Item) -> End:
+    """Return why a reservation ends whose item is no longer placeable."""
     return End.TAKEN if item.holds_capacity else End.ITEM_CHANGED
 
 
-def _still_ours(reservation: Reservation, item: Item) -> bool:
+def _is_still_placeable(reservation: Reservation, item: Item) -> bool:
+    """Whether the item still waits as it did when it was reserved: for the same attempt, and in the same group."""
     return (
         item.stage is Stage.PENDING
         and not item.terminating

@@ -4,6 +4,9 @@ A row is the index of one of a pool's N candidates. `Targets` indexes the items 
 
 Counting from scratch visits every match, and all Pods of a Deployment run the same query. So the latest counts are
 cached, and updated from the log of changes in `Targets`. The cache is bounded, and dropping it changes no result.
+
+A query has two forms that must agree: `by_candidate` gives all matches for a count from scratch, and `weight` gives the
+effect of one added or removed item.
 """
 
 from collections import OrderedDict
@@ -39,7 +42,7 @@ class Selected(Struct, frozen=True):
 
 
 class Having(Struct, frozen=True):
-    """A query for the items that have a given affinity term."""
+    """A query for the items that have a given term, such as an anti-affinity term or a host port."""
 
     term: Hashable
 
@@ -70,7 +73,7 @@ Query = Selected | Having | OfTypes
 
 
 class _Cached(Mutable):
-    """The counts of one query over `sources`, as of their `generations`."""
+    """The counts of one query over `sources`. `generations` has the generation of each source that they include."""
 
     sources: list[Targets]
     generations: list[int]
@@ -100,18 +103,19 @@ def row_counts(pool: Pool, sources: list[Targets], query: Query, slot: Hashable)
     """
     columns = pool.columns()  # first: a new layout empties `derived`
     cache: OrderedDict[Hashable, _Cached] = pool.derived.setdefault("row counts", OrderedDict())
-    known = cache.pop((slot, query), None)
-    if known is None or known.sources != sources or not known.catch_up(query, columns):
-        known = _Cached(sources, [targets.generation for targets in sources], _from_scratch(sources, query, columns))
-    cache[slot, query] = known
+    cached = cache.pop((slot, query), None)
+    if cached is None or cached.sources != sources or not cached.catch_up(query, columns):
+        cached = _Cached(sources, [targets.generation for targets in sources], _from_scratch(sources, query, columns))
+    cache[slot, query] = cached
     if len(cache) > MAX_CACHED:
         cache.popitem(last=False)
-    return known.counts
+    return cached.counts
 
 
 def _from_scratch(sources: list[Targets], query: Query, columns: Columns) -> Int64s:
     counts = _by_row((part for targets in sources for part in query.by_candidate(targets)), columns)
     if isinstance(query, Selected) and not query.leaving:
+        # `by_candidate` includes terminating items, so take them out again.
         counts -= _by_row((part for targets in sources for part in targets.leaving(query.selector)), columns)
     return counts
 

@@ -1,4 +1,8 @@
-"""Finds the things whose label selectors match an item, such as Services, without trying every selector."""
+"""Finds the Services or affinity terms whose label selectors match an item, without trying every selector.
+
+Each selector is filed under one label that it requires. For example, `app=web,tier=front` may be filed under `app=web`.
+A lookup then visits only the selectors that are filed under one of the item's labels.
+"""
 
 from collections.abc import Hashable, Iterator, Mapping
 from typing import Generic, TypeVar
@@ -16,18 +20,23 @@ class BySelector(Generic[T]):
 
     def __init__(self) -> None:
         self._buckets: dict[str, dict[str | None, dict[T, None]]] = {}
-        """By a label's key and then its value. None stands for any value."""
+        """A label's key -> its value -> the entries filed there. The value None is for selectors that accept any."""
         self._filed: dict[T, Requirement] = {}
+        """The requirement under which each entry is filed."""
         self._unfiled: dict[T, None] = {}
         """The entries whose selectors require no label."""
 
     def add(self, entry: T, selector: Selector) -> None:
         """Add an entry that is not in the set."""
-        required = [one for one in selector.requirements or () if one.operator in (Operator.IN, Operator.EXISTS)]
+        required = [
+            requirement
+            for requirement in selector.requirements or ()
+            if requirement.operator in (Operator.IN, Operator.EXISTS)
+        ]
         if not required:
             self._unfiled[entry] = None
             return
-        # The releases of one chart share most labels, so take the one that the fewest entries have.
+        # The releases of one Helm chart share most labels, so take the label under which the fewest entries are filed.
         rarest = self._filed[entry] = min(required, key=self._crowding)
         by_value = self._buckets.setdefault(rarest.key, {})
         for value in rarest.values or (None,):
@@ -48,7 +57,7 @@ class BySelector(Generic[T]):
             del self._buckets[requirement.key]
 
     def near(self, labels: Mapping[str, str]) -> list[T]:
-        """Return each entry whose selector matches `labels`, and a few others."""
+        """Return every entry whose selector matches `labels`, and a few more. The caller must check each selector."""
         entries = [*self._unfiled]
         for key, value in labels.items():
             if key in self._buckets:
@@ -61,21 +70,26 @@ class BySelector(Generic[T]):
         return bool(self._filed or self._unfiled)
 
     def _crowding(self, requirement: Requirement) -> tuple[bool, int]:
+        """Rank a requirement as the place to file an entry: In before Exists, then the emptier buckets first."""
         by_value = self._buckets.get(requirement.key, {})
         return not requirement.values, sum(len(by_value.get(value, ())) for value in requirement.values)
 
 
 class SelectorIndex:
-    """Indexes the Services whose Selector requires a label to have one value. Controllers are looked up by name."""
+    """Finds the Services that select a Pod. Controllers are looked up by name instead, so they are not indexed.
+
+    Only a Service whose selector requires some label to have one specific value is indexed.
+    """
 
     __slots__ = ("_buckets", "_filed")
 
     def __init__(self) -> None:
         self._buckets: dict[tuple[str, str, str], BySelector[RelatedKey]] = {}
+        """The Services by (kind of the affected items, "Service", namespace)."""
         self._filed: dict[RelatedKey, Selector] = {}
 
     def put(self, related: Related) -> None:
-        """Add or update an object. Any but such a Service is ignored."""
+        """Add or update an object. Anything but a Service with such a selector is ignored."""
         if related.kind != "Service":
             return
         key = related.key
@@ -83,7 +97,10 @@ class SelectorIndex:
         self.remove(key)
         if not isinstance(selector, Selector):
             return
-        if any(one.operator is Operator.IN and len(one.values) == 1 for one in selector.requirements or ()):
+        if any(
+            requirement.operator is Operator.IN and len(requirement.values) == 1
+            for requirement in selector.requirements or ()
+        ):
             self._buckets.setdefault(key[:3], BySelector()).add(key, selector)
             self._filed[key] = selector
 

@@ -1,6 +1,8 @@
-"""Indexes the placed items of one namespace by label, as the targets of affinity and anti-affinity.
+"""Indexes the placed items of one namespace by label and by term, for affinity, anti-affinity and topology spread.
 
-A term is an affinity term.
+It answers questions such as "which Nodes have a Pod with `app=web`?". A *target* is a placed item, as far as its labels
+and terms go. A *term* is anything in `Item.terms` through which the item affects others, such as an anti-affinity term
+or a host port.
 
 Items with equal labels on one candidate share an entry with a count, and a selector is evaluated once for each distinct
 label set. The cost of a query thus depends on the variety of labels, not on the number of items. Results may include
@@ -19,6 +21,7 @@ from berth_server.state.catalog import TargetCatalog
 
 LabelSet = frozenset[tuple[str, str]]
 LOG_LENGTH: Final = 64
+"""How many changes are remembered, from which `state.row_counts` updates its cached counts."""
 
 
 class Target(Struct, frozen=True):
@@ -58,9 +61,12 @@ class Targets:
         self._catalog = catalog
         self._namespace = namespace
         self._by_labels: dict[LabelSet, TargetCounts] = {}
+        """For each distinct label set, the number of items with it on each candidate."""
         self._by_pair: dict[tuple[str, str], set[LabelSet]] = {}
+        """For each label, as (key, value), the label sets that contain it."""
         self._by_term: dict[Hashable, TargetCounts] = {}
         self._leaving: dict[LabelSet, TargetCounts] = {}
+        """Like `_by_labels`, for the terminating items only."""
         self._log: deque[Change] = deque(maxlen=LOG_LENGTH)
         self.generation = 0
         """Rises by one with every change."""
@@ -119,6 +125,7 @@ class Targets:
         for labels in self._label_sets(selector):
             if selector.matches(dict(labels)):
                 counts = self._by_labels[labels]
+                # The item itself is one of the counted targets where `besides` has it, so it takes a second one there.
                 uids.update(
                     candidate
                     for candidate, count in counts.items()
@@ -127,7 +134,7 @@ class Targets:
         return uids
 
     def bearing(self, bears: Callable[[Any], bool], besides: Mapping[str, Target]) -> set[str]:
-        """Return the UIDs of the candidates with a term that satisfies `bears`. See `matching` for `besides`."""
+        """Return the UIDs of the candidates with a term for which `bears` is true. See `matching` for `besides`."""
         uids: set[str] = set()
         for term, counts in self._by_term.items():
             if bears(term):
@@ -161,7 +168,7 @@ class Targets:
 
     @property
     def bears(self) -> bool:
-        """Whether any item of the namespace has affinity terms."""
+        """Whether any item of the namespace has a term."""
         return bool(self._by_term)
 
     def __bool__(self) -> bool:
@@ -173,13 +180,13 @@ class Targets:
         These are the sets that satisfy its most selective In requirement. If it has none, they are all label sets.
         """
         if selector.requirements is None:
-            return ()
-        sources = [
-            [self._by_pair.get((wanted.key, value), ()) for value in wanted.values]
-            for wanted in selector.requirements
-            if wanted.operator is Operator.IN
+            return ()  # this selector matches nothing
+        by_requirement = [
+            [self._by_pair.get((requirement.key, value), ()) for value in requirement.values]
+            for requirement in selector.requirements
+            if requirement.operator is Operator.IN
         ]
-        if not sources:
+        if not by_requirement:
             return self._by_labels
-        rarest = min(sources, key=lambda sets: sum(map(len, sets)))
+        rarest = min(by_requirement, key=lambda sets: sum(map(len, sets)))
         return [labels for sets in rarest for labels in sets]

@@ -1,11 +1,11 @@
 """A trial: a what-if overlay that reads the live state, never changes it, and stores only its own changes.
 
 Some decisions cover several items: a batch of dry runs, a group, a preemption. They place and remove items in a trial,
-so that the next item sees the resulting resource usage, labels and affinity terms. Every change can be undone back to a
-checkpoint.
+so that the next item sees the resulting resource usage, labels and affinity terms. For example, a preemption removes
+two victims and asks whether the preemptor now fits. Every change can be undone back to a checkpoint.
 
 A `View` is the cluster as one item sees it, with one row for each candidate in the item's pool. A trial may be kept
-across an await, but its views may not.
+across an await, but its views may not. A `Presence` is what one item contributes to one candidate.
 """
 
 from collections.abc import Hashable, Iterable, Mapping
@@ -39,11 +39,12 @@ class _Layer:
     def __init__(self, sign: int) -> None:
         self.sign = sign
         self.items: dict[Hashable, Presences] = {}
+        """By the item's UID, or by a unique object for an item without one."""
         self.targets: dict[Place, Targets] = {}
 
 
-class _Use(Mutable):
-    """One pool's cached usage, including the trial's changes, except on the candidates in `stale`."""
+class _PoolUsage(Mutable):
+    """One pool's cached usage, including the trial's changes. The rows of the UIDs in `stale` must be written again."""
 
     columns: Columns
     used: Int64s
@@ -57,6 +58,7 @@ class Trial:
 
     __slots__ = (
         "_assumed",
+        "_changed_uids",
         "_delta",
         "_departed",
         "_evicted",
@@ -65,25 +67,26 @@ class Trial:
         "_placed",
         "_removed",
         "_state",
-        "_uids",
-        "_use",
+        "_usage",
     )
 
     def __init__(self, state: ClusterState, without: Iterable[str] = (), departed: Departed = None) -> None:
-        """The trial starts without the items that have these UIDs; see `remove`."""
+        """The trial starts without the items whose UIDs are in `without`; see `remove`. See `Departed` for the rest."""
         self._state = state
         self._departed = departed
         self._generation = state.generation
         self._placed = _Layer(1)
         self._removed = _Layer(-1)
         self._log: list[tuple[_Layer, Hashable, Presences | None, Assumptions]] = []
-        """Each change, with the values that it replaced."""
+        """Each change as the arguments of the `_set` that undoes it."""
         self._assumed: Assumed[Hashable] = Assumed()
         self._delta: dict[str, dict[str, int]] = {}
         """Candidate UID -> resource -> the exact difference from the ledger."""
         self._evicted: dict[str, Item] = {}
-        self._uids: set[str] = set()
-        self._use: dict[PoolKey, _Use] = {}
+        """The removed items that the state has on a candidate, by UID. Views show them as `View.removed`."""
+        self._changed_uids: set[str] = set()
+        """The UIDs of all placed and removed items. Views ignore their holds."""
+        self._usage: dict[PoolKey, _PoolUsage] = {}
         for uid in without:
             self.remove(uid)
 
@@ -103,6 +106,7 @@ class Trial:
     def remove(self, uid: str) -> None:
         """Treat an item of the state as gone: its assignment, its reservation and its nomination no longer count."""
         if uid not in self._removed.items:
+            # Any value but None will do, because `_set` takes the presences of a removed item from the state.
             self._change(self._removed, uid, _NOWHERE)
 
     def restore(self, uid: str) -> None:
@@ -125,7 +129,7 @@ class Trial:
 
     def view(self, item: Item) -> View:
         """Return the view for a decision on `item`. It is valid until the next await or change of the trial."""
-        view = self._state.view(item, self._uids)
+        view = self._state.view(item, self._changed_uids)
         placed = self._placed
         removed = self._removed
         if not placed.items and not removed.items and self._departed is None:
@@ -134,11 +138,13 @@ class Trial:
         own = placed.items.get(item.uid, _NOWHERE)
         is_removed = item.uid in removed.items
         used = self._used(view.pool)
+        # A view leaves out its own item, both where the trial has placed it and where the state has it.
         left_out = [*own.items(), *(() if is_removed else self._state.occupancy.where(item.uid).items())]
         if left_out:
             used = used.copy()
             for candidate in {candidate for candidate, _ in left_out}:
-                self._show(used, view.columns, candidate, [item for at, item in left_out if at == candidate])
+                presences = [presence for uid, presence in left_out if uid == candidate]
+                self._write_row(used, view.columns, candidate, presences)
         shown = used.view()
         shown.flags.writeable = False
         besides = {candidate: presence.target for candidate, presence in own.items()}
@@ -166,29 +172,34 @@ class Trial:
     def _used(self, pool: Pool) -> Int64s:
         """Return each row's usage with all changes. The array is cached and updated in place."""
         columns = pool.columns()
-        use = self._use.get(columns.key)
-        changed = None if use is None or use.columns is not columns else pool.changed_since(use.position)
-        if use is None or changed is None:
-            use = self._use[columns.key] = _Use(columns, columns.used.copy(), set(self._delta), pool.position())
+        usage = self._usage.get(columns.key)
+        changed = None if usage is None or usage.columns is not columns else pool.changed_since(usage.position)
+        if usage is None or changed is None:
+            # This is the first use, the pool has a new layout, or its log has lost changes. So start from a copy.
+            usage = self._usage[columns.key] = _PoolUsage(
+                columns, columns.used.copy(), set(self._delta), pool.position()
+            )
         elif changed:
-            use.stale.update(columns.uids[row] for row in changed)
-            use.position = pool.position()
-        while use.stale:
-            self._show(use.used, columns, use.stale.pop())
-        return use.used
+            usage.stale.update(columns.uids[row] for row in changed)
+            usage.position = pool.position()
+        while usage.stale:
+            self._write_row(usage.used, columns, usage.stale.pop())
+        return usage.used
 
-    def _show(self, used: Int64s, columns: Columns, candidate: str, without: Iterable[Presence] = ()) -> None:
-        """Write one candidate's usage to its row, clamped at 2^62."""
+    def _write_row(self, used: Int64s, columns: Columns, candidate: str, without: Iterable[Presence] = ()) -> None:
+        """Write one candidate's usage to its row: the ledger's, plus the trial's changes, minus `without`."""
         row = columns.row_of_uid.get(candidate)
         if row is None:
             return
         base = self._state.occupancy.ledger.use(candidate)
         delta = self._delta.get(candidate, {})
         for presence in without:
-            delta = _plus(dict(delta), presence, -1)
+            delta = _add_requests(dict(delta), presence, -1)
+        # The arrays hold at most MAX_UNITS (2^62).
         used[:, row] = [min(base.get(name, 0) + delta.get(name, 0), MAX_UNITS) for name in columns.resources]
 
     def _change(self, layer: _Layer, key: Hashable, presences: Presences | None, assumed: Assumptions = ()) -> None:
+        """Like `_set`, and log how to undo it."""
         self._log.append((layer, key, layer.items.get(key), self._assumed.of_holder(key)))
         self._set(layer, key, presences, assumed)
 
@@ -202,8 +213,8 @@ class Trial:
             if not layer.targets[presence.place]:
                 del layer.targets[presence.place]
         if presences is not None:
-            now = layer.items[key] = presences if layer is self._placed else self._state.occupancy.where(str(key))
-            for candidate, presence in now.items():
+            current = layer.items[key] = presences if layer is self._placed else self._state.occupancy.where(str(key))
+            for candidate, presence in current.items():
                 self._charge(candidate, presence, layer.sign)
                 if presence.place not in layer.targets:
                     layer.targets[presence.place] = Targets()
@@ -219,23 +230,24 @@ class Trial:
         else:
             self._evicted.pop(uid, None)
         if uid in self._placed.items or uid in self._removed.items:
-            self._uids.add(uid)
+            self._changed_uids.add(uid)
         else:
-            self._uids.discard(uid)
+            self._changed_uids.discard(uid)
 
     def _charge(self, candidate: str, presence: Presence, sign: int) -> None:
-        delta = _plus(self._delta.setdefault(candidate, {}), presence, sign)
+        """Add (`sign` 1) or subtract (`sign` -1) the requests of a presence on a candidate."""
+        delta = _add_requests(self._delta.setdefault(candidate, {}), presence, sign)
         if not any(delta.values()):
             del self._delta[candidate]
-        for use in self._use.values():
-            use.stale.add(candidate)
+        for usage in self._usage.values():
+            usage.stale.add(candidate)
 
     def __len__(self) -> int:
         """Count the placements."""
         return len(self._placed.items)
 
 
-def _plus(amounts: dict[str, int], presence: Presence, sign: int) -> dict[str, int]:
+def _add_requests(amounts: dict[str, int], presence: Presence, sign: int) -> dict[str, int]:
     for resource, amount in presence.requests:
         amounts[resource] = amounts.get(resource, 0) + sign * amount
     return amounts

@@ -1,11 +1,18 @@
 """A view: the cluster as one scheduling decision sees it, at one generation of the state.
 
-A view is made for one item and covers its pool: the candidates that it can be placed on. A row is one candidate's index
-in the pool. A target is a placed item that affinity terms can match, and a trial is a set of what-if placements and
-removals.
+A view is what plugins get to read. It is made for one item and covers the item's pool: the candidates that it can be
+placed on. This file uses these words:
 
-A view leaves out the item that is being placed: its resource usage, its reservation, and its role as a target. A view
-is read-only and valid only until the next await.
+- A *row* is one candidate's index in the pool.
+- A *term* is anything in `Item.terms` through which a placed item affects others: an affinity term, a host port or a
+  claim. An item *bears* the terms that it has.
+- A *target* is a placed item, as far as its labels and terms go.
+- A *trial* is a set of what-if placements and removals. Its *overlay* applies them to a view.
+- A *facet* is a cached value that is computed from the labels, taints and other `traits` of all candidates.
+
+A view leaves out the item that is being placed: its resource usage, its reservation, and its role as a target. So a
+reserved Pod that is checked again does not compete with itself. A view is read-only and valid only until the next
+await.
 """
 
 from collections import Counter
@@ -41,6 +48,7 @@ from berth_server.state.view_sources import Departed, Overlay, SharedState
 
 Rows = NDArray[np.intp]
 _TargetLayer = tuple[np.ufunc, Mapping[Place, Targets], Mapping[str, Target]]
+"""One source of counts: `np.add` or `np.subtract`, its targets, and the item's own among them by candidate UID."""
 _NO_TARGETS = Targets()
 T = TypeVar("T")
 Index = TypeVar("Index", bound=RelatedIndex)
@@ -61,20 +69,23 @@ class FoundTargets(Frozen):
 class View:
     """One pool, as seen by one item. Arrays are int64[R, N], for R resources and N rows, as in `Columns`.
 
-    `used` is the resource usage, without the item's own.
-    `nominees` are the holds of single items that count against the item. Filters read `holds`, which has them all.
-    `nominated` is the capacity held for the nominees, or None if there is none.
-    `standings` are the standing reservations that block the item, and `is_owner` says whether it has such a one itself.
-    `steers` says whether the item may have to use some candidates last. See `framework.steering`.
+    Attributes:
+        used: The resource usage, without the item's own.
+        nominees: The waiting items, each with its row, whose nomination or retry hold counts against the item.
+            Filters read `holds`, which adds the members of standing reservations.
+        nominated: The capacity held for the nominees, or None if there is none.
+        standings: The standing reservations that block the item.
+        is_owner: Whether a standing reservation blocks other items for this one.
+        steers: Whether the item may have to use some candidates last. See `framework.steering`.
     """
 
     __slots__ = (
         "_around",
-        "_besides",
+        "_changed_in_trial",
         "_overlay",
+        "_own_targets",
         "_place",
         "_targets",
-        "_tried",
         "_uid",
         "columns",
         "generation",
@@ -90,24 +101,27 @@ class View:
     def __init__(
         self, around: SharedState, pool: Pool, item: Item, generation: int, besides: AbstractSet[str] = frozenset()
     ) -> None:
-        """`besides` has the UIDs of items that a trial has already placed. Their nominations are ignored."""
+        """`besides` has the UIDs of the items that a trial has placed or removed. Their holds are ignored."""
         self.pool = pool
         self.columns = columns = pool.columns()
         self.generation = generation
         self._around = around
+        """The rest of the state, around the pool."""
         self._uid = item.uid
-        self._tried = besides
+        self._changed_in_trial = besides
         self._overlay: Overlay | None = None
         occupancy = around.occupancy
         self._place = place = (item.kind, item.namespace)
         presences = occupancy.where(item.uid)
         self._targets = occupancy.targets.get(place, _NO_TARGETS)
-        self._besides = _NOWHERE
+        """The placed items of the item's own kind and namespace."""
+        self._own_targets = _NOWHERE
+        """The item's own entries in `_targets`, by candidate UID. Queries subtract them."""
         self.used: Int64s = columns.used
         if presences:
-            self._besides = {uid: presence.target for uid, presence in presences.items() if presence.place == place}
-            if rows := [uid for uid in presences if uid in columns.row_of_uid]:
-                self.used = _without(occupancy, columns, item.uid, rows)
+            self._own_targets = {uid: presence.target for uid, presence in presences.items() if presence.place == place}
+            if own_candidates := [uid for uid in presences if uid in columns.row_of_uid]:
+                self.used = _used_without(occupancy, columns, item.uid, own_candidates)
         holds = around.holds
         self.nominees, self.nominated = holds.nominees_against(columns, item, besides)
         # An item that has its capacity already keeps it, so that a new standing reservation cannot fail a bind.
@@ -119,7 +133,8 @@ class View:
     def shared(self) -> bool:
         """Whether other items can share results computed on this view.
 
-        They can if `used` is the pool's own, unmodified array and no nomination applies.
+        They can if `used` is the pool's own, unmodified array, no nomination counts against the item, and the item owns
+        no blocking standing reservation.
         """
         return self.used is self.columns.used and self.nominated is None and not self.is_owner
 
@@ -128,7 +143,7 @@ class View:
         """The waiting items whose place this item must leave alone, each with its row. See `state.holds`."""
         if not self.standings:
             return self.nominees
-        return [*self.nominees, *self._around.holds.members_of(self.standings, self.columns, self._tried)]
+        return [*self.nominees, *self._around.holds.members_of(self.standings, self.columns, self._changed_in_trial)]
 
     def kept(self) -> Int64s:
         """Return the capacity that `standings` keep from the item, as int64[R, N]. The pool caches it."""
@@ -149,7 +164,7 @@ class View:
         return view
 
     def rank_among_holds(self, item: Item) -> tuple[int, str]:
-        """Return what decides which nominations count against an item: its priority, and its UID if it has one."""
+        """Return what decides which nominations count against an item: its priority, and its UID if it is a nominee."""
         return self._around.groups.priority_of(item), item.uid if self._around.holds.is_nominee(item.uid) else ""
 
     @property
@@ -165,7 +180,7 @@ class View:
 
     @property
     def departed(self) -> Departed:
-        """What a trial assumes to be released."""
+        """The ended items whose volumes and devices a trial treats as released. See `Departed`."""
         return None if self._overlay is None else self._overlay.departed
 
     def free(self) -> Int64s:
@@ -175,23 +190,23 @@ class View:
 
     def targets(self, selector: Selector) -> FoundTargets:
         """Find the assigned or reserved items in the item's namespace that match `selector`."""
-        matching = self._targets.matching(selector, self._besides)
+        matching = self._targets.matching(selector, self._own_targets)
         overlay = self._overlay
         if overlay is not None and (removed := overlay.removed.get(self._place)) is not None:
             matching -= self._emptied(removed, [Selected(selector, leaving=True)])
         if overlay is not None and overlay.targets is not None:
             matching |= overlay.targets.matching(selector, overlay.besides)
-        return self._found(matching)
+        return self._as_found_targets(matching)
 
     def bearing(self, bears: Callable[[Any], bool]) -> FoundTargets:
-        """Find the items in this item's namespace with an affinity term for which `bears` returns true."""
-        targets = self._targets.bearing(bears, self._besides)
+        """Find the placed items in this item's namespace that have a term for which `bears` returns true."""
+        targets = self._targets.bearing(bears, self._own_targets)
         overlay = self._overlay
         if overlay is not None and (removed := overlay.removed.get(self._place)) is not None:
             targets -= self._emptied(removed, [Having(term) for term in self._targets.terms() if bears(term)])
         if overlay is not None and overlay.targets is not None:
             targets |= overlay.targets.bearing(bears, overlay.besides)
-        return self._found(targets)
+        return self._as_found_targets(targets)
 
     def counts(self, selector: Selector, *namespaces: str, leaving: bool = True) -> Int64s:
         """Count, for each row, the assigned or reserved items of these namespaces that match `selector`.
@@ -206,26 +221,26 @@ class View:
         occupancy = self._around.occupancy
         matching = occupancy.catalogs[kind].namespaces(selector)
         if matching is None:
-            matching = [namespace for of, namespace in occupancy.targets if of == kind]
+            matching = [namespace for target_kind, namespace in occupancy.targets if target_kind == kind]
         added = () if self._overlay is None else self._overlay.everywhere
-        return sorted({*matching, *(namespace for of, namespace in added if of == kind)})
+        return sorted({*matching, *(namespace for target_kind, namespace in added if target_kind == kind)})
 
     def having(self, term: Hashable, namespace: str) -> Int64s:
         """Count, for each row, how often the assigned or reserved items of a namespace have a term."""
         return self._count(Having(term), (namespace,))
 
     def terms(self, term_type: type[T], bears: Callable[[T], bool]) -> list[tuple[T, Int64s]]:
-        """Return each term of a type, from any namespace, that satisfies `bears`, with its count on each row.
+        """Return each term of a type for which `bears` returns true, with its count on each row. Any namespace counts.
 
         For a SelectingTerm, use `terms_selecting`.
         """
         catalog = self._around.occupancy.catalogs[self.pool.key.kind]
-        return self._counted(catalog.of_type(term_type), term_type, bears)
+        return self._terms_with_counts(catalog.of_type(term_type), term_type, bears)
 
     def terms_selecting(self, item: Item, bears: Callable[[Any], bool]) -> list[tuple[Any, Int64s]]:
         """Like `terms`, for the SelectingTerms that may select an item. `bears` must check whether they do."""
         catalog = self._around.occupancy.catalogs[self.pool.key.kind]
-        return self._counted(catalog.selecting(item.namespace, item.labels), SelectingTerm, bears)
+        return self._terms_with_counts(catalog.selecting(item.namespace, item.labels), SelectingTerm, bears)
 
     def group(self, namespace: str, name: str) -> Group | None:
         """Return the PodGroup with that name, or None."""
@@ -250,17 +265,21 @@ class View:
         overlay = self._overlay
         occupancy = self._around.occupancy
         if overlay is None:
-            return PlacedTerms(self.pool, occupancy, {}, {}, [self._besides])
-        return PlacedTerms(self.pool, occupancy, overlay.everywhere, overlay.removed, [self._besides, overlay.besides])
+            return PlacedTerms(self.pool, occupancy, {}, {}, [self._own_targets])
+        return PlacedTerms(
+            self.pool, occupancy, overlay.everywhere, overlay.removed, [self._own_targets, overlay.besides]
+        )
 
     @property
     def bears_anywhere(self) -> bool:
-        """Whether any placed item of this kind, in any namespace, has affinity terms."""
+        """Whether any placed item of this kind, in any namespace, has a term."""
         kind = self.pool.key.kind
         overlay = self._overlay
         if self._around.occupancy.catalogs[kind].has_terms:
             return True
-        return overlay is not None and any(own.bears for place, own in overlay.everywhere.items() if place[0] == kind)
+        if overlay is None:
+            return False
+        return any(targets.bears for (target_kind, _), targets in overlay.everywhere.items() if target_kind == kind)
 
     def domains(self, key: str) -> Domains:
         """Return the domains of a label key, by each candidate's own labels."""
@@ -269,7 +288,7 @@ class View:
     def topology(self, key: str) -> Domains:
         """Return the topology domains of a label key. The label of a candidate's Node takes precedence over its own."""
         return self.facet(
-            ("topology", key), lambda candidates: domains_by([self._domain(one, key) for one in candidates])
+            ("topology", key), lambda candidates: domains_by([self._domain(candidate, key) for candidate in candidates])
         )
 
     def _domain(self, candidate: Candidate, key: str) -> str | None:
@@ -288,7 +307,7 @@ class View:
 
     @property
     def bears(self) -> bool:
-        """Whether any placed item in the item's namespace has affinity terms."""
+        """Whether any placed item in the item's namespace has a term."""
         overlay = self._overlay
         added = overlay is not None and overlay.targets is not None and overlay.targets.bears
         return self._targets.bears or added
@@ -297,7 +316,8 @@ class View:
         """Apply a trial's overlay to this view and return it. `shared` becomes false, so results must not be cached."""
         self._overlay = overlay
         if overlay.is_removed:
-            self._besides = _NOWHERE
+            self._own_targets = _NOWHERE  # the trial's removals subtract them already
+        # `shared` compares identities, so `used` must not be the pool's own array.
         self.used = overlay.used.view() if overlay.used is self.columns.used else overlay.used
         return self
 
@@ -333,28 +353,32 @@ class View:
         return list(self._around.selectors.matching((self.pool.key.kind, kind, namespace), labels))
 
     def referring(self, kind: str, target: str) -> Collection[Any]:
-        """Return the values of the related objects of this kind that refer to `target`. See Referring."""
+        """Return the values of the related objects of this kind that refer to the name `target`, such as a Node's."""
         return self._around.references.to(self.pool.key.kind, kind, target)
 
     def assumed(self, plugin: str) -> Mapping[ClaimKey, Assumption]:
-        """Return a plugin's assumptions by claim, except the item's own. `related` may already show some of them."""
+        """Return the volumes or devices that a plugin has chosen for the claims of other items, by claim.
+
+        `related` may already show some of these choices. The choices of the items that a trial has removed are left
+        out.
+        """
         if self._overlay is None:
             return self._around.assumed.of_plugin(plugin, {self._uid})
         stored = self._around.assumed
         assumptions = stored.of_plugin(plugin, {self._uid, *(stored.by_holder.keys() & self._overlay.evicted.keys())})
-        tried = self._overlay.assumed.of_plugin(plugin, {self._uid})
-        return {**assumptions, **tried} if assumptions and tried else tried or assumptions
+        in_trial = self._overlay.assumed.of_plugin(plugin, {self._uid})
+        return {**assumptions, **in_trial} if assumptions and in_trial else in_trial or assumptions
 
     def is_forbidden(self, kind: str) -> bool:
         """Whether Berth cannot list this kind of object, so that `related` finds none even if some exist."""
         return (self.pool.key.kind, FORBIDDEN, "", kind) in self._around.related
 
     def is_unavailable(self, kind: str) -> bool:
-        """Whether `is_forbidden` is due to a failure, and not to the rights that an administrator has chosen."""
+        """Whether this kind of object cannot be listed because of a failure, and not because Berth lacks the right."""
         return bool(self.related(FORBIDDEN, "", kind))
 
     def why_unlisted(self, kind: str) -> str:
-        """Return the words to append to "cannot list ...", if the cause is neither a right nor the API server."""
+        """Return the words to append to "cannot list ..." if an undecodable object is the cause, and else ""."""
         return ", because one cannot be decoded" if self.related(FORBIDDEN, "", kind) == UNDECODABLE else ""
 
     def older_api(self, kind: str) -> OlderApi | None:
@@ -364,7 +388,10 @@ class View:
 
     def has_lower_priority(self, priority: int) -> bool:
         """Whether an assigned or reserved item of this kind has a lower priority. Ignores a trial's changes."""
-        return any(kind == self._place[0] and other < priority for kind, other in self._around.occupancy.priorities)
+        return any(
+            kind == self._place[0] and placed_priority < priority
+            for kind, placed_priority in self._around.occupancy.priorities
+        )
 
     def candidate_named(self, name: str) -> Candidate | None:
         """Return the candidate with that name in any pool of this kind and namespace, or None."""
@@ -372,7 +399,7 @@ class View:
         uid = self._around.candidate_uids.get((kind, namespace, name))
         return None if uid is None else self._around.candidates[uid]
 
-    def _counted(
+    def _terms_with_counts(
         self, in_state: Iterable[OwnedTerm], term_type: type, bears: Callable[[Any], bool]
     ) -> list[tuple[Any, Int64s]]:
         """Count the terms that satisfy `bears`, among `in_state` and the trial's terms of a type."""
@@ -386,17 +413,20 @@ class View:
         return [(term, counts) for term, counts in counted if np.count_nonzero(counts)]
 
     def _count(self, query: Query, namespaces: tuple[str, ...]) -> Int64s:
-        """Add up the state and a trial's placements, without the trial's removals and the item's own entries."""
+        """Count a query's matches on each row: those of the state, plus a trial's placements, minus its removals.
+
+        The item's own entries are not counted.
+        """
         overlay = self._overlay
         places = [(self.pool.key.kind, namespace) for namespace in namespaces]
-        layers: list[_TargetLayer] = [(np.add, self._around.occupancy.targets, self._besides)]
+        layers: list[_TargetLayer] = [(np.add, self._around.occupancy.targets, self._own_targets)]
         if overlay is not None:
             layers += [(np.add, overlay.everywhere, overlay.besides), (np.subtract, overlay.removed, _NOWHERE)]
         counts = np.zeros(len(self.columns), np.int64)
-        for layer, (combine, by_place, own) in enumerate(layers):
+        for layer, (combine, by_place, own_targets) in enumerate(layers):
             if sources := [by_place[place] for place in places if place in by_place]:
                 combine(counts, row_counts(self.pool, sources, query, (namespaces, layer)), out=counts)
-            for uid, target in own.items():
+            for uid, target in own_targets.items():
                 row = self.columns.row_of_uid.get(uid)
                 if row is not None and self._place in places and self._place in by_place:
                     counts[row] -= query.weight(target)
@@ -410,23 +440,25 @@ class View:
                 left.update(counts)
             for counts in query.by_candidate(removed):
                 left.subtract(counts)
-            left.subtract({uid: query.weight(target) for uid, target in self._besides.items()})
+            left.subtract({uid: query.weight(target) for uid, target in self._own_targets.items()})
         return {uid for uid, count in left.items() if count <= 0}
 
-    def _found(self, uids: set[str]) -> FoundTargets:
+    def _as_found_targets(self, uids: set[str]) -> FoundTargets:
         # Ignore targets on unknown candidates. The item cannot be placed next to them, and counting them would deny it
         # the affinity exception for the first of a set of matching items.
-        here = [uid for uid in uids if self._is_near(uid)]
+        known = [uid for uid in uids if self._is_in_namespace(uid)]
         row_of = self.columns.row_of_uid
-        rows = np.array(sorted(row_of[uid] for uid in here if uid in row_of), np.intp)
-        return FoundTargets(rows, bool(here))
+        rows = np.array(sorted(row_of[uid] for uid in known if uid in row_of), np.intp)
+        return FoundTargets(rows, bool(known))
 
-    def _is_near(self, uid: str) -> bool:
+    def _is_in_namespace(self, uid: str) -> bool:
+        """Whether the candidate with this UID is known, and its pool has the kind and namespace of this view's pool."""
         candidate = self._around.candidates.get(uid)
         return candidate is not None and candidate.pool[:2] == self.pool.key[:2]
 
 
-def _without(occupancy: Occupancy, columns: Columns, item_uid: str, candidates: list[str]) -> Int64s:
+def _used_without(occupancy: Occupancy, columns: Columns, item_uid: str, candidates: list[str]) -> Int64s:
+    """Return a read-only copy of the pool's usage, without what one item uses on these candidates."""
     used = columns.used.copy()
     for uid in candidates:
         rest = occupancy.ledger.use_without(uid, item_uid)

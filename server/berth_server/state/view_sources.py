@@ -1,4 +1,8 @@
-"""What a view reads besides its pool: the live parts of the state, and the changes of a trial."""
+"""What a `View` reads besides its pool: the live parts of the state, and the changes of a `Trial`.
+
+`ClusterState` and `Trial` both create views, so `state.view` cannot import them. They pass these values instead. A
+*target* is the labels and terms of a placed item, and a `Place` is the kind and namespace of items.
+"""
 
 from collections.abc import Hashable, Mapping
 
@@ -19,7 +23,7 @@ from berth_server.state.targets import Target, Targets
 
 
 class SharedState(Frozen):
-    """The live parts of the state, other than the pool, that all views share."""
+    """The live parts of the state that all views share. Each field is the attribute of `ClusterState` of that name."""
 
     occupancy: Occupancy
     candidates: Mapping[str, Candidate]
@@ -35,8 +39,11 @@ class SharedState(Frozen):
 
 
 Departed = frozenset[str] | None
-"""If not None, a what-if assumes that controllers have released what ended items have left: they have detached every
-unused volume, and freed the claims that name only the items with these UIDs."""
+"""The UIDs of ended items whose volumes and devices a what-if treats as released, or None to assume no release.
+
+Controllers clean up some time after a Pod has gone. With a set, even an empty one, the what-if assumes that they have
+detached every unused volume, and freed the claims that name only these items.
+"""
 
 
 class Overlay(Frozen):
@@ -45,17 +52,17 @@ class Overlay(Frozen):
     used: Int64s
     """The resource usage of each row, with the trial's placements and removals."""
     targets: Targets | None
-    """The trial's targets with the item's kind and namespace."""
+    """The targets that the trial has placed with the kind and namespace of the view's item, if any."""
     besides: Mapping[str, Target]
-    """The item's own placement in the trial, by candidate UID."""
+    """The target of the item's own placement in the trial, by candidate UID. The view leaves it out."""
     everywhere: Mapping[Place, Targets]
-    """All of the trial's targets."""
+    """The targets that the trial has placed, in all namespaces."""
     removed: Mapping[Place, Targets]
     """The targets of the state that the trial has removed."""
     is_removed: bool
-    """Whether the item itself is among them."""
+    """Whether the trial has removed the view's item itself."""
     assumed: Assumed[Hashable]
-    """The assumptions of the trial's placements."""
+    """The volumes and devices that the trial's placements have chosen."""
     evicted: Mapping[str, Item]
-    """See `View.removed`."""
+    """The assigned or reserved items that the trial has removed, by UID."""
     departed: Departed
