@@ -2,5 +2,34 @@
 
 A pool is stored as arrays with one row per candidate. A plugin evaluates an item against the whole pool at once and
 returns one value per row. The result is the same as filtering one candidate at a time and stopping at its first
-rejection.
+rejection. docs/design/state.md has the design. In reading order:
+
+What a plugin implements:
+
+- `contracts`: the extension points, such as Filter and Score.
+- `binding`: Reserve and PreBind, for volumes and devices.
+- `fast_paths`: optional protocols that make a plugin faster.
+- `standing`: the filter for standing reservations, which Pods and Runs share.
+- `custom/`: adapts the plugins that users write. `metadata` keeps the labels and annotations that they read.
+
+One decision:
+
+- `profile`: the configured plugins, with their order and weights.
+- `engine`: the entry point, which chooses a candidate for an item.
+- `cycle`: filters and scores all rows. `cycle_state` is its PreFilter phase.
+- `choice`: the rules that override the scores. `steering` is the one for waiting gangs.
+- `recheck`: whether a candidate that was chosen earlier still fits.
+
+The class cache, which lets equal items share results:
+
+- `classes`: finds an item's cached results and brings them up to date.
+- `scored`: the cached total scores of one class.
+- `by_row`: evaluates a few changed rows without numpy.
+
+What differs between Pods and Runs:
+
+- `kind`: the parts of a `Kind`. `kinds` is the registry of the enabled ones.
+- `eligibility`: the reasons why an item cannot be scheduled now.
+- `advice`: the part that explains why an item waits. `plain_advice` is its default.
+- `simulation`: the part that only simulations use.
 """

@@ -1,4 +1,8 @@
-"""The part of a Kind that says why an item waits, and proposes changes. It proves nothing: `inspection` does."""
+"""The part of a Kind that says why an item waits, and proposes changes that might let it fit.
+
+`berth why` shows both. A kind only proposes, for example "add a toleration" or "add two Nodes". `inspection.remedies`
+then simulates each proposal, and reports those that help. A row is one candidate of the item's pool.
+"""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Protocol
@@ -20,55 +24,60 @@ class Proposal(Frozen):
 
     remedy: Remedy
     edit: Callable[[Item], Item] | None = None
-    """Changes each item of the request."""
+    """Returns the changed form of each item that is asked about. None if the remedy changes no item."""
     candidates: Sequence[Candidate] = ()
+    """The candidates to add or replace."""
     related: Sequence[Related] = ()
+    """The related objects to add or replace."""
 
 
 class Ladder(Frozen):
-    """Proposals of growing harm: `propose(parts[:1])`, `propose(parts[:2])` and so on. The first that helps is best."""
+    """Proposals of growing harm: `propose(parts[:1])`, `propose(parts[:2])` and so on. The first that helps is best.
+
+    For example, the parts 1, 2 and 3 can stand for adding one, two and three Nodes.
+    """
 
     parts: Sequence[Any]
     propose: Callable[[Sequence[Any]], Proposal]
     is_set: bool = False
-    """Whether any subset of the parts is a proposal too, so that those which do not help can be left out."""
+    """Whether any subset of the parts is a proposal too, so that the parts which do not help can be left out."""
 
 
 class Shortage(Frozen):
-    """A request that does not fit, as the cycle of one of its items shows it. Valid until the next await."""
+    """One or more items that do not fit, as the cycle of one of them shows it. Valid until the next await."""
 
     cycle: Cycle
     verdicts: Codes
-    """The result of `Cycle.verdicts`."""
+    """The result of `Cycle.verdicts`: every filter's code for every row, where 0 means no rejection."""
     state: ClusterState
     missing: int = 1
     """The number of items that have yet to be placed."""
     placed: Mapping[str, int] = msgspec.field(default_factory=dict)
-    """The copies of the item that the cycle's view has already, by the name of their candidate."""
+    """How many copies of the item are already placed in the cycle's view, by the name of their candidate."""
     domain: tuple[str, str] | None = None
-    """The label of the topology domain in which the item's group comes nearest to fitting."""
+    """The label, as (key, value), of the topology domain in which the item's group comes nearest to fitting."""
     replacing: int = 0
-    """How many of the missing items come only after an earlier version has given up its place."""
+    """In a rollout, how many of the missing items are created only after an old item has given up its capacity."""
 
 
 class KindAdvice(Protocol):
     """Explains waits. Like the rest of a kind, it does no I/O."""
 
     proposes: bool = False
-    """Whether it has `ladders`. If not, answers have no `cause` either, and `would_fit_if` has unproven hints."""
+    """Whether the kind implements `ladders`. If not, answers have no `cause`, and `would_fit_if` has unproven hints."""
 
     def obstacle(self, cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
-        """Return why an item fits on no row of a pool that has some, and the row that comes nearest."""
+        """Return why an item fits on no row of a non-empty pool, and the row that comes nearest to fitting."""
         ...
 
     def with_evidence(self, cause: Cause, shortage: Shortage, row: int) -> Cause:
-        """Add to the result of `obstacle` the facts that take a search, or that differ within a class of items."""
+        """Add to the result of `obstacle` the facts that are costly to find, or differ between equivalent items."""
         return cause
 
     def ruled_out(self, reason: str, count: int) -> str:
-        """Return what to say of `count` rejected candidates, such as `are cordoned`, or "" if it has no words."""
+        """Return a phrase for `count` candidates with this reason, such as `are cordoned`, or "" if there is none."""
         return ""
 
     def ladders(self, shortage: Shortage) -> Iterable[Ladder]:
-        """Return the changes that may help, the more promising of each kind first. They outlive the cycle."""
+        """Return the changes that may help, the more promising of each sort first. They stay valid after an await."""
         return ()

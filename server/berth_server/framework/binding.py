@@ -1,7 +1,10 @@
 """The Reserve and PreBind extension points, for plugins that choose volumes or devices for an item's claims.
 
+Such a choice, for example "claim data gets volume pv-3", is an *assumption* until the watch shows it.
+
 Reserve runs in the same atomic step as the reservation of capacity, and its assumptions end with that reservation.
-PreBind then brings the cluster in line with the assumptions. Neither does I/O: PreBind returns its writes as values.
+PreBind then brings the cluster in line with the assumptions. Neither does I/O: PreBind returns its next step as a value
+(`Send`, `Await` or `Fail`), and `placement.binding.pre_bind` carries the step out and calls it again.
 """
 
 from collections.abc import Callable, Sequence
@@ -45,7 +48,7 @@ class Fail(Frozen):
 
     message: str
     is_refusal: bool = False
-    """Whether the place is at fault, so that the next attempt should prefer another one."""
+    """Whether the candidate or its devices are at fault, so that the next attempt should prefer others."""
     devices: Sequence[DeviceName] = ()
     """The devices at fault."""
 
@@ -64,8 +67,8 @@ class Reserve(Filter, Protocol):
     def reserve(self, prepared: Prepared, view: View, row: int) -> Assumptions:
         """Return the assumptions for a feasible row. Equal inputs must give equal results.
 
-        If `view.assumed` has an assumption for one of the item's claims, return that one too, so that it lasts as long
-        as this reservation. Without any assumption, PreBind is skipped.
+        If `view.assumed` has another item's assumption for a claim that this item shares, return that assumption too,
+        so that it lasts as long as this reservation. Without any assumption, PreBind is skipped.
         """
         ...
 
@@ -84,10 +87,13 @@ class Reserve(Filter, Protocol):
 
 @runtime_checkable
 class Releaser(Reserve, Protocol):
-    """A Reserve plugin that can undo earlier writes which now keep an item from fitting."""
+    """A Reserve plugin that can undo earlier writes which now keep an item from fitting.
+
+    For example, a claim's devices were allocated on a Node on which the Pod no longer fits.
+    """
 
     def may_release(self, item: Item) -> bool:
-        """Whether `release` may have something to do for the item. This saves a cycle for the others."""
+        """Whether `release` may have something to do for the item. If not, the caller need not run a cycle for it."""
         ...
 
     def release(self, prepared: Prepared, view: View, reached: Callable[[], Rows]) -> Sequence[ObjectWrite]:

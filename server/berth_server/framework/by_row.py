@@ -11,7 +11,7 @@ from typing import Final
 from msgspec import Struct
 
 from berth_server.framework.contracts import Prepared
-from berth_server.framework.cycle_state import SpeakingFilter, guarded
+from berth_server.framework.cycle_state import ActiveFilter, guarded
 from berth_server.framework.fast_paths import ArgmaxScore, IncrementalScore, RowArgmaxScore, RowFilter, RowScore
 from berth_server.framework.profile import Profile
 from berth_server.state.view import View
@@ -24,8 +24,9 @@ class RowChain(Struct, frozen=True):
     """The filters that apply to an item, in profile order, for evaluating single rows."""
 
     filters: list[tuple[RowFilter, int, Prepared]]
+    """Each filter with the offset of its codes in the profile, and its prepared value."""
 
-    def judge(self, view: View, row: int, *, code: int = 0) -> int:
+    def first_rejection(self, view: View, row: int, *, code: int = 0) -> int:
         """Return the code of the row's first rejection, or 0 if the row is feasible.
 
         `code` is the result that filters outside this chain gave for the row. Those filters may come earlier or later
@@ -33,7 +34,7 @@ class RowChain(Struct, frozen=True):
         """
         for plugin, offset, prepared in self.filters:
             if 0 < code <= offset:
-                break
+                break  # `code` comes from an earlier filter than this one
             verdict: int = guarded(plugin.NAME, plugin.filter_row, prepared, view, row)
             # Codes ascend in profile order, so the first rejection has the smallest code.
             if verdict:
@@ -42,9 +43,10 @@ class RowChain(Struct, frozen=True):
 
 
 RowScores = list[tuple[RowScore, int, Prepared]]
+"""Each score plugin with its weight and its prepared value."""
 
 
-def row_chain(profile: Profile, filters: Iterable[SpeakingFilter]) -> RowChain | None:
+def row_chain(profile: Profile, filters: Iterable[ActiveFilter]) -> RowChain | None:
     """Return the filters as a RowChain, or None if one of them is not a RowFilter."""
     results = []
     for plugin, offset, prepared in filters:

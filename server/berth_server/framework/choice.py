@@ -1,7 +1,10 @@
-"""The rules that override the scores.
+"""The rules that override the scores, when the candidate for an item is chosen.
 
-A nominated candidate goes first. A candidate that a waiting gang wants goes late, and one that has refused the item
-goes last.
+Among the feasible candidates (the rows of the pool), the order is:
+
+1. The candidate that the item is nominated to, for example because it has evicted others there.
+2. The other candidates, by score. Those that a waiting gang wants come late; see `framework.steering`.
+3. The candidates that have refused this item or a similar one, even if nominated; see `state.refusals`.
 """
 
 import numpy as np
@@ -14,7 +17,7 @@ from berth_server.state.view import Rows
 
 
 def avoided(item: Item, refusals: Refusals) -> list[str]:
-    """Return the UIDs of the candidates that have refused an item or its like, the latest last."""
+    """Return the UIDs of the candidates that have refused this item or a similar one. The latest refusal is last."""
     if not refusals:
         return []
     latest_first = [place.candidate for place in reversed(refusals.of(item, item.claim_names))]
@@ -29,12 +32,12 @@ def chosen(cycle: Cycle, best: int, feasible: Rows | None = None) -> int:
     columns = cycle.view.columns
     if cycle.view.steers and not cycle.is_steered:
         best = _steered(cycle, best, feasible)
-    name = cycle.item.nominated
-    uids = avoided(cycle.item, cycle.view.index(Refusals))
-    if best < 0 or not (name or uids):
+    nominated_name = cycle.item.nominated
+    refused_uids = avoided(cycle.item, cycle.view.index(Refusals))
+    if best < 0 or not (nominated_name or refused_uids):
         return best
-    refused = [columns.row_of_uid[uid] for uid in uids if uid in columns.row_of_uid]
-    nominated = columns.row_of_name.get(name, -1)
+    refused = [columns.row_of_uid[uid] for uid in refused_uids if uid in columns.row_of_uid]
+    nominated = columns.row_of_name.get(nominated_name, -1)
     if nominated >= 0 and nominated not in refused:
         fits = not cycle.filter_one(nominated) if feasible is None else nominated in feasible
         if fits:
@@ -43,11 +46,13 @@ def chosen(cycle: Cycle, best: int, feasible: Rows | None = None) -> int:
         return best
     rows = np.flatnonzero(cycle.filter() == 0) if feasible is None else feasible
     others = np.setdiff1d(rows, refused)
-    # If all have refused, they take turns, because any of them may have recovered.
+    # If all feasible candidates have refused, the oldest refusal goes first. So they take turns, as any of them may
+    # have recovered.
     return ranking(cycle, others).best() if len(others) else next(row for row in refused if row in rows)
 
 
 def _steered(cycle: Cycle, best: int, feasible: Rows | None) -> int:
+    """Return the row `best`, unless a waiting gang wants it and steering prefers another feasible row."""
     steering = steering_of(cycle)
     if steering is None or not steering.concerns(best) or not steering.costs()[best]:
         return best

@@ -10,6 +10,8 @@ value per row. Plugins do no I/O and do not modify their arguments.
 5. Reserve and Unreserve: `state.reservations` holds the capacity, and the assumptions of `binding.Reserve` plugins.
 6. PreBind: `binding.Reserve.pre_bind` has the item's claims written, and waits for them.
 7. Bind: `KindWrites.assignment` builds the API request that assigns the item to the chosen candidate.
+
+A plugin implements `Filter`, `Score` or both. The other protocols here are optional, and `profile` detects them.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
@@ -27,11 +29,12 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 Prepared = Any
+"""Whatever a plugin's `prepare` returns. The engine only passes it back to that plugin."""
 Codes = NDArray[np.uint8]
 """One code per row: 0 if the row is feasible, else 1 + the index of the reason in the plugin's REASONS."""
 MAX_NODE_SCORE = 100
 AN_OBJECT = "an object"
-"""Among the accepted values of an argument, it stands for any mapping."""
+"""In `Plugin.ARGUMENTS`, this accepted value stands for any mapping."""
 
 
 class Lack(Frozen):
@@ -52,9 +55,9 @@ class Nearest(Frozen):
     lacks: tuple[Lack, ...] = ()
     """The missing capacity. `placement.cycle.nearest_miss` formats it."""
     missing_kind: str = ""
-    """The kind of object that does not exist, if the reason does not say it."""
+    """The kind of a required object that does not exist, if the reason does not name that kind."""
     error: str = ""
-    """A mistake in what the item asks for. All items with the same signature get it, so it must not name one."""
+    """A mistake in what the item asks for. Equivalent items share this text, so it must not name the item."""
 
 
 class Plugin(Protocol):
@@ -108,7 +111,7 @@ class Filter(Plugin, Protocol):
 
 
 class Lifted(Enum):
-    """When a rejection ends, once the items that cause it are gone."""
+    """How soon a rejection ends after the items that cause it are gone."""
 
     AT_ONCE = auto()
     LATER = auto()
@@ -120,6 +123,7 @@ class ResolvableFilter(Protocol):
     """A filter whose rejections other items can cause. Preemption looks for victims only for the reasons it lists."""
 
     RESOLVABLE: ClassVar[Mapping[str, Lifted]]
+    """The reasons that an eviction can end, each with how soon."""
 
 
 class Refusal(Frozen):
@@ -152,9 +156,12 @@ class Configurable(Protocol):
     """A filter whose arguments can change what the rest of the scheduler may assume about it."""
 
     disabled_checks: Sequence[str] = ()
-    """The parts of the filter that are turned off."""
+    """The names of the filter's checks that its arguments turn off."""
     couples_items: bool = False
-    """Whether a later item can invalidate the placement of an item that has no constraints of its own."""
+    """Whether a later item can invalidate the placement of an item that has no constraints of its own.
+
+    For example, a profile can give every Pod a required topology spread by default.
+    """
 
     def ignores(self, resource: str) -> bool:
         """Whether the filter lets a request for this resource exceed the capacity."""
@@ -187,13 +194,13 @@ class Score(Plugin, Protocol):
 
 
 class PluginObserver:
-    """Is notified when a custom plugin's code runs. This default does nothing."""
+    """Receives the duration and the failures of a custom plugin's calls. This default ignores them."""
 
     def ran(self, seconds: float) -> None:
-        """The plugin evaluated one item, on one or more candidates."""
+        """Record that the plugin evaluated one item, on one or more candidates."""
 
     def failed(self, error: BaseException) -> None:
-        """The plugin raised an exception or returned an invalid answer."""
+        """Record that the plugin raised an exception or returned an invalid answer."""
 
 
 class Custom(Protocol):
@@ -221,7 +228,10 @@ class CustomFilter(Filter, Protocol):
     """The Filter role of a Custom plugin."""
 
     def filter_tentatively(self, prepared: Prepared, view: View, rows: Rows) -> Codes:
-        """Like `filter`, for rows that other filters reject for now. A row on which the plugin fails gets 0."""
+        """Like `filter`, for rows that another filter rejects but that may become feasible, as by an eviction.
+
+        The plugin was not promised such rows, so a row on which it fails gets 0 instead of raising an error.
+        """
         ...
 
 
@@ -230,7 +240,7 @@ class QueueOrder(Protocol):
     """The role of a Custom plugin that orders the queue."""
 
     def sort_key(self, item: Item) -> int:
-        """Return the item's place among those of its priority; smaller goes first. Never raises."""
+        """Return the item's position among the items of its priority; smaller goes first. Never raises."""
         ...
 
 
@@ -257,10 +267,14 @@ class CustomPluginError(PluginError):
 
 @runtime_checkable
 class WarmsUp(Protocol):
-    """A filter whose caches take long to fill. The caller may await between two steps, so each gets a new view."""
+    """A filter whose caches take so long to fill that doing it within a cycle would block the event loop.
+
+    Each method returns short steps. The caller may await between two steps, which makes a view invalid, so each step
+    calls `current_view` for a new one.
+    """
 
     def build_indexes(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
-        """Fill the caches that items share. Their cost is not this item's doing."""
+        """Fill the caches that this item needs and that other items share. Their cost is not charged to this item."""
         ...
 
     def build_all_indexes(self, current_view: Callable[[], View]) -> Iterable[None]:

@@ -1,7 +1,10 @@
 """One scheduling cycle for one item: run PreFilter, Filter and Score, then choose a candidate.
 
-The result depends only on the item and on the view, which presents the item's candidates as rows in name order. A code
-is a row's filter result: 0 means feasible, and any other value identifies the reason for the rejection.
+The result depends only on the item and on the view, which presents the item's candidates as rows in name order. A
+*code* is a row's filter result: 0 means feasible, and any other value identifies the reason for the rejection. A filter
+numbers its own reasons from 1. Its `verdict` plus its `offset` gives the code, which is unique in the profile.
+
+A decision needs only `filter` and `choose`. The other methods serve rechecks of one row, and explanations.
 """
 
 from collections.abc import Container, Sequence
@@ -22,7 +25,7 @@ from berth_server.framework.contracts import (
     Prepared,
     Score,
 )
-from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded, on_feasible, prepare, shifted
+from berth_server.framework.cycle_state import ActiveFilter, CycleState, guarded, on_feasible, prepare, shifted
 from berth_server.framework.profile import Profile
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.frozen import Frozen
@@ -31,6 +34,7 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 ALL: Final = slice(None)
+"""As `rows`, selects the whole pool."""
 
 
 class Ranked(Frozen):
@@ -51,6 +55,7 @@ class Ranked(Frozen):
 
     def merit(self) -> Int64s:
         """Return one number for each row that combines its cost and its total. Higher is better."""
+        # One step of cost outweighs the highest total.
         return self.total if self.costs is None else self.total - self.costs * (self.total.max(initial=0) + 1)
 
     def order(self) -> Rows:
@@ -86,21 +91,23 @@ class Cycle:
         """Return each row's code: 0 if feasible, else 1 + the index in `profile.reasons` of its first rejection."""
         count = len(self.view.columns) if isinstance(rows, slice) else len(rows)
         codes = np.zeros(count, np.uint8)
-        left: Rows | slice = rows
+        remaining: Rows | slice = rows
         feasible: Rows | slice = ALL  # the positions of `left` in `codes`
         for plugin, offset, prepared in self.cycle_state.filters:
-            verdict = guarded(plugin.NAME, plugin.filter, prepared, self.view, left)
+            verdict = guarded(plugin.NAME, plugin.filter, prepared, self.view, remaining)
             if not np.count_nonzero(verdict):
                 continue
+            # Later filters see only the rows that are still feasible, so each row keeps its first rejection.
             codes[feasible] = shifted(verdict, offset)
             feasible = np.flatnonzero(codes == 0)
-            left = feasible if isinstance(rows, slice) else rows[feasible]
+            remaining = feasible if isinstance(rows, slice) else rows[feasible]
         return codes
 
     def filter_one(self, row: int, waived: Container[int] = ()) -> int:
         """Return the code of one row, as `filter` does, but ignore rejections whose code is in `waived`."""
         is_rejected = False
         for plugin, offset, prepared in self.cycle_state.filters:
+            # A custom filter is promised only feasible rows. After a waived rejection, its failure is no error.
             if is_rejected and (custom := self.profile.custom_filters.get(plugin.NAME)) is not None:
                 verdict = int(custom.filter_tentatively(prepared, self.view, np.array([row]))[0])
             else:
@@ -122,7 +129,10 @@ class Cycle:
         ]
 
     def reserve(self, row: int) -> Assumptions:
-        """Run the Reserve plugins on a feasible row, and return their assumptions. This changes nothing."""
+        """Run the Reserve plugins on a feasible row, and return the volumes and devices that they choose.
+
+        This changes nothing. The caller stores the result with the reservation.
+        """
         assumptions: Assumptions = ()
         for reserver in self.profile.reservers:
             for plugin, _, prepared in self.cycle_state.filters:
@@ -130,17 +140,20 @@ class Cycle:
                     assumptions += guarded(reserver.NAME, reserver.reserve, prepared, self.view, row)
         return assumptions
 
-    def reservers(self) -> list[SpeakingFilter]:
+    def reservers(self) -> list[ActiveFilter]:
         """Return the filters of the Reserve plugins that apply to the item."""
-        return [step for step in self.cycle_state.filters if step[0] in self.profile.reservers]
+        reservers = self.profile.reservers
+        return [
+            (plugin, offset, prepared) for plugin, offset, prepared in self.cycle_state.filters if plugin in reservers
+        ]
 
     def reserve_if_possible(self, row: int) -> Assumptions:
-        """Like `reserve` on any row. Return nothing if a Reserve plugin rejects it; other filters do not count."""
+        """Like `reserve`, for a row that may be infeasible. Return () if a Reserve plugin itself rejects the row."""
         is_rejected = any(self._verdict(plugin, prepared, row) for plugin, _, prepared in self.reservers())
         return () if is_rejected else self.reserve(row)
 
     def verdicts(self, rows: slice = ALL) -> NDArray[np.uint8]:
-        """Run every filter on `rows`. Return a matrix of codes with one line per filter that is not skipped.
+        """Run every filter on `rows`, also after a rejection. Return the codes as uint8[active filters, rows].
 
         A custom filter sees only the rows that pass the built-in filters, or that could once other items are gone.
         """
@@ -155,19 +168,19 @@ class Cycle:
 
     def detail(self, row: int, code: int) -> str:
         """Explain why `row` was rejected with `code`."""
-        plugin, local, prepared = self._of_code(code)
-        return plugin.detail(prepared, self.view, row, local)
+        plugin, own_code, prepared = self._of_code(code)
+        return plugin.detail(prepared, self.view, row, own_code)
 
     def lacks(self, row: int, code: int) -> tuple[Lack, ...]:
         """Return the resources that `row` has too little of, if it was rejected for that with `code`."""
-        plugin, local, prepared = self._of_code(code)
-        counting = self.profile.capacity_filters.get(plugin.NAME)
-        return () if counting is None else counting.lacks(prepared, self.view, row, local)
+        plugin, own_code, prepared = self._of_code(code)
+        capacity_filter = self.profile.capacity_filters.get(plugin.NAME)
+        return () if capacity_filter is None else capacity_filter.lacks(prepared, self.view, row, own_code)
 
     def nearest(self, rows: Rows, code: int) -> Nearest | None:
         """Return the nearest miss among `rows`, which were all rejected with `code`."""
-        plugin, local, prepared = self._of_code(code)
-        return plugin.nearest(prepared, self.view, rows, local)
+        plugin, own_code, prepared = self._of_code(code)
+        return plugin.nearest(prepared, self.view, rows, own_code)
 
     def score(self, rows: Rows) -> Ranked:
         """Score `rows`, which must all be feasible. Raises PluginError if a score is out of range."""
@@ -194,6 +207,7 @@ class Cycle:
         leading = self.cycle_state.leading
         if leading is None:
             return self.best(codes)
+        # The only score that applies is an ArgmaxScore, which finds its best row without scoring all rows.
         plugin, prepared = leading
         measures = guarded(plugin.NAME, plugin.measure, prepared, self.view, ALL, codes == 0)
         return int(guarded(plugin.NAME, plugin.leader, prepared, self.view, measures))
@@ -210,6 +224,8 @@ class Cycle:
         beside = self.cycle_state.beside
         if beside is None or not len(rows):
             return self.score(rows).best()
+        # Add up the other scores, and let the ArgmaxScore find the best row with those sums. If it cannot, it returns
+        # None, and all rows are ranked after all.
         position, leader = beside
         others: Int64s | None = None
         for index, (plugin, weight, prepared) in enumerate(self.cycle_state.scores):
@@ -221,8 +237,8 @@ class Cycle:
         _, weight, prepared = self.cycle_state.scores[position]
         if measures is None:
             measures = guarded(leader.NAME, leader.measure, prepared, self.view, ALL, codes == 0)
-        feasible = measures if len(rows) == len(codes) else [measure[rows] for measure in measures]
-        leader_row = guarded(leader.NAME, leader.leader_beside, prepared, self.view, feasible, others, weight)
+        feasible_measures = measures if len(rows) == len(codes) else [measure[rows] for measure in measures]
+        leader_row = guarded(leader.NAME, leader.leader_beside, prepared, self.view, feasible_measures, others, weight)
         return self.score(rows).best() if leader_row is None else int(rows[leader_row])
 
     def scores_of(self, plugin: Score, prepared: Prepared, rows: Rows) -> Int64s:
@@ -231,6 +247,11 @@ class Cycle:
         return _checked(plugin.NAME, guarded(plugin.NAME, plugin.normalize, keys), len(rows))
 
     def _custom_verdicts(self, plugin: CustomFilter, prepared: Prepared, rows: slice, earlier: Codes) -> Codes:
+        """Return a custom filter's verdict on each row. `earlier` has the codes of the filters that have run before.
+
+        The filter runs normally on the feasible rows, and tentatively on the rows that only other items or other custom
+        filters rule out. The remaining rows get 0.
+        """
         profile = self.profile
         rejected = earlier.max(axis=0)
         lasting = [
@@ -238,17 +259,21 @@ class Cycle:
             for code, (name, _) in enumerate(profile.reasons, 1)
         ]
         verdict = on_feasible(plugin.filter, prepared, self.view, rows, rejected)
-        later = np.flatnonzero((rejected != 0) & ~np.array([False, *lasting])[earlier].any(axis=0))
-        verdict[later] = plugin.filter_tentatively(prepared, self.view, later + (rows.start or 0))
+        is_lasting_code = np.array([False, *lasting])
+        has_lasting_rejection = is_lasting_code[earlier].any(axis=0)
+        tentative = np.flatnonzero((rejected != 0) & ~has_lasting_rejection)
+        verdict[tentative] = plugin.filter_tentatively(prepared, self.view, tentative + (rows.start or 0))
         return verdict
 
     def _verdict(self, plugin: Filter, prepared: Prepared, row: int) -> int:
+        """Return one filter's own code for one row."""
         by_row = self.profile.row_filters.get(plugin.NAME)
         if by_row is not None:
             return int(guarded(plugin.NAME, by_row.filter_row, prepared, self.view, row))
         return int(guarded(plugin.NAME, plugin.filter, prepared, self.view, slice(row, row + 1))[0])
 
     def _of_code(self, code: int) -> tuple[Filter, int, Prepared]:
+        """Return the filter that a code of the profile belongs to, that filter's own code, and its prepared value."""
         for plugin, offset, prepared in self.cycle_state.filters:
             if offset < code <= offset + len(plugin.REASONS):
                 return plugin, code - offset, prepared
@@ -263,6 +288,7 @@ def _all_rows(count: int) -> Rows:
 
 
 def _checked(plugin: str, values: Any, count: int) -> Int64s:
+    """Return a plugin's normalized scores. Raises PluginError unless they are `count` integers from 0 to 100."""
     if not isinstance(values, np.ndarray) or values.dtype != np.int64 or values.shape != (count,):
         described = f"{values.dtype}{list(values.shape)}" if isinstance(values, np.ndarray) else type(values).__name__
         raise PluginError(plugin, f"a score must be int64[{count}], not {described}")

@@ -1,7 +1,13 @@
 """The PreFilter phase: finds the plugins that apply to an item and keeps their prepared values.
 
-A plugin whose `prepare` returns None is skipped for the rest of the cycle. The code calls skipped plugins "silent" and
-the others "speaking". Any exception from a plugin becomes a PluginError that names the plugin.
+A plugin whose `prepare` returns None is skipped for the rest of the cycle, as NodePorts is for a Pod without host
+ports. The other plugins are *active*. `CycleState` lists the skipped as `silent`, and the active as `speaking`.
+
+A *code* is a row's filter result, and 0 means feasible. Each filter numbers its own reasons from 1, and the profile
+numbers all reasons in one sequence. A filter's *offset* is the difference: after filters with three reasons in all, the
+next filter's code 1 is the profile's code 4.
+
+Any exception from a plugin becomes a PluginError that names the plugin.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -17,25 +23,28 @@ from berth_server.framework.profile import Profile
 from berth_server.objects.item import Item
 from berth_server.state.view import Rows, View
 
-SpeakingFilter = tuple[Filter, int, Prepared]
-"""A filter that applies to the item, the offset of its codes in `Profile.reasons`, and its prepared value."""
+ActiveFilter = tuple[Filter, int, Prepared]
+"""A filter that applies to the item, its offset, and its prepared value."""
 
 
 class CycleState(Struct, frozen=True):
     """The PreFilter results for one item."""
 
-    filters: list[SpeakingFilter]
+    filters: list[ActiveFilter]
     """The filters that apply to the item, in profile order."""
     scores: list[tuple[Score, int, Prepared | None]]
     """Every score plugin with its weight and its prepared value, which is None if the plugin is skipped."""
     leading: tuple[ArgmaxScore, Prepared] | None
-    """Set if exactly one score plugin applies and it is an ArgmaxScore: that plugin and its prepared value."""
+    """Set if exactly one score plugin applies and it is an ArgmaxScore: that plugin and its prepared value.
+
+    An ArgmaxScore can find its best row without ranking all rows; see `fast_paths`.
+    """
     beside: tuple[int, ArgmaxScore] | None
     """Set if several score plugins apply and exactly one is an ArgmaxScore: its index in `scores`, and the plugin."""
     prepared: Mapping[str, Prepared | None]
     """The result of each plugin's `prepare`, by name."""
     speaking: tuple[Plugin, ...]
-    """The plugins that apply to the item."""
+    """The active plugins: those that apply to the item."""
     silent: tuple[Plugin, ...]
     """The plugins that are skipped."""
 
@@ -45,7 +54,8 @@ class CycleState(Struct, frozen=True):
         if self.beside is None:
             return self.leading
         position, plugin = self.beside
-        return plugin, self.scores[position][2]
+        _, _, prepared = self.scores[position]
+        return plugin, prepared
 
     @property
     def row_local(self) -> bool:
@@ -69,11 +79,12 @@ def prepare_some(profile: Profile, item: Item, view: View, names: Iterable[str])
 
 
 def assemble(profile: Profile, known: Mapping[str, Prepared | None]) -> CycleState:
-    """Build a CycleState from prepared values by plugin name. A plugin without an entry takes no part."""
-    filters: list[SpeakingFilter] = []
+    """Build a CycleState from `known`, the prepared values by plugin name. A plugin without an entry takes no part."""
+    filters: list[ActiveFilter] = []
     offset = 0
     for plugin in profile.filters:
         if (prepared := known.get(plugin.NAME)) is not None:
+            # A plugin that both filters and scores may have only something to score, such as a preferred spread.
             skippable = profile.skippable.get(plugin.NAME)
             if skippable is None or guarded(plugin.NAME, skippable.can_reject, prepared):
                 filters.append((plugin, offset, prepared))
@@ -84,10 +95,10 @@ def assemble(profile: Profile, known: Mapping[str, Prepared | None]) -> CycleSta
     for name, prepared in known.items():
         (silent if prepared is None else speaking).append(profile.plugins[name])
     scoring = [index for index, (_, _, prepared) in enumerate(scores) if prepared is not None]
-    able = [(index, leader) for index in scoring if (leader := profile.leaders[index]) is not None]
+    argmax_scores = [(index, leader) for index in scoring if (leader := profile.leaders[index]) is not None]
     leading = beside = None
-    if len(able) == 1:
-        index, leader = able[0]
+    if len(argmax_scores) == 1:
+        index, leader = argmax_scores[0]
         if len(scoring) == 1:
             leading = (leader, known[leader.NAME])
         else:
@@ -96,7 +107,7 @@ def assemble(profile: Profile, known: Mapping[str, Prepared | None]) -> CycleSta
 
 
 def shifted(verdict: Codes, offset: int) -> Codes:
-    """Turn one filter's codes into those of the profile. Feasible rows stay 0."""
+    """Turn one filter's own codes into the profile's codes, by adding its offset. Feasible rows stay 0."""
     # On bytes, a multiplication takes half the time of `np.where`.
     codes: Codes = (verdict + np.uint8(offset)) * (verdict != 0)
     return codes
@@ -109,14 +120,14 @@ def on_feasible(
     if not np.count_nonzero(rejected):
         return call(prepared, view, rows)
     feasible = np.flatnonzero(rejected == 0)
-    part = call(prepared, view, feasible + (rows.start or 0) if isinstance(rows, slice) else rows[feasible])
-    spread = np.zeros(len(rejected), part.dtype)
-    spread[feasible] = part
-    return spread
+    of_feasible = call(prepared, view, feasible + (rows.start or 0) if isinstance(rows, slice) else rows[feasible])
+    results = np.zeros(len(rejected), of_feasible.dtype)
+    results[feasible] = of_feasible
+    return results
 
 
 def guarded(plugin: str, call: Callable[..., Any], *arguments: Any) -> Any:
-    """Call a plugin method, and convert any exception to a PluginError."""
+    """Call a method of the plugin with this name, and convert any exception to a PluginError."""
     try:
         return call(*arguments)
     except PluginError:

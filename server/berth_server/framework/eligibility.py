@@ -1,4 +1,8 @@
-"""The reasons why an item cannot be scheduled now. Every Kind implementation returns these types."""
+"""The reasons why an item cannot be scheduled now, whatever capacity is free.
+
+For example, a Pod has a scheduling gate, is bound already, or belongs to a gang. The `KindEligibility` of every kind
+returns these types.
+"""
 
 from collections.abc import Sequence
 from datetime import datetime
@@ -15,11 +19,13 @@ class IneligibleReason(Enum):
     TERMINATING = "Terminating"
     CANCELLED = "Cancelled"
     NO_RUNTIME = "NoRuntime"
+    """A Run names no runtime."""
     UNSUPPORTED_FIELD = "UnsupportedField"
     RETRY_DELAY = "RetryDelay"
     OTHER_SCHEDULER = "OtherScheduler"
     SCHEDULING_GATED = "SchedulingGated"
     NOT_JUDGED = "NotJudged"
+    """The item has a constraint that Berth cannot evaluate."""
 
 
 class Ineligible(Frozen):
@@ -59,7 +65,9 @@ class Member(Frozen):
     """The item belongs to a group and is placed with it, never alone."""
 
     group: str
+    """The name of the item's PodGroup."""
 
 
 Settled = AlreadyAssigned | Ineligible | Invalid
+"""A reason that lies in the item itself, and not in its membership of a group."""
 Ineligibility = Settled | Member

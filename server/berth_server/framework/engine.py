@@ -1,8 +1,9 @@
 """Chooses a candidate for each item, and caches results between items.
 
-Each candidate is a row of the item's pool. There are two paths. The full path runs every plugin on every row. The
-cached path re-evaluates only the rows that changed since the last item of the same class, that is, with the same
-scheduling inputs. A property test checks that both paths give the same result.
+`placement` creates a `Cycle` for the item with `Engine.cycle`, and passes it to `Engine.decide`. Each candidate is a
+row of the item's pool. There are two paths. The full path runs every plugin on every row. The cached path re-evaluates
+only the rows that changed since the last item of the same class, that is, with the same scheduling inputs. A property
+test checks that both paths give the same result.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -41,7 +42,7 @@ class Engine:
         return self.profile
 
     def fresh(self) -> "Engine":
-        """Return an untraced engine with the same profile and an empty cache."""
+        """Return an untraced engine with the same profile and an empty cache, for a simulation."""
         return Engine(self.profile)
 
     def cycle(self, item: Item, view: View) -> Cycle:
@@ -49,18 +50,22 @@ class Engine:
         return Cycle(self.profile, item, view)
 
     def signature(self, item: Item, view: View) -> tuple[Hashable, ...]:
-        """Return the parts of the item that the filters read on this view. Equal signatures give equal results."""
+        """Return the parts of the item that the filters read on this view.
+
+        Items with equal signatures get equal results, so the queue lets them wait as one class.
+        """
         read_by_filters = (
             guarded(plugin.NAME, plugin.class_key, item)
             if alike is None
             else guarded(plugin.NAME, alike.signature, item, view)
             for plugin, alike in self.profile.alike
         )
-        # The nominees themselves are left out. Each new one would change the signature of every waiting item.
+        # Which nominations count against the item is part of the signature, but the nominated items themselves are not.
+        # Each new one would change the signature of every waiting item.
         return *read_by_filters, view.rank_among_holds(item)
 
     def decide(self, cycle: Cycle) -> Choice:
-        """Choose a row for the cycle's item, with the class cache if possible."""
+        """Choose a row for the cycle's item. The class cache is used unless the view was adjusted for this item."""
         decided = self.classes.decide(cycle) if cycle.view.shared else None
         if decided is not None:
             return Choice(*decided)
@@ -70,7 +75,7 @@ class Engine:
 
 
 class RoutingEngine(Engine):
-    """Hands each item to the engine of its scheduler name, and all other items to the default engine."""
+    """Hands each item to the engine whose profile lists the item's scheduler name, or else to the default engine."""
 
     def __init__(self, engines: Sequence[Engine]) -> None:
         """The first of `engines` is the default."""
@@ -104,7 +109,10 @@ class RoutingEngine(Engine):
 
 
 def routed(engines: Sequence[Engine]) -> Engine:
-    """Return the engine for calls that name no profile. `engines` has those of one kind, the default first."""
+    """Return the engine for calls that name no profile. `engines` has each profile's engine for one kind of item.
+
+    The first is the default. A RoutingEngine is needed only if another profile has scheduler names of its own.
+    """
     is_needed = any(engine.profile.scheduler_names for engine in engines[1:])
     return RoutingEngine(engines) if is_needed else engines[0]
 

@@ -1,8 +1,13 @@
 """Optional protocols that make a plugin faster. They never change a plugin's results.
 
-A row is one candidate. A key is a row's unnormalized score, as `Score.score` returns it. The class cache keeps results
-for items with equal scheduling inputs. A plugin is row-local if its result for a row depends only on the item's
-`Plugin.class_key` value and on that row's own data.
+A *row* is one candidate. A *key* is a row's unnormalized score, as `Score.score` returns it. A plugin is *row-local* if
+its result for a row depends only on the item's `Plugin.class_key` value and on that row's own data. The protocols serve
+three users:
+
+- The class cache, which keeps results for items with equal scheduling inputs and updates only the changed rows:
+  `IncrementalScore`, `RowFilter`, `RowScore`, `Fixed`, `Skippable`, `ArgmaxScore` and `RowArgmaxScore`.
+- The placement of groups, which places many equal members: `Excluding`, `Repeatable` and `Comparable`.
+- The queue, which lets equivalent items wait together: `Alike`.
 """
 
 from collections.abc import Hashable, Sequence
@@ -55,14 +60,20 @@ class RowScore(IncrementalScore, Protocol):
 
 @runtime_checkable
 class Fixed(Filter, Protocol):
-    """A row-local Filter whose result depends on the candidates' labels and status, but not on resource usage."""
+    """A row-local Filter whose result depends on the candidates' labels and status, but not on resource usage.
+
+    NodeAffinity is one. Its results need no update when an item is placed.
+    """
 
     FIXED: ClassVar[bool]
 
 
 @runtime_checkable
 class Skippable(Filter, Protocol):
-    """A Filter that is also a Score, and for some items only scores."""
+    """A Filter that is also a Score, and for some items only scores.
+
+    For example, PodTopologySpread rejects no Node for a Pod whose constraints are all `ScheduleAnyway`.
+    """
 
     def can_reject(self, prepared: Prepared) -> bool:
         """Whether the filter must run. The result must be the same for all items with one class key."""
@@ -74,9 +85,10 @@ class Excluding(Protocol):
     """A Filter that keeps certain items apart, so that a group can rule out a topology domain by counting."""
 
     def exclusions(self, item: Item, view: View) -> Sequence[tuple[Hashable, str]]:
-        """Return pairs of a rule and a label key. Two items with an equal pair never share a value of that label.
+        """Return (rule, label key) pairs. Two items with an equal pair never share a value of that label.
 
-        The key "" means that they never share a candidate.
+        The key "" means that they never share a candidate. For example, NodePorts returns (host port, "") for each
+        port.
         """
         ...
 
@@ -85,7 +97,8 @@ class Excluding(Protocol):
 class Repeatable(Filter, Protocol):
     """A Filter that is not row-local, but can predict how copies of one item affect each other.
 
-    A group then prepares it once for all those members.
+    A group then prepares the filter once for all those members. For example, with anti-affinity by host name, each copy
+    rules out only its own Node.
     """
 
     def copy_key(self, item: Item, view: View) -> Hashable:
@@ -116,7 +129,8 @@ class Alike(Filter, Protocol):
 class ArgmaxScore(Score, Protocol):
     """A row-local Score that can find its best row without ranking all rows, and can be updated one row at a time.
 
-    The best row has the highest score. Among tied rows, the candidate whose name sorts first wins.
+    LeastLoaded, for Runs, is one. Its *measures* are the values from which the ranking follows, and the *leader* is the
+    row with the highest score. Among tied rows, the candidate whose name sorts first wins.
     """
 
     def measure(

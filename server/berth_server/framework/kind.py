@@ -1,7 +1,9 @@
 """A Kind is the adapter between the scheduler and one kind of item, such as Runs or Pods.
 
-Reservations, the queue, the cycle, simulation and the API are written once against its parts. An implementation of a
-part derives from its protocol to get the defaults. A kind does no I/O, reads no clock and keeps no state.
+Reservations, the queue, the cycle, simulation and the API are written once, against the parts of `Kind` at the end of
+this file. The parts say how objects are read (`KindDecoding`), which items are scheduled (`KindEligibility`), what is
+written to the API server (`KindWrites`), and which words messages use (`Messages`). An implementation of a part derives
+from its protocol to get the defaults. A kind does no I/O, reads no clock and keeps no state.
 
 A method belongs here only if kinds answer it differently. A fact about an item is a property of `Item`, a step of a
 plugin is an extension point, and code that serves only Pods imports `kinds.pod`.
@@ -37,10 +39,10 @@ Seen = Item | Candidate | Related | None
 
 
 class Hides(Enum):
-    """What an object that cannot be decoded keeps Berth from knowing."""
+    """The result of `KindDecoding.stand_in` if nothing can take the place of an undecodable object."""
 
     OBJECTS = "objects"
-    """It may hold anything that its resource describes, so the resource counts as one that cannot be listed."""
+    """The object could hold anything, such as any device, so its whole resource counts as one that cannot be listed."""
 
 
 class Messages(Frozen):
@@ -53,7 +55,7 @@ class Messages(Frozen):
     member: str
     """What a candidate of `{pool}` is called, with an article: `a Runtime Pod of runtime gpu`."""
     named_member: str
-    """The same with its `{name}`: `Runtime Pod gpu-1 of runtime gpu in namespace data`."""
+    """Like `member`, for a candidate with a `{name}`: `Runtime Pod gpu-1 of runtime gpu in namespace data`."""
     pool_metadata: Callable[[PoolKey], Mapping[str, str]]
     """Returns the error metadata that identifies a pool."""
     none: str
@@ -71,14 +73,17 @@ class Messages(Frozen):
     causes: Mapping[ChangeKind, str] = msgspec.field(default_factory=dict)
     """The activation metric's label value for each type of change that is not in `wakeups`."""
     remedies: Mapping[str, str] = msgspec.field(default_factory=dict)
-    """The hint for each reason. Hints about capacity are computed from the missing amounts."""
+    """For each reason, a hint about what would help. Hints about capacity are computed from the missing amounts."""
     scheduled: str = "assigned to {candidate}"
     """The text of the Event `Scheduled`. It may also contain the item's `{namespace}` and `{name}`."""
     culprit: Callable[[Item, View, Rows, str], Nearest | None] = lambda *_: None
-    """Names the item's constraint for which rows are rejected with a reason. None leaves the wording to the filter."""
+    """Given rows that were rejected for one reason, names the item's constraint that is at fault.
+
+    A result of None leaves the wording to the filter.
+    """
 
     def describe(self, pool: PoolKey, name: str = "") -> str:
-        """Describe the candidate of the pool that has this name, or any one."""
+        """Describe the candidate of the pool that has this name or, without a name, any candidate of the pool."""
         return (self.named_member if name else self.member).format(pool=pool, name=name)
 
 
@@ -88,7 +93,10 @@ class Share(Frozen):
     resource: str
     """The resource whose capacity the usage is divided by."""
     use: str
-    """The resource name under which the usage of other items is recorded. It can differ from `resource`."""
+    """The name under which the ledger has the usage of other items. It can differ from `resource`.
+
+    For Pods it is a sum that includes default requests for containers without any.
+    """
     amount: int
     """The item's own usage, in whole units."""
 
@@ -106,9 +114,10 @@ class KindDecoding(Protocol):
         ...
 
     def stand_in(self, remains: Remains, translated: Seen) -> Seen | Hides:
-        """Return what takes the place of an object that cannot be decoded, so that nothing that it holds is free.
+        """Return what replaces an object that cannot be decoded, so that the capacity it holds does not look free.
 
-        `translated` is the translation of its readable fields. With None, the state keeps the last good version.
+        `translated` is the translation of the object's readable fields. If the result is None, the state keeps the last
+        good version.
         """
         return translated if isinstance(translated, Item) and translated.holds_capacity else None
 
@@ -118,7 +127,10 @@ class KindDecoding(Protocol):
 
 
 class KindEligibility(Protocol):
-    """Which items are scheduled, and when. The defaults describe a kind without delays or caveats."""
+    """Which items are scheduled, and when. The defaults describe a kind without retry delays or caveats.
+
+    Times are wall microseconds (`wall`) and monotonic seconds (`monotonic`).
+    """
 
     def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:
         """Return why the item cannot be scheduled now, or None if it can. Reservations are not considered."""
@@ -146,11 +158,11 @@ class KindEligibility(Protocol):
         return None if fault is None else (fault.reason, fault.message)
 
     def next_scheduler(self, item: Item) -> str:
-        """Return the scheduler that would get a new item of the same template."""
+        """Return the scheduler that would get a new item of the same template. Routing may make that another one."""
         return item.scheduler
 
     def is_exempt(self, item: Item) -> bool:
-        """Whether it is a system item, which routing leaves to another scheduler on purpose."""
+        """Whether the item is a system item, which routing leaves to another scheduler on purpose."""
         return False
 
     def is_replacement_ours(self, item: Item) -> bool:
@@ -174,7 +186,7 @@ class KindEligibility(Protocol):
         return ()
 
     def is_unclaimed(self, item: Item) -> bool:
-        """Whether the item is assigned and has not started."""
+        """Whether the item is assigned, but its candidate has not started it. This has nothing to do with claims."""
         ...
 
     def can_evict(self, item: Item) -> bool:
@@ -222,10 +234,12 @@ class KindWrites(Protocol):
         return EvictionWrites(None, write, None)
 
     def invalidate(self, sent: int, message: str = "", cause: str = "") -> StatusPatch:
-        """Return a write that bumps the item's resourceVersion.
+        """Return a write that bumps the item's resourceVersion, so that a bind of unknown outcome can no longer land.
 
-        After this write, an in-flight assignment that was sent at version `sent` can no longer succeed. If the item's
-        `message` stores a reservation, the write keeps that. `cause` is the error that the assignment got, if any.
+        Args:
+            sent: The resourceVersion on which that bind was conditional.
+            message: The item's status message. If it stores a reservation, the write keeps that.
+            cause: The error that the bind got, if any.
         """
         ...
 

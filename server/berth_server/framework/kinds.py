@@ -1,4 +1,8 @@
-"""The registry of the enabled kinds (the adapters for Pods and Runs), and of the resources that they watch."""
+"""The registry of the enabled kinds (the adapters for Pods and Runs), and of the resources that they watch.
+
+To *follow* a resource is to list and watch it. Two kinds can follow the same resource in different roles: a Pod is an
+item for the kind Pod, and can be a candidate for the kind Run. The resource is still watched and decoded only once.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -20,6 +24,7 @@ class Kinds:
         """
         self._by_name = {kind.name: kind for kind in kinds}
         self.followed = merged([*(followed for kind in kinds for followed in kind.decoding.follows), *beside])
+        """The resources to watch, by their Kubernetes kind."""
         self.decoder = Decoder(followed.struct for followed in self.followed.values())
         self._followers: dict[str, list[tuple[Kind, Role]]] = {resource: [] for resource in self.followed}
         for kind in kinds:

@@ -1,4 +1,9 @@
-"""The advice for a kind whose candidates are all meant for its items, as Runtime Pods are for Runs."""
+"""The default advice of a Kind: it names why an item does not fit, and proposes no remedy.
+
+It suits a kind whose candidates are all meant for its items, as Runtime Pods are for Runs. It picks the candidate (a
+row of the pool) that comes nearest to fitting, and lists all rejections of that candidate, for example
+`stale heartbeat; insufficient cpu`. `verdicts` has every filter's code for every row, and 0 means no rejection.
+"""
 
 import re
 from collections.abc import Sequence
@@ -20,19 +25,19 @@ _WORD_START: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
 @dataclass(frozen=True)
 class PlainAdvice(KindAdvice):
-    """The cause is all that keeps the item from the candidate that the fewest filters reject."""
+    """Gives as the cause all rejections of the candidate that the fewest filters reject."""
 
     unavailable: Sequence[str] = ()
-    """The reasons whose details change all the time, such as the age of a heartbeat."""
+    """The reasons whose details are left out, because they change all the time, as the age of a heartbeat does."""
 
     @override
     def obstacle(self, cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
-        row = _nearest(cycle, verdicts)
+        row = _nearest_row(cycle, verdicts)
         codes = [code for code in verdicts[:, row].tolist() if code]
-        shared, own = zip(*(_phrases(cycle, row, code, self.unavailable) for code in codes), strict=True)
+        general, specific = zip(*(_phrases(cycle, row, code, self.unavailable) for code in codes), strict=True)
         _, reason = cycle.profile.reasons[codes[0] - 1]
-        detail = "; ".join(own)
-        return Cause(reason, detail, summary="; ".join(shared), detail=detail), row
+        detail = "; ".join(specific)
+        return Cause(reason, detail, summary="; ".join(general), detail=detail), row
 
 
 def in_words(reason: str) -> str:
@@ -40,29 +45,36 @@ def in_words(reason: str) -> str:
     return _WORD_START.sub(" ", reason).lower()
 
 
-def _nearest(cycle: Cycle, verdicts: Codes) -> int:
-    against = np.count_nonzero(verdicts, axis=0)
-    rows = np.flatnonzero(against == against.min())
+def _nearest_row(cycle: Cycle, verdicts: Codes) -> int:
+    """Return the row with the fewest rejections. Among those, the one that lacks the least capacity wins."""
+    rejection_counts = np.count_nonzero(verdicts, axis=0)
+    rows = np.flatnonzero(rejection_counts == rejection_counts.min())
     ranks = []
+    # A filter can compare only rows that it has rejected for the same reason, so rank each set of equal rows by itself.
     while len(rows):
         codes = verdicts[:, rows[0]]
-        alike = (verdicts[:, rows] == codes[:, np.newaxis]).all(axis=0)
-        ranks.append(_rank(cycle, rows[alike], codes[codes > 0].tolist()))
-        rows = rows[~alike]
-    return min(ranks)[-1]
+        has_same_codes = (verdicts[:, rows] == codes[:, np.newaxis]).all(axis=0)
+        ranks.append(_rank(cycle, rows[has_same_codes], codes[codes > 0].tolist()))
+        rows = rows[~has_same_codes]
+    _, _, row = min(ranks)
+    return row
 
 
 def _rank(cycle: Cycle, rows: Rows, codes: list[int]) -> tuple[float, float, int]:
-    """Rank the best of rows with the same rejections: the smallest shortage first. The last element is that row."""
+    """Return the sort key of the best of some rows, which all have the rejections `codes`. Smaller is nearer.
+
+    The key is (the number of resources that the row lacks, the sum of the missing fractions, the row). A row that does
+    not lack capacity goes last.
+    """
     misses = [miss for code in codes if (miss := cycle.nearest(rows, code)) and miss.row >= 0]
-    short = next((miss for miss in misses if miss.lacks), None)
-    if short is None:
+    shortage = next((miss for miss in misses if miss.lacks), None)
+    if shortage is None:
         return inf, 0.0, misses[0].row if misses else int(rows[0])
-    return len(short.lacks), sum(1 - lack.free / max(lack.needs, 1) for lack in short.lacks), short.row
+    return len(shortage.lacks), sum(1 - lack.free / max(lack.needs, 1) for lack in shortage.lacks), shortage.row
 
 
 def _phrases(cycle: Cycle, row: int, code: int, unavailable: Sequence[str]) -> tuple[str, str]:
-    """Word a rejection twice: for all items that have it, and for this one."""
+    """Return two phrases for a rejection: a general one that many items can share, and one for this item."""
     plugin, reason = cycle.profile.reasons[code - 1]
     miss = cycle.nearest(np.array([row]), code)
     general = in_words(reason)
@@ -71,7 +83,7 @@ def _phrases(cycle: Cycle, row: int, code: int, unavailable: Sequence[str]) -> t
     elif miss and miss.lacks:
         general = f"insufficient {' and '.join(lack.resource for lack in miss.lacks)}"
     elif miss and miss.note and reason not in unavailable:
-        # The result of a row-local filter comes from the candidate itself, which many items run into.
-        is_local = any(plugin == each.NAME and each.ROW_LOCAL for each in cycle.profile.filters)
+        # A row-local filter's note describes the candidate itself, so it also holds for the other items.
+        is_local = any(plugin == active.NAME and active.ROW_LOCAL for active in cycle.profile.filters)
         return miss.note if is_local else general, miss.note
     return general, general

@@ -1,6 +1,9 @@
 """A profile: the plugins that evaluate a Pod or Run, with their order and weights. Built once at startup.
 
 Each kind (the adapter for Pods or Runs) lists its plugins in an explicit registry; nothing registers itself on import.
+`build` creates those plugins, applies the choices of the config file, and adds the custom plugins. It also indexes the
+plugins by the optional protocols of `contracts` and `fast_paths`, so that no cycle has to test for them.
+
 A configuration mistake is a startup error that names its path in the config file.
 """
 
@@ -46,10 +49,11 @@ from berth_server.state.cluster import ClusterState
 from berth_server.state.view import View
 
 _MAX_REASONS: Final = 254
-"""A code is one byte."""
+"""A row's filter result, its code, must fit in one byte."""
 _P = TypeVar("_P")
 _members_of: Final = cache(get_protocol_members)
 _IMPLEMENTS: Final[dict[tuple[type, object], bool]] = {}
+"""Caches `_implements`, by (the plugin's class, the protocol)."""
 Factory = Callable[..., Plugin]
 """A plugin class. It is called with the plugin's arguments as keywords."""
 
@@ -65,6 +69,7 @@ class Profile:
     name: str
     filters: tuple[Filter, ...]
     scores: tuple[tuple[Score, int], ...]
+    """Each score plugin with its weight."""
     leaders: tuple[ArgmaxScore | None, ...]
     """For each entry of `scores`, the plugin if it is an ArgmaxScore, else None."""
     patched: tuple[IncrementalScore | None, ...]
@@ -91,16 +96,21 @@ class Profile:
     reservers: tuple[Reserve, ...]
     """The filters that also implement Reserve and PreBind."""
     arguments: Mapping[str, Mapping[str, object]]
+    """The arguments of each enabled plugin, with their defaults, by the plugin's name."""
     custom: Mapping[str, Custom] = field(default_factory=dict)
     """The plugins that users wrote, by name."""
     custom_filters: Mapping[str, CustomFilter] = field(default_factory=dict)
+    """The custom plugins that filter, by name."""
     queue_order: QueueOrder | None = None
+    """The custom plugin that orders the queue, if any."""
     disabled_filters: tuple[str, ...] = ()
     """The built-in filters, and parts of them, that the configuration turns off."""
     scheduler_names: tuple[str, ...] = ()
     """The schedulers whose items get this profile, unless a call names another."""
     preempts: bool = True
+    """Whether the items of this profile may evict others in order to be placed."""
     preempts_to_resize: bool = True
+    """Whether a running item may evict others in order to grow in place."""
 
     def checked_requests(self, item: Item) -> Requests:
         """Return the requests that must fit on a candidate. Code that counts capacity by itself must use only these."""
@@ -124,16 +134,19 @@ class Profile:
 
     @cached_property
     def warming(self) -> list[WarmsUp]:
-        """The filters that warm up."""
+        """The filters that fill their caches ahead of a cycle."""
         return [plugin for plugin in self.filters if _implements(plugin, WarmsUp)]
 
     @cached_property
     def alike(self) -> list[tuple[Filter, Alike | None]]:
-        """Each filter, and again if it implements `Alike`."""
+        """Each filter, paired with itself if it implements `Alike`, and else with None."""
         return [(plugin, plugin if _implements(plugin, Alike) else None) for plugin in self.filters]
 
     def warm_up(self, item: Item, state: ClusterState, *, indexes_only: bool) -> Iterator[None]:
-        """Yield after each step of the filters' warm-ups."""
+        """Fill the filters' caches for an item, and yield after each short step.
+
+        With `indexes_only`, fill only the caches that items share.
+        """
         current_view = partial(state.view, item)
         for plugin in self.warming:
             yield from plugin.build_indexes(item, current_view)
@@ -146,15 +159,15 @@ class Profile:
         return [plugin for plugin in self.reservers if _implements(plugin, Releaser)]
 
     def may_release(self, item: Item) -> bool:
-        """Whether one of them may have something to do for the item."""
+        """Whether any of the `releasers` may have a write to undo for the item."""
         return any(plugin.may_release(item) for plugin in self.releasers)
 
     def sort_key(self, item: Item) -> int:
-        """Return the item's place in the queue among those of its priority. Smaller goes first."""
+        """Return the item's position in the queue among the items of its priority. Smaller goes first."""
         return 0 if self.queue_order is None else self.queue_order.sort_key(item)
 
     def only_custom(self) -> "Profile":
-        """Return a profile without the built-in plugins."""
+        """Return a profile without the built-in plugins. The extender uses it, beside kube-scheduler's own plugins."""
         weights = {plugin.NAME: weight for plugin, weight in self.scores}
         choices = [
             PluginConfig(name, weight=weights.get(name), filter=name in self.custom_filters, score=name in weights)
@@ -175,7 +188,7 @@ class Profile:
 
     @cached_property
     def reasons(self) -> tuple[tuple[str, str], ...]:
-        """All (plugin, reason) pairs, in filter-chain order."""
+        """All (plugin, reason) pairs, in the order of the filters. The code of a rejection is its index here plus 1."""
         return tuple((plugin.NAME, reason) for plugin in self.filters for reason in plugin.REASONS)
 
     @cached_property
@@ -185,8 +198,12 @@ class Profile:
 
     @cached_property
     def hold_readers(self) -> tuple[str, ...]:
-        """The names of the filters through which a hold can cover more than capacity, such as a host port."""
-        resolvable = {self.reasons[code - 1][0] for code in self.resolvable}.difference(self.custom)
+        """The names of the filters through which a hold can cover more than capacity, such as a host port.
+
+        These are the built-in filters that are not row-local, and whose rejections other items can cause.
+        """
+        resolvable_reasons = (self.reasons[code - 1] for code in self.resolvable)
+        resolvable = {name for name, _ in resolvable_reasons}.difference(self.custom)
         return tuple(plugin.NAME for plugin in self.filters if plugin.NAME in resolvable and not plugin.ROW_LOCAL)
 
     @cached_property
@@ -196,7 +213,7 @@ class Profile:
 
     @cached_property
     def resolvable(self) -> Mapping[int, Lifted]:
-        """The codes of the rejections that an eviction can lift."""
+        """The codes of the rejections that an eviction can end, each with how soon."""
         declared = {plugin.NAME: plugin.RESOLVABLE for plugin in self.filters if _implements(plugin, ResolvableFilter)}
         return {
             code: declared[plugin][reason]
@@ -227,12 +244,12 @@ def build(
     Raises ProfileError for an unknown plugin or argument, a value that the plugin does not accept, or a weight for a
     plugin that does not score. Checks that need no registry run when the config file is read.
     """
-    known = {_name_of(factory): factory for factory in registry}
-    if len(known) != len(registry):
+    factories = {_name_of(factory): factory for factory in registry}
+    if len(factories) != len(registry):
         raise ProfileError("the registry lists one plugin twice")
-    chosen = _choices_by_name(choices, known, custom)
+    chosen = _choices_by_name(choices, factories, custom)
     enabled = _EnabledPlugins()
-    for plugin_name, factory in known.items():
+    for plugin_name, factory in factories.items():
         enabled.create(factory, chosen.get(plugin_name, PluginConfig(plugin_name)))
     for added in custom:
         if isinstance(added, CustomFilter):
@@ -242,12 +259,12 @@ def build(
 
 
 def _choices_by_name(
-    choices: Iterable[PluginConfig], known: Mapping[str, Factory], custom: Sequence[Custom]
+    choices: Iterable[PluginConfig], factories: Mapping[str, Factory], custom: Sequence[Custom]
 ) -> dict[str, PluginConfig]:
     chosen: dict[str, PluginConfig] = {}
     for choice in choices:
-        if choice.name not in known and all(choice.name != plugin.NAME for plugin in custom):
-            raise ProfileError(f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {', '.join(known)}")
+        if choice.name not in factories and all(choice.name != plugin.NAME for plugin in custom):
+            raise ProfileError(f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {', '.join(factories)}")
         chosen[choice.name] = choice
     return chosen
 
@@ -264,6 +281,7 @@ class _EnabledPlugins:
     def create(self, factory: Factory, choice: PluginConfig) -> None:
         """Create a built-in plugin and add it, unless the configuration disables it."""
         given = _arguments(factory, choice)
+        # Only a filter has REASONS.
         if hasattr(factory, "REASONS") and not (choice.enabled and choice.filter):
             self.disabled_filters.append(choice.name)
         if not choice.enabled:
@@ -340,20 +358,23 @@ def build_all(
     ProfileError as `build` does.
     """
     chosen = list(choices)
-    own = {kind: (custom or {}).get(kind, ()) for kind in registries}
-    names = {kind: [*map(_name_of, registries[kind]), *(plugin.NAME for plugin in own[kind])] for kind in registries}
+    custom_by_kind = {kind: (custom or {}).get(kind, ()) for kind in registries}
+    names = {
+        kind: [*map(_name_of, registries[kind]), *(plugin.NAME for plugin in custom_by_kind[kind])]
+        for kind in registries
+    }
     known = dict.fromkeys(name for of_kind in names.values() for name in of_kind)
     for choice in chosen:
         if choice.name not in known:
             raise ProfileError(f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {', '.join(known)}")
     return {
-        kind: build(name, [choice for choice in chosen if choice.name in names[kind]], registry, own[kind])
+        kind: build(name, [choice for choice in chosen if choice.name in names[kind]], registry, custom_by_kind[kind])
         for kind, registry in registries.items()
     }
 
 
 def _implements(plugin: object, protocol: Callable[..., _P]) -> TypeIs[_P]:
-    """Like isinstance, but once per class: with a Protocol, it would take most of the time to build a profile."""
+    """Like isinstance, but once per class. isinstance with a Protocol is slow, and would dominate `build`."""
     key = type(plugin), protocol
     if key not in _IMPLEMENTS:
         cls = cast("type", protocol)
@@ -363,10 +384,11 @@ def _implements(plugin: object, protocol: Callable[..., _P]) -> TypeIs[_P]:
 
 
 def _check_reasons(plugin: CustomFilter, path: str, earlier: Sequence[Filter]) -> None:
-    for other in earlier:
-        if shared := set(plugin.REASONS) & set(other.REASONS):
-            raise ProfileError(f"{path}: the reason {min(shared)} already belongs to {other.NAME}; rename it")
-    if sum(len(other.REASONS) for other in (*earlier, plugin)) > _MAX_REASONS:
+    """Raise ProfileError if a custom filter reuses a reason of an earlier filter, or has too many reasons."""
+    for existing in earlier:
+        if shared := set(plugin.REASONS) & set(existing.REASONS):
+            raise ProfileError(f"{path}: the reason {min(shared)} already belongs to {existing.NAME}; rename it")
+    if sum(len(existing.REASONS) for existing in (*earlier, plugin)) > _MAX_REASONS:
         raise ProfileError(f"{path}: the filters of this profile have more than {_MAX_REASONS} reasons")
 
 
@@ -384,6 +406,7 @@ def _name_of(factory: Factory) -> str:
 
 
 def _arguments(factory: Factory, choice: PluginConfig) -> dict[str, object]:
+    """Return the arguments for a built-in plugin: its defaults, overridden by `choice`. Raises ProfileError."""
     accepted: Mapping[str, Sequence[object]] = factory.ARGUMENTS  # type: ignore[attr-defined]  # see _name_of
     given = {argument: values[0] for argument, values in accepted.items() if values}
     for argument, value in choice.arguments.items():

@@ -1,6 +1,7 @@
 """Checks that a candidate which was chosen earlier can still take its item.
 
-Binds, holds of groups, preemptions and nominations all act on an older decision, and all check it here.
+Binds, holds of groups, preemptions and nominations all act on an older decision, and all check it here. For example, a
+Node may get a taint between a Pod's reservation and its bind.
 """
 
 from collections.abc import Container
@@ -26,6 +27,7 @@ class Rejected(Frozen):
 
 
 Misfit = Ineligible | CandidateGone | Rejected
+"""Why an item must not go to the candidate that was chosen for it."""
 
 
 def unjudged(kind: Kind, item: Item, view: View, profile: Profile) -> Ineligible | None:
@@ -43,7 +45,10 @@ def recheck(kind: Kind, cycle: Cycle, candidate_uid: str, waived: Container[int]
 
 
 def refilter(cycle: Cycle, candidate_uid: str, waived: Container[int] = ()) -> CandidateGone | Rejected | None:
-    """Like `recheck`, with the filters alone. A search uses it, because previews also cover what Berth cannot place."""
+    """Like `recheck`, but run only the filters, and ignore constraints that Berth cannot evaluate.
+
+    For example, the search for victims also previews preemptions for items that Berth would not place.
+    """
     row = cycle.view.columns.row_of_uid.get(candidate_uid)
     if row is None:
         return CandidateGone()

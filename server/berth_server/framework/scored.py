@@ -1,11 +1,15 @@
-"""The cached total scores of one class (items with equal scheduling inputs) for its IncrementalScores.
+"""The cached total scores of one class (items with equal scheduling inputs), and their update when rows change.
 
-A row is one candidate, and a key is a row's unnormalized score from one plugin. This module also uses these terms:
+`framework.classes` builds a `Scored` once, and calls `patch` with the changed rows before each later decision. A row is
+one candidate, a *code* is a row's filter result (0 means feasible), and a *key* is a row's unnormalized score from one
+plugin. This module also uses these terms:
 
-- "Moving" filters and scores depend on resource usage, and are recomputed for the rows that changed.
-- "Fixed" filters and scores depend only on labels and status, and are computed once.
-- The "ends" of a score are its smallest and largest key among the feasible rows. All rows are rescaled only when an end
-  may have changed.
+- *Moving* filters and scores depend on resource usage, as NodeResourcesFit does. They are recomputed for the rows that
+  changed.
+- *Fixed* filters and scores depend only on labels and status, as NodeAffinity does. They are computed once.
+- The *bounds* of a score are its smallest and largest key among the feasible rows. A *scaled* score is normalized by
+  its bounds. If the only Node with the largest key becomes full, every other Node's score changes. So all rows are
+  rescaled when a bound may have changed, and only then.
 
 Full and incremental updates use the same expressions.
 """
@@ -19,7 +23,7 @@ from numpy.typing import NDArray
 
 from berth_server.framework.by_row import FEW, RowChain, RowScores, row_chain, row_scores
 from berth_server.framework.contracts import Codes, Prepared, Score
-from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded, on_feasible, shifted
+from berth_server.framework.cycle_state import ActiveFilter, CycleState, guarded, on_feasible, shifted
 from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.framework.profile import Profile
 from berth_server.objects.frozen import Mutable
@@ -30,35 +34,39 @@ _INFEASIBLE: Final = -1
 """Scores and weights are never negative, so `argmax` skips infeasible rows without a mask."""
 _ALL: Final = slice(None)
 _ONE: Final = np.uint8(1)
-_FEW: Final = 4
+_MOST_SLICES: Final = 4
 """Up to this many changed rows, it is faster to update each row through a slice than all through an index array."""
 
-SpeakingScore = tuple[IncrementalScore, int, Prepared]
-Ends = tuple[int, int]
+ActiveScore = tuple[IncrementalScore, int, Prepared]
+"""A score plugin that applies to the class, its weight, and its prepared value."""
+Bounds = tuple[int, int]
+"""The smallest and the largest key."""
 
 
 class Scored(Mutable):
     """The filter results and total scores of a class."""
 
-    moving_filters: list[SpeakingFilter]
-    fixed: list[SpeakingScore]
-    moving: list[SpeakingScore]
+    moving_filters: list[ActiveFilter]
+    fixed: list[ActiveScore]
+    """The fixed scores. `fixed_keys` has the key of every row for each of them."""
+    moving: list[ActiveScore]
+    """The moving scores. `moving_keys` has the key of every row for each of them."""
     fixed_codes: Codes
-    """Kept apart, so that a patch can restart from them when a row's usage falls again."""
+    """The codes of the fixed filters alone. A patch starts from them, so that a row can become feasible again."""
     fixed_keys: list[Int64s]
     moving_keys: list[Int64s]
-    ends: list[Ends]
+    bounds: list[Bounds]
     """The smallest and largest key of each fixed score, then of each moving score."""
     base: Int64s
     """The weighted sum of the fixed scores."""
-    base_ends: list[Ends] | None
-    """The ends with which `base` was scaled."""
+    base_bounds: list[Bounds] | None
+    """The bounds with which `base` was scaled."""
     total: Int64s
     """int64[N]: the total score of each row, or -1 if the row is infeasible."""
     is_scaled: bool
-    """True if any score is scaled by its ends."""
-    moves_ends: bool
-    """True if a moving score is scaled by its ends."""
+    """True if any score is scaled by its bounds."""
+    moves_bounds: bool
+    """True if a moving score is scaled by its bounds."""
     by_row: tuple[RowChain, RowScores] | None
     """The moving filters and scores, if all of them can evaluate single rows."""
     custom: Container[str]
@@ -72,10 +80,10 @@ class Scored(Mutable):
         return row if self.total[row] >= 0 else -1
 
     def within(self, codes: Codes) -> Int64s:
-        """Return totals that are valid for the feasible rows of `codes`, which reject more rows than the class does."""
+        """Return the totals for the feasible rows of `codes`, which reject more rows than the class's filters do."""
         # Scores are normalized over the feasible rows, so fewer rows can change the order of those that remain. They
         # cannot if no score tells rows apart.
-        if all(low == high for low, high in self.ends):
+        if all(low == high for low, high in self.bounds):
             return self.total
         narrowed = replace(self)  # a shallow copy is enough, because `scale` replaces arrays and writes into none
         narrowed.scale(codes)
@@ -85,12 +93,12 @@ class Scored(Mutable):
         """Re-evaluate the changed rows, and update `codes` in place."""
         if self.by_row is not None and len(changed) <= FEW:
             # A list, not a generator: `any` must not stop before every row is updated.
-            moves = [self._patch_row(*self.by_row, view, row, codes) for row in changed]
-            if any(moves):
+            needs_rescaling = [self._patch_row(*self.by_row, view, row, codes) for row in changed]
+            if any(needs_rescaling):
                 self.scale(codes)
             return
         parts: list[Rows | slice] = [slice(row, row + 1) for row in changed]
-        if len(changed) > _FEW:
+        if len(changed) > _MOST_SLICES:
             parts = [np.array(changed, np.intp)]
         is_rescaled = False
         for rows in parts:
@@ -98,11 +106,11 @@ class Scored(Mutable):
             merged = merge_codes(self.moving_filters, view, rows, self.fixed_codes[rows], self.custom)
             codes[rows] = merged
             for (plugin, _, prepared), keys in zip(self.moving, self.moving_keys, strict=True):
-                keys[rows] = _score(plugin, prepared, view, rows, merged, self.custom)
+                keys[rows] = _keys_of_rows(plugin, prepared, view, rows, merged, self.custom)
             feasible = merged == 0
-            # One row can move an end, and with it the normalized score of every other row. That takes a new key, or a
+            # One row can move a bound, and with it the normalized score of every other row. That takes a new key, or a
             # row that joins or leaves the feasible ones. Otherwise only this row's total changes.
-            if self.is_scaled and (self.moves_ends or ((before == 0) != feasible).any()):
+            if self.is_scaled and (self.moves_bounds or ((before == 0) != feasible).any()):
                 is_rescaled = True
             else:
                 self.total[rows] = np.where(feasible, self.base[rows] + self._moving_sum(rows), _INFEASIBLE)
@@ -112,27 +120,27 @@ class Scored(Mutable):
     def _patch_row(self, chain: RowChain, scores: RowScores, view: View, row: int, codes: Codes) -> bool:
         """Re-evaluate one row, and return whether all rows must be rescaled."""
         before = codes.item(row)
-        code = chain.judge(view, row, code=self.fixed_codes.item(row))
+        code = chain.first_rejection(view, row, code=self.fixed_codes.item(row))
         codes[row] = code
         sum_of_moving = 0
         for (score, weight, prepared), keys in zip(scores, self.moving_keys, strict=True):
             if code and score.NAME in self.custom:
-                continue
+                continue  # a custom plugin sees only feasible rows
             keys[row] = key = guarded(score.NAME, score.score_row, prepared, view, row)
             sum_of_moving += key * weight
-        if self.is_scaled and (before == 0) != (code == 0) and self._ends_may_move(row, codes):
+        if self.is_scaled and (before == 0) != (code == 0) and self._bounds_may_move(row, codes):
             return True
         self.total[row] = _INFEASIBLE if code else self.base.item(row) + sum_of_moving
         return False
 
-    def _ends_may_move(self, row: int, codes: Codes) -> bool:
-        """Whether the ends of a fixed score may change now that `row` has become feasible or infeasible.
+    def _bounds_may_move(self, row: int, codes: Codes) -> bool:
+        """Whether the bounds of a fixed score may change now that `row` has become feasible or infeasible.
 
-        If no row is feasible, the ends are still those of the last feasible row. A row that becomes feasible with the
+        If no row is feasible, the bounds are still those of the last feasible row. A row that becomes feasible with the
         same key then needs no rescaling.
         """
         joins = codes.item(row) == 0
-        for (plugin, _, _), keys, (low, high) in zip(self.fixed, self.fixed_keys, self.ends, strict=False):
+        for (plugin, _, _), keys, (low, high) in zip(self.fixed, self.fixed_keys, self.bounds, strict=False):
             key = keys.item(row)
             # A row that becomes infeasible may have been the only one with an extreme key, unless all keys are equal.
             stays = low <= key <= high if joins else low == high or low < key < high
@@ -141,28 +149,29 @@ class Scored(Mutable):
         return False
 
     def scale(self, codes: Codes) -> None:
-        """Recompute the ends over the feasible rows, then all totals."""
+        """Recompute the bounds over the feasible rows, then all totals."""
         feasible = codes == 0
         count = int(np.count_nonzero(feasible))
         everywhere = count == len(codes)
         anywhere = count > 0
-        self.ends = [
-            _ends(keys, feasible, everywhere=everywhere) if plugin.SCALED and anywhere else (0, 0)
+        self.bounds = [
+            _bounds_of(keys, feasible, everywhere=everywhere) if plugin.SCALED and anywhere else (0, 0)
             for (plugin, _, _), keys in zip(
                 (*self.fixed, *self.moving), (*self.fixed_keys, *self.moving_keys), strict=True
             )
         ]
-        ends = self.ends[: len(self.fixed)]
-        if self.base_ends != ends:  # fixed keys never change, so their sum is stale only if their ends have moved
-            self.base = _sum(self.fixed, self.fixed_keys, ends, len(codes))
-            self.base_ends = ends
+        bounds = self.bounds[: len(self.fixed)]
+        if self.base_bounds != bounds:  # fixed keys never change, so their sum is stale only if their bounds have moved
+            self.base = _weighted_sum(self.fixed, self.fixed_keys, bounds, len(codes))
+            self.base_bounds = bounds
         total = self.base + self._moving_sum(_ALL)
         self.total = total if everywhere else np.where(feasible, total, _INFEASIBLE)
 
     def _moving_sum(self, rows: Rows | slice) -> Any:
-        ends = self.ends[len(self.fixed) :]
+        """Return the weighted sum of the moving scores for each of `rows`, or 0 if there are no such scores."""
+        bounds = self.bounds[len(self.fixed) :]
         result: Any = None
-        for (plugin, weight, _), keys, (low, high) in zip(self.moving, self.moving_keys, ends, strict=True):
+        for (plugin, weight, _), keys, (low, high) in zip(self.moving, self.moving_keys, bounds, strict=True):
             scores = guarded(plugin.NAME, plugin.scale, keys[rows], low, high)
             weighted = scores if weight == 1 else scores * weight
             result = weighted if result is None else result + weighted
@@ -171,13 +180,18 @@ class Scored(Mutable):
 
 def fixed_filter_codes(profile: Profile, cycle_state: CycleState, view: View) -> Codes:
     """Return each row's first rejection by a fixed filter, or 0."""
-    fixed = [step for step in cycle_state.filters if step[0].NAME in profile.fixed]
+    fixed = [
+        (plugin, offset, prepared) for plugin, offset, prepared in cycle_state.filters if plugin.NAME in profile.fixed
+    ]
     return merge_codes(fixed, view, _ALL, np.zeros(len(view.columns), np.uint8), ())
 
 
 def scored(profile: Profile, cycle_state: CycleState, view: View, fixed_codes: Codes) -> tuple[Scored, Codes] | None:
-    """Filter and score all rows. Return None if a filter or a score is not row-local."""
-    scores: list[SpeakingScore] = []
+    """Filter and score all rows, and return the totals and the codes. `fixed_codes` comes from `fixed_filter_codes`.
+
+    Return None if the results cannot be cached, because a plugin's result for one row depends on other rows.
+    """
+    scores: list[ActiveScore] = []
     if not cycle_state.is_cacheable(profile):
         return None
     for plugin, (_, weight, prepared) in zip(profile.patched, cycle_state.scores, strict=True):
@@ -186,51 +200,60 @@ def scored(profile: Profile, cycle_state: CycleState, view: View, fixed_codes: C
         if plugin is None:
             return None
         scores.append((plugin, weight, prepared))
-    filters = [step for step in cycle_state.filters if step[0].NAME not in profile.fixed]
-    fixed = [score for score in scores if score[0].FIXED]
-    moving = [score for score in scores if not score[0].FIXED]
-    by_row = row_chain(profile, filters)
-    by_score = row_scores(profile, moving)
+    active = cycle_state.filters
+    moving_filters = [
+        (plugin, offset, prepared) for plugin, offset, prepared in active if plugin.NAME not in profile.fixed
+    ]
+    fixed = [(score, weight, prepared) for score, weight, prepared in scores if score.FIXED]
+    moving = [(score, weight, prepared) for score, weight, prepared in scores if not score.FIXED]
+    filters_by_row = row_chain(profile, moving_filters)
+    scores_by_row = row_scores(profile, moving)
     # Patches write into the codes and the moving keys. Without copies, those could be `fixed_codes` or a plugin's own.
-    codes = merge_codes(filters, view, _ALL, fixed_codes, profile.custom).copy()
+    codes = merge_codes(moving_filters, view, _ALL, fixed_codes, profile.custom).copy()
     is_scaled = any(plugin.SCALED for plugin, _, _ in scores)
-    moves_ends = any(plugin.SCALED for plugin, _, _ in moving)
+    moves_bounds = any(plugin.SCALED for plugin, _, _ in moving)
     result = Scored(
-        moving_filters=filters,
+        moving_filters=moving_filters,
         fixed=fixed,
         moving=moving,
         fixed_codes=fixed_codes,
-        fixed_keys=_keys(fixed, view, codes, ()),
-        moving_keys=[keys.copy() for keys in _keys(moving, view, codes, profile.custom)],
-        ends=[],
+        fixed_keys=_keys_of_all_rows(fixed, view, codes, ()),
+        moving_keys=[keys.copy() for keys in _keys_of_all_rows(moving, view, codes, profile.custom)],
+        bounds=[],
         base=np.zeros(len(codes), np.int64),
-        base_ends=None,
+        base_bounds=None,
         total=np.zeros(len(codes), np.int64),
         is_scaled=is_scaled,
-        moves_ends=moves_ends,
-        by_row=None if by_row is None or by_score is None else (by_row, by_score),
+        moves_bounds=moves_bounds,
+        by_row=None if filters_by_row is None or scores_by_row is None else (filters_by_row, scores_by_row),
         custom=profile.custom,
     )
     result.scale(codes)
     return result, codes
 
 
-def _keys(scores: Sequence[SpeakingScore], view: View, codes: Codes, custom: Container[str]) -> list[Int64s]:
+def _keys_of_all_rows(scores: Sequence[ActiveScore], view: View, codes: Codes, custom: Container[str]) -> list[Int64s]:
     if not len(view.columns):
         return [np.zeros(0, np.int64) for _ in scores]
-    return [_score(plugin, prepared, view, _ALL, codes, custom) for plugin, _, prepared in scores]
+    return [_keys_of_rows(plugin, prepared, view, _ALL, codes, custom) for plugin, _, prepared in scores]
 
 
-def _score(plugin: Score, prepared: Prepared, view: View, rows: Any, codes: Codes, custom: Container[str]) -> Any:
+def _keys_of_rows(
+    plugin: Score, prepared: Prepared, view: View, rows: Any, codes: Codes, custom: Container[str]
+) -> Any:
     if plugin.NAME in custom:
         return on_feasible(plugin.score, prepared, view, rows, codes)
     return guarded(plugin.NAME, plugin.score, prepared, view, rows)
 
 
 def merge_codes(
-    filters: Sequence[SpeakingFilter], view: View, rows: Rows | slice, codes: Codes, custom: Container[str]
+    filters: Sequence[ActiveFilter], view: View, rows: Rows | slice, codes: Codes, custom: Container[str]
 ) -> Codes:
-    """Merge the filters' results into `codes`. Each row keeps its first rejection: the smallest nonzero code."""
+    """Run the filters on `rows`, and return `codes` with their rejections added. `codes` itself is not changed.
+
+    Each row keeps its first rejection, which is the smallest nonzero code. `custom` has the names of the custom
+    plugins.
+    """
     for plugin, offset, prepared in filters:
         verdict: Codes = (
             on_feasible(plugin.filter, prepared, view, rows, codes)
@@ -239,16 +262,16 @@ def merge_codes(
         )
         if not np.count_nonzero(verdict):
             continue
-        own = shifted(verdict, offset) if offset else verdict
+        new_codes = shifted(verdict, offset) if offset else verdict
         if not np.count_nonzero(codes):
-            codes = own
+            codes = new_codes
             continue
         # Subtracting 1 wraps 0 (feasible) to 255, so the minimum is the first rejection.
-        codes = np.minimum(codes - _ONE, own - _ONE) + _ONE
+        codes = np.minimum(codes - _ONE, new_codes - _ONE) + _ONE
     return codes
 
 
-def _ends(keys: Int64s, feasible: NDArray[np.bool_], *, everywhere: bool) -> Ends:
+def _bounds_of(keys: Int64s, feasible: NDArray[np.bool_], *, everywhere: bool) -> Bounds:
     """Return the smallest and the largest key of the feasible rows. At least one row must be feasible."""
     low = keys.item(keys.argmin())
     high = keys.item(keys.argmax())
@@ -258,9 +281,9 @@ def _ends(keys: Int64s, feasible: NDArray[np.bool_], *, everywhere: bool) -> End
     return int(kept.min()), int(kept.max())
 
 
-def _sum(scores: Sequence[SpeakingScore], keys: Sequence[Int64s], ends: Sequence[Ends], size: int) -> Int64s:
+def _weighted_sum(scores: Sequence[ActiveScore], keys: Sequence[Int64s], bounds: Sequence[Bounds], size: int) -> Int64s:
     total: Int64s | None = None
-    for (plugin, weight, _), own, (low, high) in zip(scores, keys, ends, strict=True):
-        weighted = guarded(plugin.NAME, plugin.scale, own, low, high) * weight
+    for (plugin, weight, _), own_keys, (low, high) in zip(scores, keys, bounds, strict=True):
+        weighted = guarded(plugin.NAME, plugin.scale, own_keys, low, high) * weight
         total = weighted if total is None else total + weighted
     return np.zeros(size, np.int64) if total is None else total

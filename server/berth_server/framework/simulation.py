@@ -1,4 +1,8 @@
-"""The part of a `Kind` that only simulations and answers about manifests use."""
+"""The part of a `Kind` that only simulations and questions about manifests use.
+
+A simulation asks, for example, what happens if a Node is drained or two Nodes are added. It must then imitate what the
+cluster would do: admit a manifest, recreate an evicted item, or start a *replica*, which is a new copy of a candidate.
+"""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
@@ -24,7 +28,7 @@ class KindSimulation(Protocol):
         return Admitted(manifest)
 
     def recreated(self, item: Item) -> Item:
-        """Return a new, pending item without a UID that has the same spec and labels."""
+        """Return the item that would replace this one: pending, without a UID, and with the same spec and labels."""
         return replace(
             item,
             uid="",
@@ -37,7 +41,7 @@ class KindSimulation(Protocol):
         )
 
     def replica_rank(self, candidate: Candidate) -> int:
-        """Rank a candidate as the model for new ones. Only those with the lowest rank are copied by default."""
+        """Rank a candidate as the model for new candidates. By default only those with the lowest rank are copied."""
         return int(bool(candidate.unavailable))
 
     def replica(

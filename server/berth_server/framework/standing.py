@@ -1,4 +1,9 @@
-"""The filter that keeps the capacity of standing reservations from other items. Pods and Runs both use it."""
+"""The filter that keeps the capacity of standing reservations from other items. Pods and Runs both use it.
+
+For example, a Pod that needs 8 CPUs has waited long, and is the *owner* of a standing reservation on a Node with 5 free
+CPUs. A later Pod that needs 1 CPU is rejected there until 9 are free. `View.standings` has the reservations that count
+against an item; see `state.hold_table`.
+"""
 
 from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar, Final
@@ -19,14 +24,17 @@ from berth_server.state.view import Rows, View
 
 REASON: Final = "ReservedForWaiting"
 REMEDY: Final = "the capacity that is reserved for an item that has waited longer"
+"""What the item would need in order to fit, as a phrase for hints."""
 _FREED: Final = (ChangeKind.CAPACITY_RELEASED, ChangeKind.CANDIDATE_CAPACITY)
 
 
 class _Kept(Frozen):
+    """The filter's prepared value."""
+
     item: Item
     standings: tuple[Standing, ...]
     asked: Sequence[tuple[int, int, Int64s]]
-    """For each requested resource: its index, the request, and the amount that is kept on each row."""
+    """For each requested resource: its index in the pool's arrays, the request, and the amount kept on each row."""
 
 
 class StandingReservations(Alike):
@@ -52,28 +60,34 @@ class StandingReservations(Alike):
 
     @override
     def class_key(self, item: Item) -> Hashable:
-        """Return what decides which reservations apply. An owner's view is never shared, so it needs no key."""
+        """Return the fields that decide which reservations apply to an item.
+
+        Being an owner is not among them, because an owner's results are never cached; see `View.shared`.
+        """
         return item.requests, item.priority, item.max_run_time, item.passes_kept_capacity, item.namespace, item.group
 
     @override
     def signature(self, item: Item, view: View) -> Hashable:
-        """The result does not depend on the current reservations, so that the queue's classes last."""
+        """Return what the queue's classes must agree in, or None if the pool has never had such a reservation.
+
+        The result does not depend on the current reservations, so that the classes stay valid when those change.
+        """
         if not view.pool.is_contested:
             return None
         return item.priority, item.max_run_time, item.passes_kept_capacity, view.is_owner and item.uid
 
     @override
     def filter(self, prepared: _Kept, view: View, rows: Rows | slice) -> Codes:
-        short = np.zeros(len(view.columns.availability[rows]), np.bool_)
+        is_short = np.zeros(len(view.columns.availability[rows]), np.bool_)
         for index, amount, kept in prepared.asked:
             free = view.columns.capacity[index, rows] - view.used[index, rows]
             if view.nominated is not None:
                 free = np.maximum(free, 0) - view.nominated[index, rows]
-            short |= (kept[rows] > 0) & (np.maximum(free, 0) - kept[rows] < amount)
-        return short.astype(np.uint8)
+            is_short |= (kept[rows] > 0) & (np.maximum(free, 0) - kept[rows] < amount)
+        return is_short.astype(np.uint8)
 
     def filter_row(self, prepared: _Kept, view: View, row: int) -> int:
-        """Implements `RowFilter`. Without it, one reservation would take every class off the fast path for rows."""
+        """Implement `RowFilter`. Without it, one reservation would keep the class cache from updating single rows."""
         for index, amount, kept in prepared.asked:
             if kept.item(row) > 0:
                 free = view.columns.capacity.item(index, row) - view.used.item(index, row)
@@ -84,17 +98,17 @@ class StandingReservations(Alike):
 
     @override
     def detail(self, prepared: _Kept, view: View, row: int, code: int) -> str:
-        """Name the owner, unless it is in another namespace, and the run time that backfill allows."""
-        there = [standing for standing in prepared.standings if view.columns.uids[row] in standing.kept]
-        first = min(there, key=lambda standing: standing.order)
-        window = int(min(standing.window for standing in there))
+        """Name the owner, unless it is in another namespace, and the run time with which an item may go first."""
+        on_row = [standing for standing in prepared.standings if view.columns.uids[row] in standing.kept]
+        first = min(on_row, key=lambda standing: standing.order)
+        window = int(min(standing.window for standing in on_row))
         owner = first.title_for(prepared.item.namespace)
         backfill = f"; a maximum run time of {window}s or less may use it" if window else ""
         return f"reserved for {owner}, which has waited long{backfill}"
 
     @override
     def nearest(self, prepared: _Kept, view: View, rows: Rows, code: int) -> Nearest | None:
-        """Return the first row."""
+        """Return the first of the rows. They are not ranked."""
         return Nearest(int(rows[0]), self.detail(prepared, view, int(rows[0]), code))
 
 

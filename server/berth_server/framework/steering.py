@@ -1,11 +1,14 @@
-"""Steering, the soft form of a standing reservation: an item uses what a waiting owner wants only as a last resort.
+"""Steering, the soft form of a standing reservation: an item uses what a waiting gang wants only as a last resort.
 
 An autoscaler adds four Nodes for a gang, and they become ready one by one. Each is then the emptiest Node, so the
 scores would send the next small Pod there, and the gang would never start. Blocking that Pod is no answer: the
 autoscaler would see room for it, and add no Node. So the Pod goes elsewhere if it can.
 
-Steering rejects no candidate and changes no score. It gives each row a *cost*, and the scores decide only among the
-feasible rows with the lowest cost.
+Steering rejects no candidate and changes no score. It gives each row (candidate) a *cost* of 0, DELAYS or DISPLACES,
+and the scores decide only among the feasible rows with the lowest cost.
+
+The waiting gang is the *owner* of the reservation. It wants the capacity of its planned placement (`Wanted.kept`), and
+the places in which some of its members would fit right now (`Wanted.gathered`).
 """
 
 from dataclasses import replace
@@ -62,7 +65,8 @@ class Steering:
         if not by_requests:
             is_in_the_way |= self.conflicts()
 
-        # 2. A place that one Pod has already spoilt is cheaper, so that the next Pod does not spoil a second one.
+        # 2. A place is intact if the gathered members still fit there. A place that one Pod has already spoilt is
+        #    cheaper, so that the next Pod does not spoil a second one.
         is_intact = wanted.gathered.any(axis=0) & (free >= wanted.gathered).all(axis=0)
 
         costs = np.zeros(len(view.columns), np.int64)
@@ -70,18 +74,22 @@ class Steering:
         return costs
 
     def conflicts(self) -> NDArray[np.bool_]:
-        """Return on which wanted rows the item would take a member's port, volume or device, or would repel it."""
+        """Return for each wanted row whether the item would conflict with a member there, other than by capacity.
+
+        The item conflicts if it would take the member's host port, volume or device, or if anti-affinity keeps them
+        apart.
+        """
         if self._conflicts is None:
             cycle = self._cycle
             wanted = self._wanted
             self._conflicts = np.zeros(len(wanted.rows), np.bool_)
             if wanted.has_terms or cycle.item.terms or not cycle.cycle_state.row_local:
                 # Ask the filters what they would say if the reservations did block.
-                strict = Cycle(cycle.profile, cycle.item, cycle.view.blocked_by(wanted.standings))
-                prepared = prepare_some(cycle.profile, cycle.item, strict.view, cycle.profile.hold_readers)
+                blocked_cycle = Cycle(cycle.profile, cycle.item, cycle.view.blocked_by(wanted.standings))
+                prepared = prepare_some(cycle.profile, cycle.item, blocked_cycle.view, cycle.profile.hold_readers)
                 if any(value is not None for value in prepared.values()):
-                    strict.cycle_state = assemble(cycle.profile, prepared)
-                    self._conflicts = strict.filter(wanted.rows) != 0
+                    blocked_cycle.cycle_state = assemble(cycle.profile, prepared)
+                    self._conflicts = blocked_cycle.filter(wanted.rows) != 0
         return self._conflicts
 
     def detail(self, row: int) -> str:
@@ -109,7 +117,10 @@ def ranking(cycle: Cycle, rows: Rows) -> Ranked:
 
 
 def best_of_totals(cycle: Cycle, best: int, totals: Int64s) -> int:
-    """Return the row to choose in place of the top-scoring row `best`. An infeasible row has a negative total."""
+    """Return the row to choose in place of the top-scoring row `best`, for a caller that has all scores already.
+
+    `totals` has the total score of each row, which is negative if the row is infeasible.
+    """
     steering = steering_of(cycle)
     if steering is None or not steering.concerns(best):
         return best
@@ -119,6 +130,7 @@ def best_of_totals(cycle: Cycle, best: int, totals: Int64s) -> int:
 
 
 def _cheapest(costs: Int64s, best: int, totals: Int64s) -> int:
+    """Return the top-scoring feasible row of the lowest cost. That is `best` if no feasible row is cheaper."""
     for cost in range(costs.item(best)):
         allowed = np.where(costs == cost, totals, -1)
         row = int(allowed.argmax())

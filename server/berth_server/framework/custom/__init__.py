@@ -1,5 +1,11 @@
 """Custom plugins: those that users write against `berth.plugins`, adapted to the engine's internal contracts.
 
-`loading` finds and validates them. `views` builds what they may read, `calls` runs them and checks their answers,
-`answers` caches those, and `adapters` presents them to the engine.
+A plugin declares in its `Reads` which values of an item and of a candidate it reads. Berth shows it only those values,
+and so can cache its answers by them. In reading order:
+
+- `loading`: finds, imports and validates the plugins that a profile names.
+- `adapters`: presents a plugin to the engine as a Filter, a Score or a queue order.
+- `views`: extracts the declared values, and builds the objects that a plugin sees.
+- `calls`: runs a plugin's code, and checks what it returns.
+- `answers`: caches the results.
 """

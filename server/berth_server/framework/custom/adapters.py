@@ -1,6 +1,10 @@
 """Presents a plugin of `berth.plugins` to the engine as a Filter, a Score, both, or a queue order.
 
-The prepared value and the class key are the same: the values that the plugin declares to read of the item.
+A user's plugin evaluates one candidate, or in its array form several, and declares in `Reads` which values it needs.
+The engine expects the protocols of `framework.contracts`, which work on the rows of a pool. Each role has one adapter
+class here, and `adapted` combines those that a plugin needs.
+
+The prepared value and the class key are the same: the declared values of the item.
 """
 
 from typing import Any, Final
@@ -54,9 +58,10 @@ class FilterAdapter(Adapter):
         super().__init__(name, plugin, reads, arguments)
         self.REASONS = reasons = tuple(plugin.reasons)
         self.HINTS = dict.fromkeys(reasons, _hints(reads))
+        # An eviction changes only a candidate's usage, so it can help only if the plugin reads that.
         self.RESOLVABLE = dict.fromkeys(reasons if reads.candidate_used else (), Lifted.AT_ONCE)
-        # Gangs and preemption assume that a row-local filter depends on use only as a capacity limit does. A plugin
-        # may do anything with it, so members are then tried one by one.
+        # Gangs and preemption assume that a row-local filter depends on usage only as a capacity limit does. A custom
+        # plugin may do anything with the usage, so the members of a gang are then tried one by one.
         self.ROW_LOCAL = not reads.candidate_used
         self._codes = (
             ArrayAnswers(self._caller, reads, self._ask_array_filter, counts_nominees=True)
@@ -77,7 +82,7 @@ class FilterAdapter(Adapter):
         )
 
     def nearest(self, prepared: Values, view: View, rows: Rows, code: int) -> Nearest | None:
-        """Return the first row."""
+        """Return the first of the rows, or None if the plugin declares no label that could explain the rejection."""
         note = self.detail(prepared, view, int(rows[0]), code)
         return Nearest(int(rows[0]), note) if note else None
 
@@ -93,7 +98,7 @@ class ScoreAdapter(Adapter):
 
     DEFAULT_WEIGHT: Final = 1
     FIXED: Final = False
-    """A row is scored only while it is feasible, which depends on its use."""
+    """False even if the plugin reads no usage: a row is scored only while it is feasible, which depends on usage."""
     SCALED: Final = False
 
     def __init__(self, name: str, plugin: Any, reads: plugins.Reads, arguments: dict[str, object]) -> None:
@@ -158,6 +163,7 @@ def adapted(name: str, plugin: plugins.Plugin, reads: plugins.Reads, arguments: 
         ScoreAdapter: plugins.Score | plugins.ArrayScore,
         SortAdapter: plugins.QueueSort,
     }
+    # A plugin can have several roles, so create a class that derives from the adapter of each.
     cls = type(name, tuple(adapter for adapter, role in roles.items() if isinstance(plugin, role)), {})
     adapter: Adapter = cls(name, plugin, reads, arguments)
     return adapter

@@ -1,12 +1,18 @@
-"""Caches a plugin's answers (filter codes or scores) by the values that it declares to read.
+"""Caches a custom plugin's answers (filter codes or scores) by the values that it declares to read.
+
+A plugin's Python code is too slow to run on every Node for every Pod. If it reads only the label `zone`, then 5,000
+Nodes in three zones need just three answers. Rows (candidates) that the plugin cannot tell apart share a *slot*. If the
+plugin reads capacity or usage, called *amounts* here, every row has a slot of its own.
 
 There are two levels, and neither needs to be told about changes:
 
-- A table has the answers for one class of items on one pool. It is a facet of the pool, so it is dropped when a name,
-  label or annotation changes. It stores the capacity and use that each answer was computed from, and compares them on
-  every read, so it also serves the views of trials and of gangs.
-- The memo is keyed by all the values that the plugin saw. It answers for single rows, and refills the tables of a
-  simple-form plugin.
+- A *table* has the answer of each slot, for the items with one set of declared values. It is cached with `View.facet`,
+  so it is dropped when a candidate's name, label or annotation changes. It stores the amounts that each answer was
+  computed from, and compares them on every read, so it also serves the views of what-if trials and of gangs.
+- The *memo* is a dict whose key is all the values that the plugin saw. It answers for single rows. It also refills the
+  tables of a plugin that evaluates one candidate at a time.
+
+Throughout, `item` is the declared values of the item, and not the item itself.
 """
 
 from abc import ABC, abstractmethod
@@ -32,22 +38,28 @@ from berth_server.state.view import Rows, View
 MAX_TABLES: Final = 64
 MAX_MEMO: Final = 65_536
 _UNKNOWN: Final = 255
+"""In a table, marks a slot without an answer. Every code and every score is smaller."""
 
 
 class _Table(Mutable):
+    """The cached answers for the items with one set of declared values."""
+
     answers: Codes
     """The answer for each slot, or _UNKNOWN."""
     amounts: Int64s
-    """int64[K, slots]: the K capacities and uses from which each answer was computed."""
+    """int64[K, slots]: the K amounts from which each answer was computed."""
 
 
 @dataclass
 class _Slots:
-    """A pool's declared names, labels and annotations. Rows share a slot if the plugin cannot tell them apart."""
+    """The slots of one pool, and their tables."""
 
     of_row: Rows
+    """The slot of each row."""
     values: list[Values]
+    """The declared name, labels and annotations of each slot."""
     tables: dict[Values, _Table] = field(default_factory=dict)
+    """By the declared values of the item, oldest first."""
 
     @cached_property
     def columns(self) -> NDArray[np.object_]:
@@ -63,7 +75,7 @@ class Answers(ABC):
     ) -> None:
         """`ask` calls the plugin with the views of an item and its candidates, and checks the answer.
 
-        With `counts_nominees`, use includes the capacity that is held for nominated items, as filters need.
+        With `counts_nominees`, usage includes the capacity that is held for nominated items, as filters need.
         """
         self._caller = caller
         self._reads = reads
@@ -71,38 +83,40 @@ class Answers(ABC):
         self._counts_nominees = counts_nominees
         self._views = Views(reads)
         self._memo: dict[tuple[Values, Values], int] = {}
-        self._width = len(reads.candidate_capacity) + len(reads.candidate_used)
+        self._amount_count = len(reads.candidate_capacity) + len(reads.candidate_used)
 
     def of_rows(self, item: Values, view: View, rows: Rows | slice) -> Codes:
         """Return the answer for each of `rows`. Raises PluginError."""
         slots = view.facet(self, self._slots)
-        at = slots.of_row[rows]
+        slot_ids = slots.of_row[rows]
         table = slots.tables.get(item) or self._table(slots, item)
-        answers = table.answers.take(at)
+        answers = table.answers.take(slot_ids)
         stale = answers == _UNKNOWN
-        amounts = self._amounts(view, rows, len(at))
-        for now, then in zip(amounts, table.amounts, strict=True):
-            stale |= now != then.take(at)
+        amounts = self._amounts(view, rows, len(slot_ids))
+        for current, cached in zip(amounts, table.amounts, strict=True):
+            stale |= current != cached.take(slot_ids)
         if not stale.any():
             return answers
-        missing, first = np.unique(at[stale], return_index=True)
-        amounts = amounts[:, stale][:, first]
+        # Ask once for each stale slot, with the amounts of its first row.
+        stale_slots, first_positions = np.unique(slot_ids[stale], return_index=True)
+        amounts = amounts[:, stale][:, first_positions]
         try:
-            table.answers[missing] = self._caller.run(self._compute, item, slots, missing, amounts)
+            table.answers[stale_slots] = self._caller.run(self._compute, item, slots, stale_slots, amounts)
         except CustomPluginError as error:
-            position = self._first_failure(item, slots, missing, amounts)
+            # Find the candidate on which the plugin fails, so that the error can name it.
+            position = self._first_failure(item, slots, stale_slots, amounts)
             if position is None:
                 raise
-            row = np.arange(len(view.columns))[rows][stale][first[position]]
+            row = np.arange(len(view.columns))[rows][stale][first_positions[position]]
             raise error.on(view.columns.names[row]) from error
-        table.amounts[:, missing] = amounts
-        return table.answers.take(at)
+        table.amounts[:, stale_slots] = amounts
+        return table.answers.take(slot_ids)
 
     def of_row(self, item: Values, view: View, row: int) -> int:
         """Return the answer for one row. This avoids numpy, because every decision calls it. Raises PluginError."""
         slots = view.facet(self, self._slots)
         values = slots.values[slots.of_row.item(row)]
-        if self._width:
+        if self._amount_count:
             values += self._amounts_of_row(view, row)
         answer = self._memo.get((item, values))
         try:
@@ -113,10 +127,10 @@ class Answers(ABC):
     def tentative(self, item: Values, view: View, rows: Rows) -> Codes:
         """Like `of_rows`, for rows that other filters reject. The answer is 0 where the plugin fails."""
         slots = view.facet(self, self._slots)
-        at = slots.of_row[rows]
+        slot_ids = slots.of_row[rows]
         amounts = self._amounts(view, rows, len(rows))
-        distinct, first, back = np.unique(at, return_index=True, return_inverse=True)
-        amounts = amounts[:, first]
+        distinct, first_positions, index_of_row = np.unique(slot_ids, return_index=True, return_inverse=True)
+        amounts = amounts[:, first_positions]
         answers = np.zeros(len(distinct), np.uint8)
         # Split a batch that fails, so that one candidate does not hide the answers for the others.
         batches = [(0, len(distinct))] if len(rows) else []
@@ -128,27 +142,27 @@ class Answers(ABC):
                 continue
             if end - start > 1:
                 batches += [(start, (start + end) // 2), ((start + end) // 2, end)]
-        return answers[back]
+        return answers[index_of_row]
 
     @abstractmethod
-    def _compute(self, item: Values, slots: _Slots, at: Rows, amounts: Int64s) -> Sequence[int] | Codes:
-        """Ask the plugin about the slots `at`, which have the capacities and uses `amounts`."""
+    def _compute(self, item: Values, slots: _Slots, slot_ids: Rows, amounts: Int64s) -> Sequence[int] | Codes:
+        """Ask the plugin about these slots. `amounts` has one column for each of them."""
 
     @abstractmethod
     def _compute_one(self, item: Values, candidate: Values) -> int:
         """Ask the plugin about one candidate."""
 
-    def _first_failure(self, item: Values, slots: _Slots, at: Rows, amounts: Int64s) -> int | None:
-        """Halve a batch that failed until one slot is left, and return its position in `at`.
+    def _first_failure(self, item: Values, slots: _Slots, slot_ids: Rows, amounts: Int64s) -> int | None:
+        """Halve a batch that failed until one slot is left, and return that slot's position in `slot_ids`.
 
         Return None if the plugin fails only on several slots together.
         """
         start = 0
-        end = len(at)
+        end = len(slot_ids)
         while end - start > 1:
             middle = (start + end) // 2
             for low, high in ((start, middle), (middle, end)):
-                compute = partial(self._compute, item, slots, at[low:high], amounts[:, low:high])
+                compute = partial(self._compute, item, slots, slot_ids[low:high], amounts[:, low:high])
                 try:
                     self._caller.run(compute, counts_errors=False)
                 except CustomPluginError:
@@ -160,29 +174,36 @@ class Answers(ABC):
         return start
 
     def _memoize(self, item: Values, candidate: Values) -> int:
+        """Ask the plugin about one candidate, and store the answer in the memo."""
         if len(self._memo) >= MAX_MEMO:
             self._memo.clear()
         answer = self._memo[item, candidate] = self._compute_one(item, candidate)
         return answer
 
     def _slots(self, candidates: Sequence[Candidate]) -> _Slots:
+        """Assign a slot to each of a pool's candidates."""
         values = [candidate_values(self._reads, candidate) for candidate in candidates]
-        if self._width:
+        if self._amount_count:
             return _Slots(np.arange(len(values)), values)
         numbers: dict[Values, int] = {}
         return _Slots(np.array([numbers.setdefault(value, len(numbers)) for value in values], np.intp), list(numbers))
 
     def _table(self, slots: _Slots, item: Values) -> _Table:
+        """Add an empty table for an item's values. If there are too many tables, drop the oldest."""
         if len(slots.tables) >= MAX_TABLES:
             del slots.tables[next(iter(slots.tables))]
         size = len(slots.values)
-        slots.tables[item] = _Table(np.full(size, _UNKNOWN, np.uint8), np.zeros((self._width, size), np.int64))
+        slots.tables[item] = _Table(np.full(size, _UNKNOWN, np.uint8), np.zeros((self._amount_count, size), np.int64))
         return slots.tables[item]
 
     def _amounts(self, view: View, rows: Rows | slice, count: int) -> Int64s:
+        """Return the declared capacities, then the declared usages, of `count` rows as int64[K, count].
+
+        A resource that a candidate does not have counts as 0.
+        """
         reads = self._reads
         columns = view.columns
-        amounts = np.zeros((self._width, count), np.int64)
+        amounts = np.zeros((self._amount_count, count), np.int64)
         for line, resource in enumerate(reads.candidate_capacity):
             if (index := columns.resources.get(resource)) is not None:
                 amounts[line] = np.maximum(columns.capacity[index][rows], 0)
@@ -194,6 +215,7 @@ class Answers(ABC):
         return amounts
 
     def _amounts_of_row(self, view: View, row: int) -> tuple[int, ...]:
+        """Like `_amounts` for one row, without numpy."""
         columns = view.columns
         held = view.nominated if self._counts_nominees else None
         amounts = []
@@ -212,11 +234,11 @@ class Answers(ABC):
 
 
 class SimpleAnswers(Answers):
-    """The answers of a Filter or Score."""
+    """The answers of a Filter or Score, which is called once for each candidate."""
 
-    def _compute(self, item: Values, slots: _Slots, at: Rows, amounts: Int64s) -> list[int]:
+    def _compute(self, item: Values, slots: _Slots, slot_ids: Rows, amounts: Int64s) -> list[int]:
         answers = []
-        for slot, numbers in zip(at.tolist(), amounts.T.tolist(), strict=True):
+        for slot, numbers in zip(slot_ids.tolist(), amounts.T.tolist(), strict=True):
             values = (*slots.values[slot], *numbers)
             answer = self._memo.get((item, values))
             answers.append(self._memoize(item, values) if answer is None else answer)
@@ -228,11 +250,11 @@ class SimpleAnswers(Answers):
 
 
 class ArrayAnswers(Answers):
-    """The answers of an ArrayFilter or ArrayScore."""
+    """The answers of an ArrayFilter or ArrayScore, which is called once with arrays for many candidates."""
 
-    def _compute(self, item: Values, slots: _Slots, at: Rows, amounts: Int64s) -> Codes:
-        columns = [*(column.take(at) for column in slots.columns), *(column.copy() for column in amounts)]
-        answers: Codes = self._ask(self._views.item(item), self._views.candidates(columns, len(at)))
+    def _compute(self, item: Values, slots: _Slots, slot_ids: Rows, amounts: Int64s) -> Codes:
+        columns = [*(column.take(slot_ids) for column in slots.columns), *(column.copy() for column in amounts)]
+        answers: Codes = self._ask(self._views.item(item), self._views.candidates(columns, len(slot_ids)))
         return answers
 
     def _compute_one(self, item: Values, candidate: Values) -> int:

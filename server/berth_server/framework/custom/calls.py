@@ -1,4 +1,8 @@
-"""Runs a plugin's own code: measures it, checks what it returns, and turns every failure into a PluginError."""
+"""Runs a custom plugin's own code: times it, checks what it returns, and turns every failure into a PluginError.
+
+The code is a user's, so it may raise anything and return anything. The functions `code_of` to `sort_key_of` convert a
+valid answer to the engine's form, and raise BadAnswerError with a message for the plugin's author otherwise.
+"""
 
 import reprlib
 from collections.abc import Callable, Mapping, Sequence
@@ -12,6 +16,7 @@ from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, CustomPlugin
 
 T = TypeVar("T")
 _MAX_PROBLEM: Final = 200
+"""The longest description of a failure, in characters."""
 _MAX_SORT_KEY: Final = 2**63
 
 
@@ -27,7 +32,7 @@ class PluginCaller:
         self.observer = PluginObserver()
 
     def run(self, call: Callable[..., T], *arguments: Any, counts_errors: bool = True) -> T:
-        """Return `call(*arguments)`. Raises PluginError."""
+        """Return `call(*arguments)`. Raises CustomPluginError, and reports it to `observer` if `counts_errors`."""
         began = perf_counter()
         try:
             return call(*arguments)
@@ -62,7 +67,7 @@ def problem_of(error: BaseException) -> str:
 
 
 def code_of(reasons: Sequence[str], answer: object) -> int:
-    """Convert the answer of a Filter to a code."""
+    """Convert the answer of a Filter to a code: 0 if the candidate is feasible, else 1 + the index of the reason."""
     if answer is None:
         return 0
     if isinstance(answer, str) and answer in reasons:
@@ -71,7 +76,7 @@ def code_of(reasons: Sequence[str], answer: object) -> int:
 
 
 def codes_of(reasons: Sequence[str], answer: object, count: int) -> Codes:
-    """Convert the answer of an ArrayFilter to codes."""
+    """Convert the answer of an ArrayFilter, a mask of rejected candidates for each reason, to `count` codes."""
     if not isinstance(answer, Mapping):
         raise BadAnswerError(f"filter returned {_described(answer)}; it must return a dict of arrays by reason")
     for reason, mask in answer.items():
@@ -80,6 +85,7 @@ def codes_of(reasons: Sequence[str], answer: object, count: int) -> Codes:
         if not isinstance(mask, np.ndarray) or mask.dtype != np.bool_ or mask.shape != (count,):
             raise BadAnswerError(f"filter returned {_described(mask)} for {reason}; it must be bool[{count}]")
     codes = np.zeros(count, np.uint8)
+    # Go backwards, so that a candidate with several reasons ends up with the first.
     for code in range(len(reasons), 0, -1):
         if reasons[code - 1] in answer:
             codes[answer[reasons[code - 1]]] = code

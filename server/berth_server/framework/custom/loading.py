@@ -1,5 +1,8 @@
 """Finds the custom plugins that a profile names, imports them, and validates their declarations and arguments.
 
+A plugin is a dataclass that an installed package registers as a Python entry point. The fields of the dataclass are the
+plugin's arguments: the field `max_load` is `maxLoad` in the config file.
+
 Nothing is imported unless a profile names it. Every mistake is a ProfileError that starts with its path in the config
 file.
 """
@@ -49,6 +52,7 @@ def load(choices: Iterable[PluginConfig], built_in: Collection[str]) -> list[Ada
 
 
 def _imported(choice: PluginConfig, point: "EntryPoint") -> Any:
+    """Import and return the plugin's class. Raises ProfileError if that fails or the class is no valid plugin."""
     try:
         cls = point.load()
     except (Exception, SystemExit) as error:
@@ -62,6 +66,7 @@ def _imported(choice: PluginConfig, point: "EntryPoint") -> Any:
 
 
 def _class_problem(cls: Any) -> str:
+    """Return what is wrong with a plugin's class, as the rest of a sentence that begins with its name, or ""."""
     if inspect.isabstract(cls):
         return f"must define {', '.join(sorted(cls.__abstractmethods__))}"
     for simple, array in ((plugins.Filter, plugins.ArrayFilter), (plugins.Score, plugins.ArrayScore)):
@@ -72,7 +77,7 @@ def _class_problem(cls: Any) -> str:
             return f"must not define {name} as async: a plugin does no I/O"
     if declarations := {"kinds", "reads", "reasons"} & {field.name for field in dataclasses.fields(cls)}:
         return f"must not annotate {min(declarations)}, because that makes it an argument"
-    if not _is_list(cls.kinds) or not set(cls.kinds) <= set(_KINDS):
+    if not _is_list_of_strings(cls.kinds) or not set(cls.kinds) <= set(_KINDS):
         return f"must set kinds to a list of {' or '.join(_KINDS)} or both"
     if issubclass(cls, plugins.Filter | plugins.ArrayFilter):
         return _reasons_problem(cls.reasons)
@@ -80,24 +85,27 @@ def _class_problem(cls: Any) -> str:
 
 
 def _reasons_problem(reasons: Any) -> str:
-    if not _is_list(reasons) or not all(map(_REASON.fullmatch, reasons)) or len(set(reasons)) < len(reasons):
+    if not _is_list_of_strings(reasons) or not all(map(_REASON.fullmatch, reasons)) or len(set(reasons)) < len(reasons):
         return 'must set reasons to a list of distinct CamelCase words, such as ["UnderMaintenance"]'
     if len(reasons) > MAX_REASONS:
         return f"has {len(reasons)} reasons; the limit is {MAX_REASONS}"
     return ""
 
 
-def _is_list(value: object) -> bool:
+def _is_list_of_strings(value: object) -> bool:
+    """Whether the value is a non-empty list or tuple of strings."""
     return isinstance(value, list | tuple) and bool(value) and all(isinstance(element, str) for element in value)
 
 
 def _built(choice: PluginConfig, cls: Any) -> Adapter:
+    """Create the plugin with the profile's arguments, and return its adapter. Raises ProfileError."""
     try:
         plugin = cls(**_arguments(choice, cls))
         reads = plugin.reads
     except ProfileError:
         raise
     except ValueError as error:
+        # A ValueError is how a plugin rejects its arguments.
         raise ProfileError(f"{choice.path}.arguments: {problem_of(error).removeprefix('ValueError: ')}") from None
     except (Exception, SystemExit) as error:
         raise ProfileError(f"{choice.path}: cannot create the plugin: {problem_of(error)}") from error

@@ -1,7 +1,10 @@
-"""Extracts the values that a plugin declares, and wraps them in the read-only views of `berth.plugins`.
+"""Extracts the values that a custom plugin declares, and wraps them in the read-only objects that the plugin sees.
+
+Those objects, the `Item` and `Candidate` of `berth.plugins`, are called views here. They are unrelated to `state.view`.
 
 A view is built from the extracted values alone, and the same values are the cache key. A plugin therefore cannot read
-anything that its cached answers do not depend on.
+anything that its cached answers do not depend on. For example, with `Reads(candidate_labels=["zone"])`, reading
+`candidate.labels["rack"]` raises an error that says what to declare.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
@@ -26,42 +29,48 @@ class UndeclaredReadError(Exception):
     """A plugin read something that is not in its `Reads`. It is no KeyError, so that `Mapping.get` cannot hide it."""
 
 
-class _Keyed(Mapping[str, Any]):
-    """The values of the declared keys. `places` has each key's index in `values`. A key with None is absent."""
+class _DeclaredMapping(Mapping[str, Any]):
+    """A mapping, such as `item.labels`, that has only the declared keys. `field` is the argument of `Reads` for it.
 
-    __slots__ = ("_field", "_places", "_values")
+    `positions` has each key's index in `values`. A key whose value is None is declared, but the object does not have
+    it.
+    """
 
-    def __init__(self, field: str, places: Mapping[str, int], values: Sequence[Any]) -> None:
+    __slots__ = ("_field", "_positions", "_values")
+
+    def __init__(self, field: str, positions: Mapping[str, int], values: Sequence[Any]) -> None:
         self._field = field
-        self._places = places
+        self._positions = positions
         self._values = values
 
     def __getitem__(self, key: str) -> Any:
-        place = self._places.get(key)
-        if place is None:
+        position = self._positions.get(key)
+        if position is None:
             raise UndeclaredReadError(f"add {key!r} to Reads({self._field}=[...])")
-        value = self._values[place]
+        value = self._values[position]
         if value is None:
             raise KeyError(key)
         return value
 
     def __iter__(self) -> Iterator[str]:
-        if not self._places:
+        if not self._positions:
             raise UndeclaredReadError(f"list the keys to read in Reads({self._field}=[...])")
-        return (key for key, place in self._places.items() if self._values[place] is not None)
+        return (key for key, position in self._positions.items() if self._values[position] is not None)
 
     def __len__(self) -> int:
         return sum(1 for _ in self)
 
     def __repr__(self) -> str:
-        return repr(dict(self) if self._places else {})
+        return repr(dict(self) if self._positions else {})
 
 
 class _View:
     """An Item or a Candidate of `berth.plugins`. It has only the declared attributes."""
 
     SUBJECT = ""
+    """`item` or `candidate`, for error messages."""
     OPTIONAL: tuple[str, ...] = ()
+    """The attributes that exist only if the plugin declares them."""
 
     def __init__(self, attributes: dict[str, Any]) -> None:
         self.__dict__.update(attributes)
@@ -92,6 +101,8 @@ class _CandidateView(_View):
 
 
 class _CandidatesView(_CandidateView):
+    """The `Candidates` of an array plugin. Each value is an array with one element for each candidate."""
+
     __slots__ = ("_size",)
     _size: int
 
@@ -142,20 +153,21 @@ class _Layout:
         self._fields = list(enumerate(fields))
         self._mappings = []
         self._empty: dict[str, Any] = {}
-        places = count(len(fields))
+        positions = count(len(fields))
         for name in mappings:
             field = f"{subject}_{name}"
             if keys := getattr(reads, field):
-                self._mappings.append((name, field, {key: next(places) for key in keys}))
+                self._mappings.append((name, field, {key: next(positions) for key in keys}))
             else:
-                self._empty[name] = _Keyed(field, {}, ())
+                self._empty[name] = _DeclaredMapping(field, {}, ())
 
     def attributes(self, values: Sequence[Any]) -> dict[str, Any]:
+        """Return the attributes of a view that shows these values."""
         filled = self._empty.copy()
-        for place, name in self._fields:
-            filled[name] = values[place]
-        for name, field, places in self._mappings:
-            filled[name] = _Keyed(field, places, values)
+        for position, name in self._fields:
+            filled[name] = values[position]
+        for name, field, positions in self._mappings:
+            filled[name] = _DeclaredMapping(field, positions, values)
         return filled
 
 
@@ -168,14 +180,14 @@ class Views:
         named = ["name"] if reads.candidate_name else []
         self._candidate = _Layout(reads, "candidate", named, ("labels", "annotations", "capacity", "used"))
         self.item = lru_cache(maxsize=16)(self._item_view)
-        """Returns the `berth.plugins.Item` that shows some `item_values`."""
+        """Returns the `berth.plugins.Item` for a result of `item_values`."""
 
     def candidate(self, values: Values) -> Any:
-        """Return a `berth.plugins.Candidate`. `values` are the `candidate_values`, the capacities and the uses."""
+        """Return a `berth.plugins.Candidate`. `values` are the `candidate_values`, then capacities, then usages."""
         return _CandidateView(self._candidate.attributes(values))
 
     def candidates(self, columns: Sequence[NDArray[Any]], size: int) -> Any:
-        """Return a `berth.plugins.Candidates`. `columns` has one array for each value of `candidate`."""
+        """Return a `berth.plugins.Candidates`. `columns` has an array for each value that `candidate` takes."""
         for column in columns:
             column.setflags(write=False)
         return _CandidatesView(self._candidate.attributes(columns), size)
