@@ -1,1 +1,23 @@
-"""Finds a placement for a tree of groups."""
+"""Finds a placement for a tree of groups, or the reason why it does not fit. The entry point is `evaluation.evaluate`.
+
+The plain algorithm, which defines the result:
+
+- `evaluation`: walks the tree, and tries each group in each topology domain.
+- `context`: gives the other files the candidates of each domain, the trial, and pauses.
+- `filling`: places the members of one PodGroup in one domain, one at a time.
+- `feasibility`: whether a group can still reach its minimum. `shortfall` builds the outcome if it cannot.
+- `scores`: chooses among the domains in which a group fits.
+
+Further tries after that greedy pass has failed:
+
+- `sharing`: other devices or volumes for a claim that members share.
+- `search`: other orders and candidates, for the minimum only. `surplus` then adds the other members.
+
+Shortcuts for large gangs, which give the same result:
+
+- `shapes`: finds the members that the plugins treat alike.
+- `domain_evaluator`, `counting`, `batch_placer`: evaluate such members in all domains at once.
+- `bounds`: rules out domains by counting, if members must be placed one at a time.
+
+After a decision, `recheck` checks that it still holds in the current cluster.
+"""

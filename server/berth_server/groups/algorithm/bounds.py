@@ -1,7 +1,13 @@
 """Rules out topology domains by counting, before any member is placed.
 
-The count is an upper bound on the members that fit, in any order. It uses free capacity, the filters, and exclusions:
+Members with affinity or host ports must be placed one at a time, which is slow. So `evaluation` and `search` first ask
+`possible` for the domains that are worth a try. For example, a gang needs 8 members that use one host port. A rack of 6
+Nodes takes at most 6, however large the Nodes are.
+
+The count is an upper bound on the members that fit, in any order. It uses free capacity, the filters, and *exclusions*:
 sets of members of which a Node or a domain takes only one, because of a host port or anti-affinity.
+
+A *place* is a domain in which the group may go, a *row* is one candidate, and a *class* is a set of equal members.
 """
 
 from collections.abc import Hashable, Sequence
@@ -23,30 +29,30 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 Mask = NDArray[np.bool_]
-_Layout = tuple[Hashable, int]
-"""Identifies the rows of a view. Arrays from two views can be combined only if their layouts are equal."""
+_RowOrder = tuple[Hashable, int]
+"""Identifies which candidate is in which row. Arrays from two views can be combined only if this value is equal."""
 _COMPARED: Final = 8
 """A member is compared with this many earlier classes, so that members that all differ take linear time."""
 
 
 def classify(members: Sequence[Item], *, by_labels: bool) -> list[list[Item]]:
-    """Split members into classes of interchangeable ones."""
+    """Split members into classes of interchangeable members. With `by_labels`, their labels must be equal too."""
     by_key: dict[Hashable, list[list[Item]]] = {}
     for item in members:
         labels = frozenset(item.labels.items()) if by_labels else None
         # Specs are slow to compare, so a cheap key sorts the members first. Missing an equal class only costs time.
-        known = by_key.setdefault((item.pool, item.requests, item.nominated, labels), [])
-        for others in known[-_COMPARED:]:
-            if others[0].spec is item.spec or others[0].spec == item.spec:
-                others.append(item)
+        classes = by_key.setdefault((item.pool, item.requests, item.nominated, labels), [])
+        for members_of_class in classes[-_COMPARED:]:
+            if members_of_class[0].spec is item.spec or members_of_class[0].spec == item.spec:
+                members_of_class.append(item)
                 break
         else:
-            known.append([item])
-    return [items for known in by_key.values() for items in known]
+            classes.append([item])
+    return [items for classes in by_key.values() for items in classes]
 
 
 def copies(cycle: Cycle, most: int) -> Int64s:
-    """Return for each row an upper bound on the copies of the item that its free capacity takes, up to `most`."""
+    """Return for each row how many copies of the cycle's item its free capacity could take, up to `most`."""
     view = cycle.view
     capacity = view.columns.capacity
     counts = np.full(len(view.columns), most, np.int64)
@@ -59,15 +65,17 @@ def copies(cycle: Cycle, most: int) -> Int64s:
 
 
 def passing(cycle: Cycle, *, is_monotone: bool) -> Mask:
-    """Return the rows that the cycle's item may pass after other members are placed.
+    """Return a mask of the rows that may pass the filters for the cycle's item, now or after other members are placed.
 
-    `is_monotone` says that members only take rows away from each other. If not, only row-local rejections are final.
+    `is_monotone` says that placing a member can only take rows away from the others, so every rejection is final.
+    Otherwise a later member may satisfy an affinity, and only the rejections of row-local filters are final. A filter
+    is row-local if its result for a row depends on that row alone.
     """
     mask = np.ones(len(cycle.view.columns), np.bool_)
     for plugin, _, prepared in cycle.cycle_state.filters:
         if is_monotone or plugin.ROW_LOCAL:
             rows = np.flatnonzero(mask)
-            # If filters were left out, a custom filter may see rows that they reject.
+            # A custom filter expects only rows that passed all earlier filters, but here some were left out.
             custom = None if is_monotone else cycle.profile.custom_filters.get(plugin.NAME)
             call = plugin.filter if custom is None else custom.filter_tentatively
             mask[rows] = guarded(plugin.NAME, call, prepared, cycle.view, rows) == 0
@@ -86,14 +94,14 @@ async def possible(context: PlacementContext, group: Tree, places: Sequence[Regi
 
 
 class _Exclusion(Mutable):
-    """Members of which each domain of a label takes at most one."""
+    """A set of members of which each domain of a label, or each candidate, takes at most one."""
 
     item: Item
     """One of the members."""
     rows: Mask
-    """The rows on which any of them fits."""
+    """The rows on which any of these members fits."""
     fitting: list[Int64s] = msgspec.field(default_factory=list)
-    """For each class of them, its bound in each place."""
+    """For each class of these members, the upper bound in each place without the exclusion."""
 
 
 class _Counter(Frozen):
@@ -106,67 +114,77 @@ class _Counter(Frozen):
     async def possible(self, group: Tree) -> Mask:
         """Return whether the group may reach its minimum, for each place."""
         if isinstance(group, Leaf):
-            return await self._most(group) >= group.needed
+            return await self._upper_bound(group) >= group.needed
         # Each child is counted as if it were alone. Siblings can only lower the true number, so this stays a bound.
         children = [await self.possible(child) for child in group.children]
         enough: Mask = sum(children, np.zeros(len(self._places), np.int64)) >= group.minimum
         return enough
 
-    async def _most(self, leaf: Leaf) -> Int64s:
+    async def _upper_bound(self, leaf: Leaf) -> Int64s:
+        """Return for each place an upper bound on the pending members of a PodGroup that fit there."""
         total = np.zeros(len(self._places), np.int64)
-        exclusions: dict[tuple[_Layout, Hashable, str], _Exclusion] = {}
-        lines: dict[_Layout, Rows] = {}
+        exclusions: dict[tuple[_RowOrder, Hashable, str], _Exclusion] = {}  # by row order, rule and label key
+        place_of_row: dict[_RowOrder, Rows] = {}
         for members in classify(leaf.pending, by_labels=True):
             await self._context.pause()
             cycle = self._context.cycle(members[0])
-            layout = _layout(cycle.view)
-            if layout not in lines:
-                lines[layout] = self._lines(cycle.view)
-            room = copies(cycle, len(members)) * passing(cycle, is_monotone=self._is_monotone)
-            fitting = np.minimum(self._sums(lines[layout], room), len(members))
+            row_order = _row_order(cycle.view)
+            if row_order not in place_of_row:
+                place_of_row[row_order] = self._place_of_rows(cycle.view)
+            copies_per_row = copies(cycle, len(members)) * passing(cycle, is_monotone=self._is_monotone)
+            fitting = np.minimum(self._sums(place_of_row[row_order], copies_per_row), len(members))
             total += fitting
             for rule, key in _exclusions(cycle):
-                known = exclusions.setdefault((layout, rule, key), _Exclusion(cycle.item, room > 0))
-                known.rows |= room > 0
-                known.fitting.append(fitting)
+                exclusion_so_far = exclusions.setdefault(
+                    (row_order, rule, key), _Exclusion(cycle.item, copies_per_row > 0)
+                )
+                exclusion_so_far.rows |= copies_per_row > 0
+                exclusion_so_far.fitting.append(fitting)
         # Each exclusion gives a bound of its own: its members count once for each domain, and all others in full.
         # Exclusions may share members, so their reductions do not add up. The smallest bound holds.
-        most = total
-        for (layout, _, key), exclusion in exclusions.items():
+        bound = total
+        for (row_order, _, key), exclusion in exclusions.items():
             view = self._context.trial.view(exclusion.item)
-            if layout == _layout(view):  # otherwise candidates came or went during a pause
-                seats = self._seats(view, lines[layout], exclusion, key, len(leaf.pending))
-                most = np.minimum(most, total - sum(exclusion.fitting) + seats)
-        return most
+            if row_order == _row_order(view):  # otherwise candidates came or went during a pause
+                limit = self._exclusion_limit(view, place_of_row[row_order], exclusion, key, len(leaf.pending))
+                bound = np.minimum(bound, total - sum(exclusion.fitting) + limit)
+        return bound
 
-    def _seats(self, view: View, lines: Rows, exclusion: _Exclusion, key: str, unlimited: int) -> Int64s:
-        """Count the members of an exclusion that each place can take. A row without the label takes any number."""
+    def _exclusion_limit(
+        self, view: View, place_of_row: Rows, exclusion: _Exclusion, key: str, unlimited: int
+    ) -> Int64s:
+        """Return for each place how many members of an exclusion it can take: one for each domain of the label `key`.
+
+        An empty `key` means one for each candidate. A row without the label takes `unlimited` members.
+        """
         if not key:
-            return self._sums(lines, exclusion.rows.astype(np.int64))
+            return self._sums(place_of_row, exclusion.rows.astype(np.int64))
         domains = view.domains(key)
         labelled = np.flatnonzero(exclusion.rows & domains.present)
-        # Only the first row of each pair of place and domain gets a seat, so the sum over a place counts its domains.
-        _, first = np.unique(lines[labelled] * len(domains.values) + domains.codes[labelled], return_index=True)
-        seats = (exclusion.rows & ~domains.present) * unlimited
-        seats[labelled[first]] = 1
-        return self._sums(lines, seats)
+        # Only the first row of each pair of place and domain counts 1, so the sum over a place counts its domains.
+        _, first = np.unique(place_of_row[labelled] * len(domains.values) + domains.codes[labelled], return_index=True)
+        limit_per_row = (exclusion.rows & ~domains.present) * unlimited
+        limit_per_row[labelled[first]] = 1
+        return self._sums(place_of_row, limit_per_row)
 
-    def _lines(self, view: View) -> Rows:
+    def _place_of_rows(self, view: View) -> Rows:
         """Return each row's index in `places`. A row outside all places gets the index after the last."""
-        lines = np.full(len(view.columns), len(self._places), np.intp)
-        for line, place in enumerate(self._places):
-            lines[self._context.rows(view, place)] = line
-        return lines
+        place_of_row = np.full(len(view.columns), len(self._places), np.intp)
+        for place_index, place in enumerate(self._places):
+            place_of_row[self._context.rows(view, place)] = place_index
+        return place_of_row
 
-    def _sums(self, lines: Rows, amounts: Int64s) -> Int64s:
-        return np.bincount(lines, amounts, len(self._places) + 1)[:-1].astype(np.int64)
+    def _sums(self, place_of_row: Rows, amounts: Int64s) -> Int64s:
+        """Add up an amount for each row to an amount for each place."""
+        return np.bincount(place_of_row, amounts, len(self._places) + 1)[:-1].astype(np.int64)
 
 
-def _layout(view: View) -> _Layout:
+def _row_order(view: View) -> _RowOrder:
     return view.pool.key, view.columns.epoch
 
 
 def _exclusions(cycle: Cycle) -> set[tuple[Hashable, str]]:
+    """Return the item's (rule, label key) pairs. Items with an equal pair never share a domain of that key."""
     excluding = (plugin for plugin, _, _ in cycle.cycle_state.filters if isinstance(plugin, Excluding))
     return {
         exclusion

@@ -1,10 +1,14 @@
 """The environment in which groups are placed: the candidates, split into topology domains.
 
-A Trial overlays tentative placements on the cluster state. A view presents one pool of candidates as rows, and a region
-is the set of candidates that have given topology label values.
+Each evaluation has its own `PlacementContext`, through which the other files of this package read the cluster.
 
-Each evaluation has its own context. An evaluation may pause between two members to let other tasks run. A view must not
-be kept across a pause, and the cached rows are dropped if the state changed during the pause.
+- The *trial* overlays tentative placements on the cluster state, so that each member sees the members before it.
+- A *view* presents one pool of candidates as *rows*.
+- A *region* is the set of candidates with given topology labels, such as (("zone", "b"), ("rack", "b1")). A *place* is
+  a region in which a group is tried.
+
+An evaluation may pause between two members to let other tasks run. A view must not be kept across a pause, and the
+cached rows are dropped if the state changed during the pause.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
@@ -74,6 +78,7 @@ class PlacementContext:
         self._engines = engines
         self._pause = pause
         self._rows: dict[tuple[PoolKey, int, Region, str], Mapping[str, Rows]] = {}
+        """The results of `_domains`, by pool, epoch of the pool's columns, region and label."""
 
     async def pause(self) -> None:
         """Let other tasks run if a pause is due."""
@@ -82,7 +87,7 @@ class PlacementContext:
             self._rows.clear()
 
     async def warm_up(self, members: Sequence[Item], *, indexes_only: bool = False) -> None:
-        """Run the warm-ups of the plugins for the members, with pauses."""
+        """Let the plugins fill their slow caches for these members, with pauses in between."""
         for number, item in enumerate(members, 1):
             for _ in self._engines[item.kind].profile_of(item).warm_up(item, self._state, indexes_only=indexes_only):
                 await self.pause()
@@ -104,28 +109,32 @@ class PlacementContext:
         return self.kinds.of(item).eligibility.is_independent(item) and not self.profile_of(item).couples_items
 
     def has_own_place(self, item: Item) -> bool:
-        """Whether a member must be placed by itself, because it has a hold or avoids some candidates.
+        """Whether a member has preferences of its own, so that it cannot be counted with others that look the same.
 
-        A hold counts against the other members only until this one is placed.
+        That is so if capacity is held for the member, as after a preemption, or if the member avoids candidates that
+        have refused it. A hold counts against the other members only until this member is placed.
         """
         has_hold = item.nominated or self._state.holds.is_nominee(item.uid)
         return bool(has_hold or avoided(item, self._refusals))
 
     def count_refused(self, placed: Iterable[Placed]) -> int:
-        """Count the members that are placed on a candidate which they avoid."""
+        """Count the members that are placed on a candidate that has earlier refused them, or a similar item."""
         members = placed if self._refusals else ()
         return sum(member.candidate in avoided(member.item, self._refusals) for member in members)
 
     async def steering_cost(self, placed: Sequence[Placed]) -> int:
-        """Add up these members' costs of `framework.steering`. The members must not be in the trial."""
+        """Return how much these placements take from gangs that wait for the same candidates. 0 means nothing.
+
+        The result is the sum of the members' costs in `framework.steering`. The members must not be in the trial.
+        """
         standings = self._state.holds.all_standings
-        wanted = {uid for standing in standings for _, uid in (*standing.assignments, *standing.gathered)}
-        if not wanted:
+        wanted_candidates = {uid for standing in standings for _, uid in (*standing.assignments, *standing.gathered)}
+        if not wanted_candidates:
             return 0
         total = 0
         mark = self.trial.mark()
         for member in placed:
-            if member.candidate not in wanted:
+            if member.candidate not in wanted_candidates:
                 continue
             await self.pause()
             cycle = self._engines[member.item.kind].cycle(member.item, self.trial.view(member.item))
@@ -152,6 +161,7 @@ class PlacementContext:
             inside = self.rows(view, region)
             domains = view.topology(label)
             codes = domains.codes[inside]
+            # Each label value has an integer code. Sort the rows by it, and cut the result where the code changes.
             order = np.argsort(codes, kind="stable")
             edges = np.searchsorted(codes[order], np.arange(len(domains.values) + 1)).tolist()
             cached = self._rows[key] = {
@@ -169,7 +179,7 @@ class PlacementContext:
         """
         if not group.key:
             return [region]
-        views = [self.trial.view(item) for item in _one_a_pool(group)]
+        views = [self.trial.view(item) for item in _one_member_per_pool(group)]
         pinned = self._pinned(group)
         values: set[str] = set()
         for view in views:
@@ -180,7 +190,7 @@ class PlacementContext:
         return [(*region, (group.key, value)) for value in sorted(values)]
 
     def nominated(self, group: Tree, places: Sequence[Region]) -> Region | None:
-        """Return the one of a group's `places` to which members below it are nominated, or None if not exactly one."""
+        """Return the place to which the group's pending members are nominated. None if that is no place, or several."""
         # A place also has the keys of the ancestors. Rack 1 of zone a is not rack 1 of zone b.
         keys = [key for key, _ in places[0]]
         members = (item for leaf in leaves(group) for item in leaf.pending)
@@ -194,7 +204,7 @@ class PlacementContext:
         return matching[0] if len(matching) == 1 else None
 
     def _pinned(self, group: Tree) -> str | None:
-        """Return the domain of the scheduled members, or None if no member is scheduled."""
+        """Return the domain of the scheduled members, or None if no member is scheduled. Raises PinnedError."""
         values: set[str] = set()
         for uid in set(seats(group)):
             candidate = self._state.candidates.get(uid)
@@ -207,6 +217,6 @@ class PlacementContext:
         return values.pop() if values else None
 
 
-def _one_a_pool(group: Tree) -> Iterable[Item]:
+def _one_member_per_pool(group: Tree) -> Iterable[Item]:
     """Return one pending member for each pool that the group uses."""
     return {item.pool: item for leaf in leaves(group) for item in leaf.pending}.values()

@@ -3,6 +3,8 @@
 Members are identical if they have the same shape, which means that no plugin can distinguish them. Each row (candidate)
 fits a fixed number of such members, independent of other rows, so a topology domain fits the sum over its rows. A few
 passes over all candidates give that sum for every domain. Members are placed only in the chosen domain.
+
+For example, members of 4 cpu meet a rack whose Nodes have 10, 8 and 3 cpu free. The rack takes 2 + 2 + 0 members.
 """
 
 from typing import Final
@@ -38,22 +40,22 @@ class CountingEvaluator(DomainEvaluator):
         subject = self._subject
         leaf = self._subject.leaf
         cycle = self._shape.cycle
-        size = len(cycle.view.columns)
-        everywhere = np.concatenate(list(subject.places.values()))
+        pool_size = len(cycle.view.columns)
+        rows_of_places = np.concatenate(list(subject.places.values()))
         # A gang that is tied to one rack needs only a few rows of a large pool.
-        where = np.sort(everywhere) if len(everywhere) * _FEW < size else ALL
-        takes = np.zeros(size, np.int64)
-        codes = np.zeros(size, np.uint8)
-        takes[where] = room(subject.shapes, where)
-        codes[where] = filter_after(subject.shapes, where, takes[where])
+        evaluated_rows = np.sort(rows_of_places) if len(rows_of_places) * _FEW < pool_size else ALL
+        takes = np.zeros(pool_size, np.int64)  # how many members each row takes
+        codes = np.zeros(pool_size, np.uint8)  # why each row rejects one more member
+        takes[evaluated_rows] = room(subject.shapes, evaluated_rows)
+        codes[evaluated_rows] = filter_after(subject.shapes, evaluated_rows, takes[evaluated_rows])
         outcomes = []
         for place, rows in subject.places.items():
             await subject.context.pause()
             fitting = min(int(takes[rows].sum()), len(leaf.pending))
-            first: tuple[Refused, ...] = ()
+            first_refusal: tuple[Refused, ...] = ()
             if fitting < len(leaf.pending):
-                first = (Refused(leaf.pending[fitting], subject.explain(cycle, rows, codes[rows], True)),)
-            outcome = leaf_outcome(leaf, place, fitting, self._refusals(fitting), first)
+                first_refusal = (Refused(leaf.pending[fitting], subject.explain(cycle, rows, codes[rows], True)),)
+            outcome = leaf_outcome(leaf, place, fitting, self._refusals(fitting), first_refusal)
             load = Load()
             if outcome.fits and fitting:
                 load.add(subject.context, cycle.item, fitting)
@@ -66,12 +68,14 @@ class CountingEvaluator(DomainEvaluator):
         cycle = self._shape.cycle
         rows = subject.places[outcome.region]
         refusals = self._refusals(outcome.found)
-        why = subject.explain(cycle, rows, cycle.filter(rows), False) if refusals > 1 else None
+        # The first refusal already has its explanation. All later refusals share a second one.
+        explanation = subject.explain(cycle, rows, cycle.filter(rows), False) if refusals > 1 else None
         # If the group does not fit, only the number of members matters, not their rows.
         chosen = await self._place(rows, outcome.found) if outcome.fits else [0] * outcome.found
-        return await subject.with_members(outcome, chosen + [NO_ROW] * refusals, {0: why})
+        return await subject.with_members(outcome, chosen + [NO_ROW] * refusals, {0: explanation})
 
     async def _place(self, rows: Rows, count: int) -> list[int]:
+        """Return the row of each of the first `count` members, if they are placed on these `rows` of one domain."""
         self._subject.shapes.reset()
         grid = BatchPlacer(self._subject.context, [rows])
         chosen: list[int] = []
@@ -80,27 +84,30 @@ class CountingEvaluator(DomainEvaluator):
         return chosen
 
     def _refusals(self, placed: int) -> int:
-        """Count the members that are tried and rejected after the first `found` members have fit."""
+        """Count the members that are tried and rejected after `placed` members have fit.
+
+        The evaluation stops at the rejection that makes the minimum unreachable.
+        """
         return min(len(self._subject.leaf.pending) - placed, self._subject.slack + 1)
 
 
 def room(shapes: Shapes, rows: Rows | slice) -> Int64s:
     """Return how many members of the single shape fit on each of `rows`, up to the number of members.
 
-    The first guesses are the number that capacity allows, and one member. Bisection finds any other number.
+    This is a bisection on all rows at once. Each probe puts members on the rows and asks the filters for one more.
     """
     shapes.reset()
-    likely = copies(shapes.distinct[0].cycle, len(shapes.of_member))[rows]
-    low = np.zeros(len(likely), np.int64)
-    high = np.full(len(likely), len(shapes.of_member), np.int64)
+    by_capacity = copies(shapes.distinct[0].cycle, len(shapes.of_member))[rows]
+    low = np.zeros(len(by_capacity), np.int64)
+    high = np.full(len(by_capacity), len(shapes.of_member), np.int64)
     # `low` members are known to fit on each row, and more than `high` do not. Usually capacity alone decides, and the
     # first two probes settle the row. The third settles rows that take one member, as with a host port.
-    probes = iter((likely, likely + 1, 2))
+    probes = iter((by_capacity, by_capacity + 1, 2))
     while (unsettled := low < high).any():
         middle = np.minimum(np.maximum(next(probes, (low + high + 1) // 2), low + 1), high)
-        takes = filter_after(shapes, rows, np.maximum(middle - 1, 0)) == 0
-        low = np.where(takes, middle, low)
-        high = np.where(takes | ~unsettled, high, middle - 1)
+        fits = filter_after(shapes, rows, np.maximum(middle - 1, 0)) == 0
+        low = np.where(fits, middle, low)
+        high = np.where(fits | ~unsettled, high, middle - 1)
     return low
 
 

@@ -1,10 +1,11 @@
 """Evaluates a PodGroup in all its topology domains at once. The result equals that of the `filling` module.
 
 A leaf is a PodGroup, a place is a domain in which it may go, and a row is one candidate. A shape is a set of members
-that no plugin can distinguish. This module handles groups with several shapes, and `counting` handles the others.
+that no plugin can distinguish. This module has the interface `DomainEvaluator`, and its implementation for groups with
+several shapes, such as a launcher and its workers. `counting` has the implementation for a single shape.
 
-An evaluator first counts the members that fit in each domain. It builds the full list of placements only for the chosen
-domain.
+`evaluation` first calls `outcomes`, which counts the members that fit in each domain. It then chooses a domain, and
+calls `completed` to get the full list of placements for that domain alone.
 """
 
 from collections.abc import Iterator, Sequence
@@ -62,21 +63,24 @@ class Subject(Frozen):
         """
         return len(self.leaf.pending) - self.leaf.needed
 
-    async def with_members(self, outcome: Outcome, rows: Sequence[int], whys: dict[int, Any]) -> Outcome:
+    async def with_members(self, outcome: Outcome, rows: Sequence[int], explanations: dict[int, Any]) -> Outcome:
         """Fill in an outcome's placements and refusals.
 
-        `rows` holds the row of each member that was tried, or NO_ROW. `whys` holds each shape's refusal explanation.
+        `rows` holds the row of each member that was tried, or NO_ROW. `explanations` says, by shape index, why members
+        of that shape were refused. The outcome already has its first refusal.
         """
         uids = self.shapes.view.columns.uids
         members = self.leaf.pending
         shapes = self.shapes.of_member
         placed: list[Placed] = []
         refused: list[Refused] = []
-        for some in chunks(range(len(rows))):
+        for chunk in chunks(range(len(rows))):
             await self.context.pause()
-            refused += [Refused(members[at], whys[shapes[at]]) for at in some if rows[at] == NO_ROW]
+            refused += [
+                Refused(members[index], explanations[shapes[index]]) for index in chunk if rows[index] == NO_ROW
+            ]
             if outcome.fits:
-                placed += [Placed(members[at], uids[rows[at]]) for at in some if rows[at] != NO_ROW]
+                placed += [Placed(members[index], uids[rows[index]]) for index in chunk if rows[index] != NO_ROW]
         return replace(outcome, placed=tuple(placed), refused=(*outcome.refused, *refused[1:]))
 
 
@@ -89,8 +93,10 @@ class MixedEvaluator(DomainEvaluator):
     def __init__(self, subject: Subject) -> None:
         self._subject = subject
         self._shapes = np.array(subject.shapes.of_member)
+        """The shape index of each member."""
         self._chosen: dict[Region, Rows] = {}
-        self._whys: dict[Region, dict[int, Any]] = {place: {} for place in subject.places}
+        """For each place, the row of each member, or NO_ROW if the member does not fit."""
+        self._explanations: dict[Region, dict[int, Any]] = {place: {} for place in subject.places}
 
     @override
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
@@ -105,18 +111,22 @@ class MixedEvaluator(DomainEvaluator):
     @override
     async def completed(self, outcome: Outcome) -> Outcome:
         place = outcome.region
-        return await self._subject.with_members(outcome, self._tried(place).tolist(), self._whys[place])
+        return await self._subject.with_members(outcome, self._tried(place).tolist(), self._explanations[place])
 
     def _grids(self) -> Iterator[list[Region]]:
-        """Split the places into grids of similarly sized domains, because a grid is as wide as its largest domain."""
+        """Split the places into batches, each for one BatchPlacer.
+
+        The grid of a BatchPlacer is as wide as its largest domain, so domains of similar size go together.
+        """
         rows = self._subject.places
-        left = sorted(rows, key=lambda place: -len(rows[place]))
-        while left:
-            lines = max(_MAX_CELLS // max(len(rows[left[0]]), len(self._shapes)), 1)
-            yield sorted(left[:lines])
-            left = left[lines:]
+        largest_first = sorted(rows, key=lambda place: -len(rows[place]))
+        while largest_first:
+            batch_size = max(_MAX_CELLS // max(len(rows[largest_first[0]]), len(self._shapes)), 1)
+            yield sorted(largest_first[:batch_size])
+            largest_first = largest_first[batch_size:]
 
     async def _fill(self, places: Sequence[Region]) -> None:
+        """Place the members in these places, and record their rows. Stop once no place can reach the minimum."""
         subject = self._subject
         shapes = self._subject.shapes
         grid = BatchPlacer(subject.context, [subject.places[place] for place in places])
@@ -127,9 +137,11 @@ class MixedEvaluator(DomainEvaluator):
             shape = shapes.of_member[batch.start]
             chosen.append(await grid.place(shapes.distinct[shape], batch.stop - batch.start))
             if chosen[-1].min() > NO_ROW:
-                continue
+                continue  # the whole batch fits in every place
             refused = (chosen[-1] == NO_ROW).sum(axis=1)
-            for line in np.flatnonzero((refused > 0) & (refusals <= subject.slack) & unexplained[shape]).tolist():
+            # Explain a shape's first refusal in a place, unless that place had already failed.
+            needs_explanation = (refused > 0) & (refusals <= subject.slack) & unexplained[shape]
+            for line in np.flatnonzero(needs_explanation).tolist():
                 unexplained[shape, line] = False
                 await self._explain(places[line], shape)
             refusals += refused
@@ -139,11 +151,11 @@ class MixedEvaluator(DomainEvaluator):
 
     async def _explain(self, place: Region, shape: int) -> None:
         subject = self._subject
-        whys = self._whys[place]
+        explanations = self._explanations[place]
         await subject.context.pause()
         cycle = subject.shapes.distinct[shape].cycle
         rows = subject.places[place]
-        whys[shape] = subject.explain(cycle, rows, cycle.filter(rows), not whys)
+        explanations[shape] = subject.explain(cycle, rows, cycle.filter(rows), not explanations)
 
     def _tried(self, place: Region) -> Rows:
         """Return the row of each member, up to the refusal that makes the minimum unreachable."""
@@ -153,11 +165,15 @@ class MixedEvaluator(DomainEvaluator):
         return rows if len(refused) <= slack else rows[: refused[slack] + 1]
 
     def _outcome(self, place: Region) -> tuple[Outcome, Load]:
+        """Return the outcome of one place without its placements, and the load that the members add to it."""
         subject = self._subject
         leaf = self._subject.leaf
         fits = self._tried(place) != NO_ROW
         refused = np.flatnonzero(~fits)
-        first = tuple(Refused(leaf.pending[at], self._whys[place][self._shapes[at]]) for at in refused[:1].tolist())
+        first = tuple(
+            Refused(leaf.pending[index], self._explanations[place][self._shapes[index]])
+            for index in refused[:1].tolist()
+        )
         load = Load()
         for shape, count in enumerate(np.bincount(self._shapes[: len(fits)][fits]).tolist()):
             if count:

@@ -1,11 +1,18 @@
 """Evaluates a tree of groups: tries each group in every allowed topology domain and chooses the best feasible domain.
 
-A leaf is a PodGroup, and a place is a domain in which a group is tried. The trial records tentative placements on top
-of the cluster state.
+A leaf is a PodGroup, and a *place* is a domain in which a group is tried. The *trial* records tentative placements on
+top of the cluster state. They are all undone, so the decision exists only in the returned Outcome.
 
-A child is tried within its parent's domain and sees the placements of its earlier siblings. All tentative placements
-are undone, so the decision exists only in the returned Outcome. This first attempt is greedy at every level. If it
-fails, the `search` module tries other orders and candidates.
+The first pass is greedy. From the root down, it does this for each group:
+
+1. List the group's places within its parent's place, such as the racks of zone b.
+2. If the members are nominated to one place and fit there, take that place.
+3. Otherwise try all places. A leaf places its members, in all places at once if the members allow that. A composite
+   evaluates its children in order, and each child sees the placements of its earlier siblings.
+4. Among the places in which the group reaches its minimum, take the one with the best score.
+
+If the tree does not fit, the `search` module tries other orders and candidates. If the tree fits but takes capacity
+that another gang waits for, all this is repeated with steering, and the result that takes less of it wins.
 """
 
 from collections.abc import Mapping, Sequence
@@ -49,13 +56,15 @@ async def evaluate(
     """Evaluate a whole tree, and leave the trial unchanged.
 
     The evaluation yields to the event loop only when the context pauses, and then continues with the current state.
-    `explain` is called for members that do not fit in a domain. Identical members may share one call. Without
-    `search`, only the first attempt is made.
 
-    With `skip`, members are not placed one by one in domains that cannot win. The placements and the message are the
-    same, but the outcome does not describe every domain.
-
-    With `steer`, the members leave the capacity that other gangs wait for, as far as they fit elsewhere.
+    Args:
+        context: The cluster, the plugins and the trial.
+        root: The tree to place.
+        explain: Called for members that do not fit in a domain. Identical members may share one call.
+        search: Whether to search for another placement if the greedy pass fails.
+        skip: Do not place members one by one in domains that cannot win. The placements and the message are the same,
+            but the outcome does not describe every domain.
+        steer: Leave alone the capacity that other gangs wait for, as far as the members fit elsewhere.
     """
     await context.warm_up([item for leaf in leaves(root) for item in leaf.pending])
     outcome = await _evaluate_once(context, root, explain, search=search, skip=skip)
@@ -79,6 +88,7 @@ async def evaluate(
 async def _evaluate_once(
     context: PlacementContext, root: Tree, explain: Explain, *, search: bool, skip: bool
 ) -> Outcome:
+    """Run the greedy pass, and the search if that fails."""
     mark = context.trial.mark()
     evaluation = _Evaluation(context, explain, skip=skip)
     try:
@@ -97,7 +107,7 @@ async def _evaluate_once(
     outcome = replace(outcome, skipped=evaluation.has_skipped)
     if outcome.fits and not outcome.placed:
         # Only the root fails for placing no member. A child that needs no more members must not fail its parent.
-        return _without_places(outcome, OutcomeCode.UNSCHEDULABLE, NOBODY)
+        return _as_failure(outcome, OutcomeCode.UNSCHEDULABLE, NOBODY)
     return outcome
 
 
@@ -120,27 +130,30 @@ class _Evaluation:
         return outcome
 
     async def group(self, group: Tree, region: Region, *, keep: bool = True) -> Outcome:
-        """Evaluate one group within a region. With `keep`, its placements stay in the trial."""
+        """Evaluate one group in its places within a region, and return the best outcome.
+
+        With `keep`, the placements stay in the trial, so that later siblings see them.
+        """
         await self._context.pause()
         places = self._context.placements(group, region)
         if not places and is_finished(group):
-            return await self._within(group, region)
+            return await self._within(group, region)  # all its members have succeeded, so it needs no domain
         if not places:
             return failed(group, NOWHERE)
-        taken = await self._in_nominated_place(group, places)
-        if taken is None and isinstance(group, Leaf):
-            taken = await self._in_all_places(group, places)
-        if taken is None:
+        best = await self._in_nominated_place(group, places)
+        if best is None and isinstance(group, Leaf):
+            best = await self._in_all_places(group, places)
+        if best is None:
             # A composite, or members that affect each other's filters, must be tried in the trial, place by place.
             if not group.key:
                 return await self._within(group, region)
-            taken = await self._taken(group, await self._one_by_one(group, places), len(places))
+            best = await self._best_outcome(group, await self._one_by_one(group, places), len(places))
         if keep:
-            for some in chunks(taken.placed):
+            for chunk in chunks(best.placed):
                 await self._context.pause()
-                for member in some:
+                for member in chunk:
                     self._context.trial.place(member.item, member.candidate, member.assumed)
-        return taken
+        return best
 
     async def _in_nominated_place(self, group: Tree, places: list[Region]) -> Outcome | None:
         """Try a group in the domain to which its members are nominated. Return None if it must be tried everywhere.
@@ -154,13 +167,13 @@ class _Evaluation:
         outcome, _ = await self._tentative(group, place)
         if not outcome.placed or self._context.count_refused(outcome.placed):
             return None
-        return replace(outcome, tried=_tried([outcome], {}))
+        return replace(outcome, tried=_tried_records([outcome], {}))
 
     async def _in_all_places(self, leaf: Leaf, places: list[Region]) -> Outcome | None:
         """Evaluate a leaf in all places at once, without the trial. Return None if members must be tried one by one."""
         context = self._context
         if leaf.key and context.steers:
-            return None  # domains are then compared by where each member goes, and counting does not tell that
+            return None  # steering compares domains by each member's candidate, which counting does not give
         shapes = None if is_unresolvable(leaf) else await shapes_of(context, leaf.pending)
         if shapes is None:
             return None
@@ -173,27 +186,34 @@ class _Evaluation:
             outcomes = await evaluator.outcomes()
         except IncomparableError:
             return None
-        taken = await self._taken(leaf, outcomes, len(places)) if leaf.key else outcomes[0][0]
+        if leaf.key:
+            best = await self._best_outcome(leaf, outcomes, len(places))
+        else:
+            best, _ = outcomes[0]  # without a topology key, there is only one place
         try:
-            return await evaluator.completed(taken)
+            return await evaluator.completed(best)
         except IncomparableError:
             # The counts are still valid, so keep the chosen place and place the members there one by one.
-            outcome, _ = await self._tentative(leaf, taken.region)
-            return replace(outcome, tried=taken.tried)
+            outcome, _ = await self._tentative(leaf, best.region)
+            return replace(outcome, tried=best.tried)
 
     async def _one_by_one(self, group: Tree, places: list[Region]) -> list[tuple[Outcome, Load]]:
-        """Try a group in each place. With `skip`, try the most promising places first and stop at a winner."""
+        """Try a group in each place, and return the outcome and the added load of the places that were tried.
+
+        With `skip`, leave out the places that counting rules out, try the most promising first, and stop at a winner.
+        """
         if not self._skip or len(places) == 1:
             return [await self._tentative(group, place) for place in places]
         members = [item for leaf in leaves(group) for item in leaf.pending]
-        left = self.possible[id(group)] = await possible(self._context, group, places)
-        ranked = await best_first(self._context, members, left, is_whole=is_all_or_nothing(group))
+        possible_places = self.possible[id(group)] = await possible(self._context, group, places)
+        ranked = await best_first(self._context, members, possible_places, is_whole=is_all_or_nothing(group))
         # Explanations are costly, and only those of the first place are reported.
         self.has_skipped = True
-        quiet = _Evaluation(self._context, unexplained, skip=True)
+        without_explanations = _Evaluation(self._context, unexplained, skip=True)
         by_place: dict[Region, tuple[Outcome, Load]] = {}
-        for place in ranked or left:
-            outcome, _ = by_place[place] = await quiet._tentative(group, place)
+        for place in ranked or possible_places:
+            by_place[place] = await without_explanations._tentative(group, place)
+            outcome, _ = by_place[place]
             # The ranking assumes that all members fit. Once that is true of a place, no later one can score higher.
             is_complete = outcome.fits and outcome.found == len(members)
             if ranked and is_complete and not any(await self._drawbacks(outcome)):
@@ -204,7 +224,7 @@ class _Evaluation:
         return [by_place[place] for place in places if place in by_place]
 
     async def _tentative(self, group: Tree, place: Region) -> tuple[Outcome, Load]:
-        """Try a group in one place, then undo its placements in the trial."""
+        """Try a group in one place, then undo its placements. Return the outcome and the load that it would add."""
         await self._context.pause()
         mark = self._context.trial.mark()
         outcome = await self._within(group, place)
@@ -219,32 +239,39 @@ class _Evaluation:
             await self._context.pause()
 
     async def _drawbacks(self, outcome: Outcome) -> tuple[int, int]:
-        """Return what counts against a place before its score does: refused candidates, then the cost of steering."""
+        """Return what counts against a place before its score does. The smallest pair is best.
+
+        The pair is the number of members on candidates that have refused them before, and the cost of steering.
+        """
         context = self._context
         cost = await context.steering_cost(outcome.placed) if context.steers else 0
         return context.count_refused(outcome.placed), cost
 
-    async def _taken(self, group: Tree, found: Sequence[tuple[Outcome, Load]], places: int) -> Outcome:
-        """Return the best feasible outcome, or the first if none is feasible, with a record of all places tried."""
-        outcomes = [outcome for outcome, _ in found]
-        feasible = [number for number, outcome in enumerate(outcomes) if outcome.fits]
+    async def _best_outcome(self, group: Tree, results: Sequence[tuple[Outcome, Load]], place_count: int) -> Outcome:
+        """Return the best feasible outcome, or the first if none is feasible, with a record of all places tried.
+
+        The places with the least drawbacks are compared by their scores.
+        """
+        outcomes = [outcome for outcome, _ in results]
+        feasible = [index for index, outcome in enumerate(outcomes) if outcome.fits]
         if not feasible:
             first = outcomes[0]
-            message = f"0/{places} placements are available, first placement status: {first.message}"
-            return replace(first, message=message, tried=_tried(outcomes, {}))
-        drawbacks = [await self._drawbacks(outcomes[number]) for number in feasible]
+            message = f"0/{place_count} placements are available, first placement status: {first.message}"
+            return replace(first, message=message, tried=_tried_records(outcomes, {}))
+        drawbacks = [await self._drawbacks(outcomes[index]) for index in feasible]
         least = min(drawbacks)
-        feasible = [number for number, own in zip(feasible, drawbacks, strict=True) if own == least]
+        feasible = [index for index, drawback in zip(feasible, drawbacks, strict=True) if drawback == least]
         if len(feasible) == 1:
-            return replace(outcomes[feasible[0]], tried=_tried(outcomes, {}))
-        there = len(seats(group))
+            return replace(outcomes[feasible[0]], tried=_tried_records(outcomes, {}))
+        scheduled = len(seats(group))
+        finalists = [results[index] for index in feasible]
         points = await scores(
             self._context,
-            [there + outcomes[number].found for number in feasible],
-            {outcomes[number].region: found[number][1] for number in feasible},
+            [scheduled + outcome.found for outcome, _ in finalists],
+            {outcome.region: load for outcome, load in finalists},
         )
         best = outcomes[feasible[best_of(points)]]
-        return replace(best, tried=_tried(outcomes, dict(zip(feasible, points, strict=True))))
+        return replace(best, tried=_tried_records(outcomes, dict(zip(feasible, points, strict=True))))
 
     async def _within(self, group: Tree, region: Region) -> Outcome:
         """Evaluate one group in one place. Its placements stay in the trial only if it fits."""
@@ -260,6 +287,7 @@ class _Evaluation:
         return replace(outcome, placed=tuple(filled.placed)) if outcome.fits else outcome
 
     async def _composite(self, group: Composite, region: Region) -> Outcome:
+        """Evaluate the children in order, until all are tried or too few are left to reach the minimum."""
         succeeded = 0
         left = len(group.children)
         children: list[Outcome] = []
@@ -267,19 +295,21 @@ class _Evaluation:
         for child in group.children:
             if so_far is Prospect.HOPELESS:
                 break
-            # No sibling follows the last child, and a composite with a key is undone after each place anyway.
+            # Later siblings must see this child's placements. Those of the last child are not needed if the composite
+            # has a topology key, because its placements are undone after each place.
             outcome = await self.group(child, region, keep=left > 1 or not group.key)
             children.append(outcome)
             left -= 1
             succeeded += outcome.fits
             so_far = prospect(group.minimum, succeeded, left)
         if so_far is not Prospect.ENOUGH:
-            return _short_of_groups(group, region, children, left)
+            return _composite_failure(group, region, children, left)
         placed: tuple[Placed, ...] = tuple(member for child in children for member in child.placed)
         return Outcome(group, OutcomeCode.FITS, region, found=len(placed), placed=placed, children=tuple(children))
 
 
-def _tried(outcomes: list[Outcome], points: Mapping[int, int]) -> tuple[Tried, ...]:
+def _tried_records(outcomes: list[Outcome], points: Mapping[int, int]) -> tuple[Tried, ...]:
+    """Summarize the outcome of each place. `points` has the scores of the compared places, by index in `outcomes`."""
     return tuple(
         Tried(
             outcome.region,
@@ -295,26 +325,28 @@ def _tried(outcomes: list[Outcome], points: Mapping[int, int]) -> tuple[Tried, .
     )
 
 
-def _without_places(outcome: Outcome, verdict: OutcomeCode, message: str) -> Outcome:
+def _as_failure(outcome: Outcome, verdict: OutcomeCode, message: str) -> Outcome:
     """Turn the outcome of a group that fits into a failure without placements, and do the same for its children."""
-    children = tuple(_without_places(child, verdict, message) if child.fits else child for child in outcome.children)
+    children = tuple(_as_failure(child, verdict, message) if child.fits else child for child in outcome.children)
     return replace(outcome, verdict=verdict, message=message, placed=(), children=children)
 
 
-def _short_of_groups(group: Composite, region: Region, children: list[Outcome], left: int) -> Outcome:
+def _composite_failure(group: Composite, region: Region, children: list[Outcome], left: int) -> Outcome:
+    """Return the outcome of a composite of which too few children fit. `left` children were not tried."""
     succeeded = sum(child.fits for child in children)
     message = short(group.minimum, succeeded, len(children) - succeeded, left)
-    below = f'ancestor composite pod group "{group.name}" is unschedulable'
+    message_for_children = f'ancestor composite pod group "{group.name}" is unschedulable'
     outcome = failed(
         group,
         message,
         region,
         found=sum(child.found for child in children),
         children=tuple(
-            _without_places(child, OutcomeCode.UNSCHEDULABLE, below) if child.fits else child for child in children
+            _as_failure(child, OutcomeCode.UNSCHEDULABLE, message_for_children) if child.fits else child
+            for child in children
         ),
     )
-    first = next((child for child in children if not child.fits), None)
-    if first is None:
+    first_failed = next((child for child in children if not child.fits), None)
+    if first_failed is None:
         return outcome
-    return replace(outcome, refused=first.refused, blocker=first.blocker or first.group.name)
+    return replace(outcome, refused=first_failed.refused, blocker=first_failed.blocker or first_failed.group.name)

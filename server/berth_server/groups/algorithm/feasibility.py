@@ -1,6 +1,7 @@
 """Decides whether a group has reached its minimum or still can. The rule is the same at every level of a tree.
 
-See KEP-4671 and KEP-6089.
+For example, a gang with the minimum 3 has 4 members. After one has failed it can still succeed, and after two the
+others need not be tried. See KEP-4671 and KEP-6089.
 """
 
 from enum import Enum, auto
@@ -16,6 +17,7 @@ class Prospect(Enum):
     OPEN = auto()
     """The minimum is not reached yet, but enough remain."""
     ENOUGH = auto()
+    """The minimum is reached."""
 
 
 def prospect(minimum: int, scheduled: int, remaining: int) -> Prospect:

@@ -38,6 +38,7 @@ class Filled(Mutable):
     """The result of `fill`."""
 
     prospect: Prospect
+    """ENOUGH if the group has reached its minimum, and otherwise HOPELESS."""
     placed: list[Placed] = msgspec.field(default_factory=list)
     """The members that fit. They are placed in the trial."""
     refused: list[Refused] = msgspec.field(default_factory=list)
@@ -48,11 +49,12 @@ class Filled(Mutable):
 async def fill(
     context: PlacementContext, leaf: Leaf, region: Region, explain: Explain = unexplained, start: str = ""
 ) -> Filled:
-    """Place the pending members in order, pausing between them. After a PluginError, some may remain in the trial.
+    """Place the pending members in order, pausing between them. Stop once the minimum is out of reach.
 
-    `start` is the UID of the only candidate to try for the first member.
+    The placements stay in the trial even if the group fails, and some may stay after a PluginError. `start` is the UID
+    of the only candidate to try for the first member; `sharing` uses it to force another choice of devices.
     """
-    scheduled = leaf.minimum - leaf.needed
+    scheduled = leaf.minimum - leaf.needed  # the part of the minimum that needs no pending member
     remaining = len(leaf.pending)
     filled = Filled(prospect(leaf.minimum, scheduled, remaining), left=remaining)
     for item in leaf.pending:
@@ -67,7 +69,7 @@ async def fill(
         row = _choose(cycle, rows, codes)
         if row >= 0:
             candidate = cycle.view.columns.uids[row]
-            assumed = cycle.reserve(row)
+            assumed = cycle.reserve(row)  # chooses the member's volumes and devices
             context.trial.place(item, candidate, assumed)
             filled.placed.append(Placed(item, candidate, assumed))
         else:
@@ -85,4 +87,4 @@ def _choose(cycle: Cycle, rows: Rows, codes: Codes) -> int:
     """Return the row among `rows` that the item goes to, or -1 if none is feasible."""
     feasible = rows[codes == 0]
     best = cycle.choose(codes) if len(rows) == len(cycle.view.columns) else cycle.score(feasible).best()
-    return chosen(cycle, best, feasible)
+    return chosen(cycle, best, feasible)  # a nomination, steering or an earlier refusal can override the scores

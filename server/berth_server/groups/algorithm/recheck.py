@@ -3,6 +3,9 @@
 Only the decision's preconditions are checked: each member must still fit its chosen candidate, and the tree must have
 the same structure. A heartbeat or an unrelated placement must not invalidate the decision; otherwise a large group
 would never be placed.
+
+`placement.groups.commit` calls `tree_holds` for the groups, and `is_same` and `still_fit` for the members. A member's
+*seat* is the candidate on which it is assigned or reserved, and a *region* is the topology domain of its group.
 """
 
 from collections import Counter
@@ -47,14 +50,18 @@ def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outco
     """
     if not all(_is_unchanged(state, group, objects) for group in objects.values()):
         return False
-    ours = {member.item.uid for member in outcome.placed}
+    newly_placed = {member.item.uid for member in outcome.placed}
+    # For each PodGroup in the decision: how much of its minimum must come from members other than the newly placed.
     needed = {leaf.group.uid: leaf.group.minimum - len(leaf.placed) for leaf in placed_leaves(outcome)}
     regions = {leaf.group.uid: leaf.region for leaf in placed_leaves(outcome)}
     for leaf in leaves(outcome.group):
-        seats = Counter(counted_seat(state, state.items[uid]) for uid in state.groups.linked(objects[leaf.uid]) - ours)
-        del seats[None]
+        seats = Counter(
+            counted_seat(state, state.items[uid]) for uid in state.groups.linked(objects[leaf.uid]) - newly_placed
+        )
+        del seats[None]  # members that are not scheduled, or are leaving
         succeeded = headcount(state, objects[leaf.uid]).succeeded if leaf.succeeded else 0
-        if seats.total() + succeeded < needed.get(leaf.uid, 0) or seats.keys() - set(leaf.seats):
+        has_too_few = seats.total() + succeeded < needed.get(leaf.uid, 0)
+        if has_too_few or seats.keys() - set(leaf.seats):
             return False
         if not all(_is_within(state, seat or "", regions.get(leaf.uid, ())) for seat in seats):
             return False
@@ -87,10 +94,11 @@ def is_same(now: Item, then: Item) -> bool:
 def still_fit(
     context: PlacementContext, members: Sequence[tuple[Region, Placed]], must_pause: Callable[[], bool]
 ) -> int:
-    """Check members in order until `must_pause()`. Return how many were checked, or 0 if one no longer fits.
+    """Check members in order until `must_pause()`. Return how many were checked, or 0 if a member no longer fits.
 
     `members` must not be empty. This modifies `context.trial`, so discard the trial afterwards. Raises PluginError.
     """
+    # Usually the plugins treat all members alike, and all are in one region. One pass then checks them together.
     region, first = members[0]
     shapes = Shapes(context, first.item)
     alike = list[Placed]()
@@ -101,6 +109,7 @@ def still_fit(
         if len(alike) == len(members) or must_pause():
             return len(alike) if _all_fit(context, shapes, region, alike) else 0
 
+    # The members differ or affect each other, so place them again one by one.
     for checked, (region, member) in enumerate(members, 1):
         if not place_again(context, region, member):
             return 0
@@ -110,7 +119,7 @@ def still_fit(
 
 
 def _all_fit(context: PlacementContext, shapes: Shapes, region: Region, alike: Sequence[Placed]) -> bool:
-    """The members are alike and independent of each other, so one pass over their rows checks them all."""
+    """Return True if all these members still fit their candidates. They must be alike and independent of each other."""
     kind = context.kinds.of(alike[0].item)
     view = context.trial.view(alike[0].item)
     if any(unjudged(kind, member.item, view, context.profile_of(member.item)) for member in alike):
@@ -118,13 +127,14 @@ def _all_fit(context: PlacementContext, shapes: Shapes, region: Region, alike: S
     counts = Counter(shapes.view.columns.row_of_uid.get(member.candidate, -1) for member in alike)
     if not counts.keys() <= set(context.rows(shapes.view, region).tolist()):
         return False
+    # Put all but one of its members on each row, and ask the filters whether the last one fits.
     return not filter_after(shapes, np.array(list(counts)), np.array(list(counts.values())) - 1).any()
 
 
 def place_again(context: PlacementContext, region: Region, member: Placed, *, any_claims: bool = False) -> bool:
-    """Place a member in the trial if it still fits its candidate, and that is still in its region.
+    """Place a member in the trial and return True, if it still fits its candidate and that is still in its region.
 
-    Unless `any_claims`, it must also get the same volumes and devices. Raises PluginError.
+    Unless `any_claims` is set, the member must also get the same volumes and devices. Raises PluginError.
     """
     cycle = context.cycle(member.item)
     if recheck(context.kinds.of(member.item), cycle, member.candidate) is not None:
@@ -148,11 +158,11 @@ async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -
     """
     dependent = [member for member in placed if not context.is_independent(member.item)]
     if dependent:
-        for some in chunks(placed):
+        for chunk in chunks(placed):
             await context.pause()
-            for member in some:
+            for member in chunk:
                 context.trial.place(member.item, member.candidate, member.assumed)
-    by_pool = {}
+    codes_by_uid = {}
     for member in dependent:
         await context.pause()
         context.trial.unplace(member.item.uid)
@@ -161,8 +171,10 @@ async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -
         if row is not None:
             # Leave out rejections by row-local filters, such as capacity. Later members cannot cause those, so they
             # show that the cluster has changed since the evaluation and must not be waived.
-            local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
-            codes = cycle.filter_all(row)
-            by_pool[member.item.uid] = tuple(code for code in codes if cycle.profile.reasons[code - 1][0] not in local)
+            row_local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
+            codes = cycle.filter_all(row)  # `reasons[code - 1]` is the (plugin, reason) of a code
+            codes_by_uid[member.item.uid] = tuple(
+                code for code in codes if cycle.profile.reasons[code - 1][0] not in row_local
+            )
         context.trial.place(member.item, member.candidate, member.assumed)
-    return by_pool
+    return codes_by_uid

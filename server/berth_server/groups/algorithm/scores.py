@@ -1,7 +1,12 @@
 """Scores the feasible domains of a group with kube-scheduler's PodGroupPodsCount and NodeResourcesFit.
 
-Both scores range from 0 to 100, have weight 1 and use integer division. For domains, NodeResourcesFit always uses
-MostAllocated: it prefers the fuller domain, so that whole domains stay free for later groups.
+A domain's score is the sum of two scores, which range from 0 to 100 and use integer division:
+
+- PodGroupPodsCount: the group's members in the domain, relative to the domain with the most.
+- NodeResourcesFit: the domain's utilization with the members in it, averaged over their resources. For domains this
+  always uses MostAllocated: it prefers the fuller domain, so that whole domains stay free for later groups.
+
+If a gang fits whole into a rack that gets 90 % full and into one that gets 40 % full, the racks score 190 and 140.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -20,19 +25,20 @@ from berth_server.state.view import Rows, View
 
 MAX_SCORE: Final = 100
 _SAFE: Final = 2**62
+"""Sums below this bound cannot overflow int64."""
 
 
 class Load(Mutable):
     """The resource usage that the placed members add to a topology domain."""
 
     amounts: dict[tuple[PoolKey, str, str], int] = msgspec.field(default_factory=dict)
-    """The amounts by (pool, `Share.resource`, `Share.use`)."""
-    one: dict[PoolKey, Item] = msgspec.field(default_factory=dict)
+    """The amounts by (pool, resource whose capacity counts, resource under which use is recorded). See `Share`."""
+    member_by_pool: dict[PoolKey, Item] = msgspec.field(default_factory=dict)
     """One member for each pool of candidates. The trial needs a member to return a view of that pool."""
 
     def add(self, context: PlacementContext, item: Item, times: int = 1) -> None:
         """Add the resource usage of `times` members like `item`."""
-        self.one.setdefault(item.pool, item)
+        self.member_by_pool.setdefault(item.pool, item)
         for share in context.kinds.of(item).eligibility.shares(item):
             key = (item.pool, share.resource, share.use)
             self.amounts[key] = self.amounts.get(key, 0) + share.amount * times
@@ -41,9 +47,9 @@ class Load(Mutable):
 async def load_of(context: PlacementContext, placed: Sequence[Placed]) -> Load:
     """Sum the resource usage of the placed members."""
     load = Load()
-    for some in chunks(placed):
+    for chunk in chunks(placed):
         await context.pause()
-        for member in some:
+        for member in chunk:
             load.add(context, member.item)
     return load
 
@@ -54,34 +60,36 @@ async def scores(context: PlacementContext, counts: Sequence[int], loads: Mappin
     `counts` holds the number of scheduled and newly placed members in each domain, in the order of `loads`.
     """
     most = max(counts, default=0)
-    one = {pool: item for load in loads.values() for pool, item in load.one.items()}
+    member_by_pool = {pool: item for load in loads.values() for pool, item in load.member_by_pool.items()}
     fullness: list[int] = []
-    for some in chunks(list(loads.items())):
+    for chunk in chunks(list(loads.items())):
         await context.pause()
-        views = {pool: context.trial.view(item) for pool, item in one.items()}
-        fullness += _fullness(context, views, some)
+        views = {pool: context.trial.view(item) for pool, item in member_by_pool.items()}
+        fullness += _fullness(context, views, chunk)
     return [(count * MAX_SCORE // most if most else 0) + full for count, full in zip(counts, fullness, strict=True)]
 
 
 async def best_first(
     context: PlacementContext, members: Sequence[Item], places: Sequence[Region], *, is_whole: bool
 ) -> list[Region] | None:
-    """Sort places by the score that they get if they take all members. If one does, no later place can beat it.
+    """Sort places (domains) by the score that each gets if it takes all members, best first.
 
-    `is_whole` says that a place with fewer members is not feasible. If such a place is feasible, and members use
-    different resources, it may score more with fewer members. Then no such order exists, and the result is None.
+    The caller can then stop at the first place that does take all members, because no later place can beat it.
+
+    `is_whole` says that the group fits only with all its members. If it is False and the members use different
+    resources, a place may score more with fewer members. Then no such order exists, and the result is None.
     """
     load = Load()
     resources = set[Hashable]()
-    for some in chunks(members):
+    for chunk in chunks(members):
         await context.pause()
-        for item in some:
+        for item in chunk:
             load.add(context, item)
             resources.add((item.pool, *(share.resource for share in context.kinds.of(item).eligibility.shares(item))))
     if len(resources) > 1 and not is_whole:
         return None
     points = await scores(context, [1] * len(places), dict.fromkeys(places, load))
-    return [places[number] for number in sorted(range(len(places)), key=lambda number: -points[number])]
+    return [places[index] for index in sorted(range(len(places)), key=lambda index: -points[index])]
 
 
 def _fullness(
@@ -94,16 +102,20 @@ def _fullness(
         for pool, resource, use in {key for _, load in loads for key in load.amounts}
     }
     results = []
-    for number, (_, load) in enumerate(loads):
-        asked: dict[tuple[str, str], int] = {}
-        have: dict[tuple[str, str], int] = {}
+    for index, (_, load) in enumerate(loads):
+        use_by_resource: dict[tuple[str, str], int] = {}
+        capacity_by_resource: dict[tuple[str, str], int] = {}
         for (pool, resource, use), amount in load.amounts.items():
             key = (pool.kind, resource)
             (capacity, used) = totals[pool, resource, use]
-            asked[key] = asked.get(key, 0) + used[number] + amount
-            have[key] = have.get(key, 0) + capacity[number]
-        shares = [min(asked[key], there) * MAX_SCORE // there for key, there in have.items() if there]
-        results.append(sum(shares) // len(shares) if shares else 0)
+            use_by_resource[key] = use_by_resource.get(key, 0) + used[index] + amount
+            capacity_by_resource[key] = capacity_by_resource.get(key, 0) + capacity[index]
+        utilizations = [
+            min(use_by_resource[key], total) * MAX_SCORE // total
+            for key, total in capacity_by_resource.items()
+            if total
+        ]
+        results.append(sum(utilizations) // len(utilizations) if utilizations else 0)
     return results
 
 
@@ -120,8 +132,8 @@ def _totals(view: View, domains: Sequence[Rows], resource: str, use: str) -> tup
 
 def _sums(values: Int64s, edges: Int64s) -> list[int]:
     """Return the sum of the values between each pair of adjacent edges, without overflow."""
-    fits = int(values.max(initial=0)) * len(values) < _SAFE
-    running = np.concatenate(([0], values)).cumsum(dtype=np.int64 if fits else object)
+    fits_int64 = int(values.max(initial=0)) * len(values) < _SAFE
+    running = np.concatenate(([0], values)).cumsum(dtype=np.int64 if fits_int64 else object)
     sums: list[int] = np.diff(running[edges]).tolist()
     return sums
 

@@ -1,15 +1,22 @@
-"""Searches for a placement of a tree's minimum after the first attempt, in kube-scheduler's order, has failed.
+"""Searches for a placement of a tree's minimum after the greedy pass, in kube-scheduler's order, has failed.
 
-A layout selects the children that make up each minimum, and a domain for each selected group. For each layout, a
-depth-first search places one member at a time: the most constrained first, then the largest. A member whose affinity
-target is not placed yet has no feasible candidate, so it follows its target. Surplus members are added afterwards.
+For example, Nodes have 4 and 2 cpu free. The greedy pass puts a member of 2 cpu on the larger Node, and the next
+member, of 4 cpu, fits nowhere. The search finds that they fit the other way round.
 
-The limit counts steps, not time, so that a replay reaches the same result.
+1. Enumerate the *layouts*. A layout selects the children that make up each composite's minimum, and a topology domain
+   (a *place*) for each selected group.
+2. For each layout, a depth-first search places one member at a time, and backtracks at a dead end. It takes the most
+   constrained member first, then the largest. A member whose affinity target is not placed yet has no feasible
+   candidate, so it follows its target.
+3. Stop at the first placement of the minimum. The caller adds the surplus members afterwards.
+
+Equal members form a *class*, and the search does not try their different orders. Its limit counts steps, not time, so
+that a replay reaches the same result.
 """
 
 from collections.abc import Hashable, Iterator, Sequence
 from itertools import combinations
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -23,7 +30,7 @@ from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.item import Item
 
 STEPS: Final = 1000
-"""The limit, apart from two steps for each member. A step is one layout, or one member's pass through the filters."""
+"""The limit on steps, to which two are added for each member. A step is one layout, or one run of the filters."""
 
 
 class _OutOfStepsError(Exception):
@@ -31,6 +38,8 @@ class _OutOfStepsError(Exception):
 
 
 class _Layout(Frozen):
+    """A group with its chosen domain, and the layouts of the children that are chosen for its minimum."""
+
     group: Tree
     region: Region
     children: "tuple[_Layout, ...]" = ()
@@ -42,20 +51,22 @@ class _Layout(Frozen):
             yield from child.leaves()
 
 
-_Quota = tuple[str, bool]
-"""The name of a leaf, and whether its required members are meant or the others. Each has its own count to reach."""
+_Goal = tuple[str, bool]
+"""A count that the search must reach: the name of a leaf, and True for its required members or False for the rest."""
 
 
 class _Class(Mutable, eq=False):
-    """Interchangeable members of one leaf. `on` has the candidates of those that are placed."""
+    """Interchangeable members of one leaf. They are placed in order."""
 
     leaf: Leaf
     region: Region
     members: Sequence[Item]
-    on: list[str] = msgspec.field(default_factory=list)
+    candidates: list[str] = msgspec.field(default_factory=list)
+    """The UID of the candidate of each member that is placed so far."""
 
     @property
-    def quota(self) -> _Quota:
+    def goal(self) -> _Goal:
+        """The count to which these members contribute."""
         return self.leaf.name, self.members[0].uid in self.leaf.required
 
 
@@ -63,10 +74,21 @@ _Move = tuple[_Class, str]
 """A class, and the UID of the candidate for its next member."""
 
 
+class _Branch(NamedTuple):
+    """A class whose next member could be placed now."""
+
+    order: tuple[int, int]
+    """The number of feasible candidates, and the negated sum of the member's requests. The smallest goes first."""
+    alike: _Class
+    candidates: list[str]
+    """The UIDs of the feasible candidates, best first."""
+
+
 async def search(context: PlacementContext, root: Tree, places: Sequence[Region] | None = None) -> Outcome | SearchEnd:
     """Return a placement of the tree's minimum, or why there is none. The caller undoes the trial.
 
-    Pass the result of `possible` for the root as `places`, if it is known. Raises PluginError.
+    `places` are the root's domains that `bounds.possible` has not ruled out, if the caller already has them. Raises
+    PluginError.
     """
     searcher = _Searcher(context, root)
     if searcher.is_trivial:
@@ -100,12 +122,13 @@ class _Searcher:
         one_of_each_pool = {member.pool: member for member in members}.values()
         labels_matter = not self._is_monotone or any(item.terms for item in members)
         labels_matter = labels_matter or any(context.trial.view(item).bears_anywhere for item in one_of_each_pool)
-        self._alike = {leaf.name: _classes(leaf, by_labels=labels_matter) for leaf in leaves(root)}
+        self._classes_by_leaf = {leaf.name: _classes(leaf, by_labels=labels_matter) for leaf in leaves(root)}
+        """The members of each class, by the name of their leaf."""
         # With two anti-affinity keys, one choice can block more candidates than another, so even equal members need
         # the search.
-        one_class = isinstance(root, Leaf) and len(self._alike[root.name]) == 1
+        one_class = isinstance(root, Leaf) and len(self._classes_by_leaf[root.name]) == 1
         self.is_trivial = not members or (one_class and self._is_monotone and len(members[0].terms) <= 1)
-        """Whether the first attempt was exact: no order or choice of candidates fits more of such members."""
+        """True if the greedy pass was exact, so that no other order or choice of candidates can fit more members."""
 
     def _step(self) -> None:
         self._steps -= 1
@@ -138,8 +161,13 @@ class _Searcher:
             yield from (first + second for second in self._product(groups[half:], region))
 
     async def place(self, layout: _Layout) -> list[Placed]:
-        """Return the placements that complete a layout, in order, or none if there are none."""
-        classes = [_Class(leaf, at, alike) for leaf, at in layout.leaves() for alike in self._alike[leaf.name]]
+        """Return placements, in order, that give every leaf of a layout its minimum, or [] if there are none."""
+        classes = [
+            _Class(leaf, region, alike)
+            for leaf, region in layout.leaves()
+            for alike in self._classes_by_leaf[leaf.name]
+        ]
+        # For each goal, how many members are still to be placed.
         needed = {(leaf.name, True): len(leaf.required) for leaf, _ in layout.leaves()}
         needed |= {(leaf.name, False): max(leaf.needed - len(leaf.required), 0) for leaf, _ in layout.leaves()}
         trial = self._context.trial
@@ -155,26 +183,27 @@ class _Searcher:
                 stack.pop()
                 if path:
                     last, _, mark = path.pop()
-                    last.on.pop()
-                    needed[last.quota] += 1
+                    last.candidates.pop()
+                    needed[last.goal] += 1
                     trial.undo(mark)
                 continue
             chosen, candidate = move
-            item = chosen.members[len(chosen.on)]
-            chosen.on.append(candidate)
-            # Members of a class are interchangeable, so many orders lead to one state. A known state has failed.
-            state = tuple(tuple(sorted(alike.on)) for alike in classes)
+            item = chosen.members[len(chosen.candidates)]
+            chosen.candidates.append(candidate)
+            # Members of a class are interchangeable, so many orders lead to one state. A known state is a dead end.
+            state = tuple(tuple(sorted(alike.candidates)) for alike in classes)
             if state in seen:
-                chosen.on.pop()
+                chosen.candidates.pop()
                 continue
             seen.add(state)
-            needed[chosen.quota] -= 1
+            needed[chosen.goal] -= 1
             mark = trial.mark()
-            path.append((chosen, self._take(item, candidate), mark))
+            path.append((chosen, self._place_member(item, candidate), mark))
             stack.append(await self._moves(classes, needed))
         return [placed for _, placed, _ in path]
 
-    def _take(self, item: Item, candidate: str) -> Placed:
+    def _place_member(self, item: Item, candidate: str) -> Placed:
+        """Place one member in the trial, with the volumes and devices that it would get on the candidate."""
         cycle = self._context.cycle(item)
         row = cycle.view.columns.row_of_uid.get(candidate)
         # If the candidate changed during a pause, the commit rejects the decision.
@@ -183,40 +212,42 @@ class _Searcher:
         self._context.trial.place(item, candidate, assumed)
         return Placed(item, candidate, assumed)
 
-    async def _moves(self, classes: Sequence[_Class], needed: dict[_Quota, int]) -> Iterator[_Move]:
+    async def _moves(self, classes: Sequence[_Class], needed: dict[_Goal, int]) -> Iterator[_Move]:
         """Return the next moves, best first. Return none if counting shows that a leaf cannot reach its minimum."""
-        options: list[tuple[tuple[int, int], _Class, list[str]]] = []
-        # For each leaf: how many members could still fit at most, beyond those that it needs.
-        slack = {name: -count for name, count in needed.items()}
+        options: list[_Branch] = []
+        # For each goal: how many members could still fit at most, beyond those that it needs.
+        slack = {goal: -count for goal, count in needed.items()}
         for alike in classes:
-            left = len(alike.members) - len(alike.on)
-            if not left or not needed[alike.quota]:
+            left = len(alike.members) - len(alike.candidates)
+            if not left or not needed[alike.goal]:
                 continue
             self._step()
             await self._context.pause()
-            cycle = self._context.cycle(alike.members[len(alike.on)])
+            cycle = self._context.cycle(alike.members[len(alike.candidates)])
             rows = self._context.rows(cycle.view, alike.region)
             feasible = rows[cycle.filter(rows) == 0]
             # With affinity or spread, a later member can make a rejected row feasible, so the bound must include it.
             usable = feasible if self._is_monotone else rows[passing(cycle, is_monotone=False)[rows]]
-            slack[alike.quota] += min(left, int(copies(cycle, left)[usable].sum()))
+            slack[alike.goal] += min(left, int(copies(cycle, left)[usable].sum()))
             if len(feasible):
                 uids = cycle.view.columns.uids
                 size = sum(amount for _, amount in cycle.item.requests)
                 best_first = [uids[row] for row in feasible[cycle.score(feasible).order()].tolist()]
-                options.append(((len(feasible), -size), alike, best_first))
+                options.append(_Branch((len(feasible), -size), alike, best_first))
         if min(slack.values(), default=0) < 0:
             return iter(())
         # The class with the fewest candidates fails soonest, which cuts off the most. Small members fill gaps later.
-        options.sort(key=lambda option: option[0])
+        options.sort(key=lambda option: option.order)
         # If order does not matter, it suffices to branch on one class whose leaf has no member to spare.
-        required = [option for option in options if self._is_monotone and not slack[option[1].quota]]
+        without_slack = [option for option in options if self._is_monotone and not slack[option.alike.goal]]
         # Where members can be left out, those of higher priority are tried first.
-        options.sort(key=lambda option: -option[1].members[0].own_priority)
-        return ((alike, uid) for _, alike, uids in required[:1] or options for uid in uids)
+        options.sort(key=lambda option: -option.alike.members[0].own_priority)
+        branches = without_slack[:1] or options
+        return ((branch.alike, uid) for branch in branches for uid in branch.candidates)
 
 
 def _classes(leaf: Leaf, *, by_labels: bool) -> list[list[Item]]:
+    """Split a leaf's pending members into classes. Required members, which come first, share no class with the rest."""
     parts = leaf.pending[: len(leaf.required)], leaf.pending[len(leaf.required) :]
     return [alike for part in parts for alike in classify(part, by_labels=by_labels)]
 
@@ -232,10 +263,12 @@ def _places(context: PlacementContext, group: Tree, region: Region) -> list[Regi
 
 
 def _outcome(layout: _Layout, placed: Sequence[Placed]) -> Outcome:
-    """Describe a solved layout as the first attempt would have, so that callers need not tell the two apart."""
-    ours = {id(item) for leaf, _ in layout.leaves() for item in leaf.pending}
-    placed = tuple(member for member in placed if id(member.item) in ours)
+    """Describe a solved layout as the greedy pass would have, so that callers need not tell the two apart."""
+    ids_in_layout = {id(item) for leaf, _ in layout.leaves() for item in leaf.pending}
+    placed = tuple(member for member in placed if id(member.item) in ids_in_layout)
     chosen = {id(child.group): _outcome(child, placed) for child in layout.children}
-    below = () if isinstance(layout.group, Leaf) else layout.group.children
-    children = tuple(chosen.get(id(child)) or failed(child, "left out to fit its parent's minimum") for child in below)
+    all_children = () if isinstance(layout.group, Leaf) else layout.group.children
+    children = tuple(
+        chosen.get(id(child)) or failed(child, "left out to fit its parent's minimum") for child in all_children
+    )
     return Outcome(layout.group, OutcomeCode.FITS, layout.region, found=len(placed), placed=placed, children=children)

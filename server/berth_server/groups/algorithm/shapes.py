@@ -1,10 +1,14 @@
 """Classifies the members of a PodGroup into shapes: sets of members that no plugin can distinguish.
 
-A row is one candidate in the members' pool. Shapes can be used only if placing a member changes the filter results of
-no other row. One plugin call can then evaluate many rows in many topology domains.
+A gang of one launcher and 1,000 equal workers has two shapes. `counting` and `batch_placer` then prepare the plugins
+once for each shape, and not once for each member.
 
-The shapes of a group share a snapshot of the pool, so they stay valid while other tasks run. This module changes
-neither the cluster state nor the tentative placements.
+A row is one candidate in the members' pool. Shapes can be used only if placing a member changes the filter results of
+no other row. One plugin call can then evaluate many rows in many topology domains. A member changes its own row in two
+ways: it uses capacity, and it may *repel* its copies, as with anti-affinity by hostname.
+
+The shapes of a group share a private copy of the pool's usage, so they stay valid while other tasks run. This module
+changes neither the cluster state nor the tentative placements.
 """
 
 from collections.abc import Hashable, Iterator, Sequence
@@ -36,21 +40,29 @@ class IncomparableError(Exception):
 
 
 class Shape:
-    """A set of equivalent members. `cycle` belongs to the first member."""
+    """A set of equivalent members. `cycle` is the scheduling cycle of the first member, and stands for all of them."""
 
     def __init__(self, cycle: Cycle) -> None:
         self.cycle = cycle
-        asked: dict[int, int] = {}
+        amount_by_index: dict[int, int] = {}
         for resource, amount in (*cycle.item.requests, *cycle.item.tally):
             index = cycle.view.columns.resources.get(resource)
             if index is not None and amount:
-                asked[index] = min(asked.get(index, 0) + amount, MAX_UNITS)
-        self._asked = [(cycle.view.used[index], amount) for index, amount in asked.items()]
+                amount_by_index[index] = min(amount_by_index.get(index, 0) + amount, MAX_UNITS)
+        self._asked = [(cycle.view.used[index], amount) for index, amount in amount_by_index.items()]
+        """For each resource that a member uses: the array with the usage of all rows, and the member's amount."""
         self._steering = steering_of(cycle)
         if self._steering is not None:
             self._steering.conflicts()  # this reads the live state, so it cannot wait until `keys` needs it
         self._repulsions = _repulsions(cycle)
-        self._repelled = [(codes, codes.copy(), beside) for codes, beside in self._repulsions.values() if beside.any()]
+        self._repelled = [
+            (codes, codes.copy(), codes_with_member)
+            for codes, codes_with_member in self._repulsions.values()
+            if codes_with_member.any()
+        ]
+        """For each filter by which members repel each other: its current rejection code for each row, a copy of the
+        codes without any member, and the code that each row gets once it has a member.
+        """
 
     @property
     def scratch(self) -> list[NDArray[Any]]:
@@ -65,18 +77,23 @@ class Shape:
         """
         cycle_state = self.cycle.cycle_state
         if self.cycle.item.terms and not self._repulsions:
-            return False
+            return False  # the member has affinity terms, and no plugin can say how they affect its copies
         is_local = all(plugin.ROW_LOCAL or plugin.NAME in self._repulsions for plugin, _, _ in cycle_state.filters)
         return is_local and (self._is_comparable or cycle_state.leader is None)
 
     @cached_property
     def _is_comparable(self) -> bool:
-        """Whether the score of a row depends on that row alone."""
+        """Whether the rows can be ordered by keys that each depend on one row alone.
+
+        Either a single `Comparable` score supplies the keys, or each score that applies is unchanged by members or is
+        not scaled by other rows.
+        """
         cycle_state = self.cycle.cycle_state
         if cycle_state.leading is not None:
             return isinstance(cycle_state.leading[0], Comparable)
-        speaking = sum(prepared is not None for _, _, prepared in cycle_state.scores)
-        return sum(plugin.FIXED or not plugin.SCALED for plugin, _, _ in self._scores) + len(self._fixed) == speaking
+        active_scores = sum(prepared is not None for _, _, prepared in cycle_state.scores)
+        simple_scores = sum(plugin.FIXED or not plugin.SCALED for plugin, _, _ in self._scores)
+        return simple_scores + len(self._repeatable_scores) == active_scores
 
     def has(self, item: Item) -> bool:
         """Whether the item has this shape. The caller has already checked its pool and requests."""
@@ -87,6 +104,8 @@ class Shape:
             return True
         cycle_state = self.cycle.cycle_state
         view = self.cycle.view
+        # The item differs, for example in a Job's index label. It has this shape all the same if the plugins that apply
+        # read equal values, and the plugins that skip the first member skip this item too.
         return self._class_keys_of(item) == self._class_keys and all(
             guarded(plugin.NAME, plugin.prepare, item, view) is None for plugin in cycle_state.silent
         )
@@ -99,9 +118,9 @@ class Shape:
         for used, amount in self._asked:
             added = amount if counts is None else np.minimum(counts, MAX_UNITS // amount) * amount
             used[rows] = np.minimum(used[rows], MAX_UNITS - added) + added
-        for codes, _, beside in self._repelled:
+        for codes, _, codes_with_member in self._repelled:
             before = codes[rows]
-            added = beside[rows] if counts is None else np.where(counts > 0, beside[rows], 0)
+            added = codes_with_member[rows] if counts is None else np.where(counts > 0, codes_with_member[rows], 0)
             codes[rows] = np.where(before, before, added)
 
     def reset(self) -> None:
@@ -123,9 +142,11 @@ class Shape:
             raise IncomparableError
         rejected = self._rejected(rows)
         if cycle_state.leading is None:
-            # Scores often tie. Including the row in the key breaks ties, so BatchPlacer sorts fewer offers.
-            keys = (rows - self._total(rows, rejected) * len(view.columns))[np.newaxis]
+            # A higher score gives a smaller key. Scores often tie, and adding the row breaks these ties, so that
+            # BatchPlacer sorts fewer offers.
+            keys = (rows - self._total_score(rows, rejected) * len(view.columns))[np.newaxis]
         else:
+            # A single score applies, such as LeastLoaded for Runs, and it supplies the keys itself.
             plugin, prepared = cycle_state.leading
             # `_is_comparable` has checked the type, and isinstance with a Protocol is slow.
             parts = guarded(plugin.NAME, cast("Comparable", plugin).comparables, prepared, view, rows)
@@ -142,7 +163,7 @@ class Shape:
         for plugin, _, prepared in self._scores:
             if plugin.SCALED:
                 yield guarded(plugin.NAME, plugin.score, prepared, self.cycle.view, rows)
-        for score, prepared in self._fixed:
+        for score, prepared in self._repeatable_scores:
             yield guarded(score.NAME, score.score, prepared, self.cycle.view, rows)
 
     def _rejected(self, rows: Rows) -> Codes:
@@ -157,7 +178,8 @@ class Shape:
                 rejected |= guarded(plugin.NAME, plugin.filter, prepared, view, rows)
         return rejected
 
-    def _total(self, rows: Rows, rejected: Codes) -> Int64s:
+    def _total_score(self, rows: Rows, rejected: Codes) -> Int64s:
+        """Return the weighted sum of the scores of each row, without the scores that `scaled` yields."""
         total = np.zeros(len(rows), np.int64)
         for plugin, weight, prepared in self._scores:
             if plugin.NAME in self.cycle.profile.custom:
@@ -169,11 +191,12 @@ class Shape:
 
     @cached_property
     def _scores(self) -> list[tuple[IncrementalScore, int, Prepared]]:
+        """The IncrementalScores that apply to the members, each with its weight and its prepared value."""
         both = zip(self.cycle.profile.patched, self.cycle.cycle_state.scores, strict=True)
         return [(plugin, weight, prepared) for plugin, (_, weight, prepared) in both if plugin and prepared is not None]
 
     @cached_property
-    def _fixed(self) -> list[tuple[Score, Prepared]]:
+    def _repeatable_scores(self) -> list[tuple[Score, Prepared]]:
         """The scores of the Repeatable plugins, which members do not change."""
         scores = self.cycle.cycle_state.scores
         return [(plugin, prepared) for plugin, _, prepared in scores if plugin.NAME in self._repulsions]
@@ -183,6 +206,7 @@ class Shape:
         return self._class_keys_of(self.cycle.item)
 
     def _class_keys_of(self, item: Item) -> list[Hashable]:
+        """Return what each plugin that applies to this shape reads of an item."""
         return [
             guarded(plugin.NAME, self.cycle.profile.repeatable[plugin.NAME].copy_key, item, self.cycle.view)
             if plugin.NAME in self._repulsions
@@ -192,7 +216,10 @@ class Shape:
 
 
 def _repulsions(cycle: Cycle) -> dict[str, tuple[Codes, Codes]]:
-    """Return the result of `Repeatable.repulsion` by plugin name, for the filters that have one."""
+    """Return, by plugin name, how copies of the cycle's item repel each other.
+
+    Each value is a result of `Repeatable.repulsion`: the filter's code for each row now, and once it has a copy.
+    """
     by_name = {
         plugin.NAME: guarded(plugin.NAME, repeatable.repulsion, prepared, cycle.item, cycle.view)
         for plugin, _, prepared in cycle.cycle_state.filters
@@ -209,16 +236,18 @@ class Shapes:
         self._profile = cycle.profile
         self._context = context
         self._by_requests: dict[Hashable, list[int]] = {}
+        """The indexes in `distinct`, by the requests of the shape, so that a member is compared with few shapes."""
         self.view = cycle.view.detached()
         self._base = self.view.used.copy()
+        """The usage without any member."""
         self.distinct: list[Shape] = []
         self.of_member: list[int] = []
         """The index in `distinct` of each member's shape, in member order."""
 
     def add(self, item: Item) -> bool:
-        """Classify the next member. Return False if they must be tried one by one instead. Raises PluginError."""
-        is_comparable = item.pool == self.view.pool.key and self._context.profile_of(item) is self._profile
-        index = self._index(item) if is_comparable and not self._context.has_own_place(item) else None
+        """Classify the next member. Return False if the members must be tried one by one. Raises PluginError."""
+        is_like_first = item.pool == self.view.pool.key and self._context.profile_of(item) is self._profile
+        index = self._index(item) if is_like_first and not self._context.has_own_place(item) else None
         if index is None:
             return False
         self.of_member.append(index)
@@ -231,12 +260,13 @@ class Shapes:
             shape.reset()
 
     def _index(self, item: Item) -> int | None:
+        """Return the index of the item's shape, which is added if it is new. Return None if shapes cannot be used."""
         known = self._by_requests.setdefault((item.requests, item.tally), [])
         for index in known:
             if self.distinct[index].has(item):
                 return index
         if self.distinct and (item.terms or self.distinct[0].cycle.item.terms):
-            return None  # a shape does not know how its terms affect other shapes
+            return None  # a shape does not know how its affinity terms affect other shapes
         shape = Shape(Cycle(self._profile, item, self.view))
         if len(self.distinct) == MAX_SHAPES or not shape.is_row_local:
             return None

@@ -1,7 +1,10 @@
 """Retries a PodGroup whose members share a claim, with other choices for that claim.
 
-The first member that uses a shared claim chooses its devices or its volume, and so limits the others to the candidates
-that can reach them. If the group does not fit there, each other choice that this member has is tried, best first.
+The first member that uses a shared claim, the *chooser*, decides its devices or its volume. That limits the other
+members to the candidates that can reach them. For example, the chooser picks a volume in zone a, but only zone b has
+capacity for the whole gang. So if the group does not fit, each other choice that the chooser has is tried, best first.
+
+The volumes and devices that a member would get are its *assumptions* (`assumed`).
 """
 
 from collections.abc import Set as AbstractSet
@@ -17,23 +20,27 @@ from berth_server.objects.assumptions import Assumptions, ClaimKey
 from berth_server.objects.item import Item
 
 STEPS: Final = 2000
-"""The members that the retries may evaluate, apart from two for each member of the group."""
+"""The limit on the members that all retries together evaluate. Two are added for each member of the group."""
 
 
 async def fill_sharing(context: PlacementContext, leaf: Leaf, region: Region, explain: Explain) -> Filled:
-    """Like `fill`, with the retries. If all fail, the result is that of the first attempt."""
+    """Like `filling.fill`, with the retries. If all retries fail, the result is that of the first try."""
     mark = context.trial.mark()
-    first = await fill(context, leaf, region, explain)
-    if first.prospect is Prospect.ENOUGH or not first.refused or not any(member.assumed for member in first.placed):
-        return first
+    first_try = await fill(context, leaf, region, explain)
+    if (
+        first_try.prospect is Prospect.ENOUGH
+        or not first_try.refused
+        or not any(member.assumed for member in first_try.placed)
+    ):
+        return first_try
     context.trial.undo(mark)
     # A claim is shared if a member that was refused would use it too. Evaluating that member alone reveals its claims.
-    refused = first.refused[0].item
-    somewhere = _best_first(context, refused, region)[:1]
-    shared = {assumption.claim for uid in somewhere for assumption in _assumed(context, refused, uid)}
-    chooser = next((member for member in first.placed if _choice(member.assumed, shared)), None)
+    refused = first_try.refused[0].item
+    best_for_refused = _best_first(context, refused, region)[:1]
+    shared = {assumption.claim for uid in best_for_refused for assumption in _assumed(context, refused, uid)}
+    chooser = next((member for member in first_try.placed if _choice(member.assumed, shared)), None)
     if chooser is None:
-        return first
+        return first_try
     # The chooser goes first, so that its candidate decides the claim. Candidates that give the same choice are skipped.
     reordered = replace(leaf, pending=(chooser.item, *(item for item in leaf.pending if item is not chooser.item)))
     tried = {(), _choice(chooser.assumed, shared)}
@@ -51,10 +58,11 @@ async def fill_sharing(context: PlacementContext, leaf: Leaf, region: Region, ex
         steps -= len(filled.placed) + len(filled.refused)
         if steps < 0:
             break
-    return first
+    return first_try
 
 
 def _best_first(context: PlacementContext, item: Item, region: Region) -> list[str]:
+    """Return the UIDs of the candidates in the region on which the item fits, best first."""
     cycle = context.cycle(item)
     rows = context.rows(cycle.view, region)
     feasible = rows[cycle.filter(rows) == 0]
@@ -62,10 +70,12 @@ def _best_first(context: PlacementContext, item: Item, region: Region) -> list[s
 
 
 def _assumed(context: PlacementContext, item: Item, candidate: str) -> Assumptions:
+    """Return the volumes and devices that the item would get on a candidate, or () if it does not fit there."""
     cycle = context.cycle(item)
     row = cycle.view.columns.row_of_uid.get(candidate)
     return () if row is None or cycle.filter_one(row) else cycle.reserve(row)
 
 
 def _choice(assumed: Assumptions, shared: AbstractSet[ClaimKey]) -> Assumptions:
+    """Return the assumptions that concern the shared claims."""
     return tuple(assumption for assumption in assumed if assumption.claim in shared)

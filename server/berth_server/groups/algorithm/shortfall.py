@@ -6,7 +6,7 @@ from berth_server.groups.model.tree import Leaf, Tree
 
 
 def short(minimum: int, scheduled: int, unschedulable: int, left: int) -> str:
-    """Return the message for a group that misses its minimum of members or children."""
+    """Return the message for a group that misses its minimum. The numbers count members, or a composite's children."""
     return (
         f"scheduling policy's minimum threshold ({minimum}) cannot be satisfied: {scheduled} scheduled,"
         f" {unschedulable} unschedulable, {left} not-evaluated"
@@ -35,7 +35,8 @@ def leaf_outcome(
     The outcome does not list the placements.
     """
     if refused and refused[0].item.uid in leaf.required:
-        # The members that fit after it are of no use.
+        # No other member can replace a required one, so the group fails here, as it does in `filling`. Count only the
+        # members before the refused one.
         found = next(number for number, item in enumerate(leaf.pending) if item.uid == refused[0].item.uid)
         unschedulable = 1
         refused = refused[:1]

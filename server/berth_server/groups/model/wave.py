@@ -177,11 +177,11 @@ def _of_past_runs(group: Group, live: Sequence[Item], ended: Sequence[Item]) -> 
 
 def _of_controllers(state: ClusterState, group: Group, live: Sequence[Item], ended: Sequence[Item]) -> list[Wave]:
     """Return the unsorted waves of a PodGroup whose members have owners, or that a Job names."""
-    # To tell runs apart, one member for each controller and state is enough. The last entry for a key, the oldest,
-    # stays.
+    # To tell runs apart, the oldest member for each controller and state is enough. It is the last to set its key.
     newest_first = sorted((*ended, *live), key=attrgetter("arrival"), reverse=True)
     oldest = {(item.owners, item.owner_uid, item.stage, item.assigned): item for item in newest_first}
     members = [Membership.of(item) for item in oldest.values()]
+    # `past_runs` names the controllers of other runs. It is set only for manifests and in older dumps.
     ended = [item for item in ended if revision_name(item) not in group.past_runs]
 
     # The Pods of a deleted controller stop counting once another controller has a live Pod.
@@ -245,6 +245,7 @@ def _current_runs(state: ClusterState, group: Group, members: Sequence[Membershi
 
 
 def _succeeded(group: Group, ended: Sequence[Item]) -> list[Item]:
+    """Return the members that have finished their work, without those of other runs."""
     return [item for item in ended if has_succeeded(item) and revision_name(item) not in group.past_runs]
 
 
@@ -259,6 +260,7 @@ def _has_record(state: ClusterState, group: Group, run: GangRun) -> bool:
     if not record_of(group).count:
         return False
     if run.jobs:
+        # The record began with the first success. A run that was created after that cannot have written it.
         first_success = transition_time(group.conditions, MEMBERS_SUCCEEDED, TRUE)
         return not first_success or run.created < first_success
     # A waiting Pod whose Job the watch has not shown yet may begin a new run, so the record does not count. But if
