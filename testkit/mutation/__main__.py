@@ -25,7 +25,7 @@ class LineRecorder:
 
     def __init__(self, files: Sequence[Path], folder: Path) -> None:
         included = [str(file.resolve()) for file in files]
-        self.coverage = Coverage(data_file=folder / "lines", include=included, branch=True, config_file=False)
+        self.coverage = Coverage(data_file=folder / "lines", include=included, config_file=False)
 
     @contextmanager
     def recording(self, config: pytest.Config) -> Iterator[None]:
@@ -56,7 +56,6 @@ class MutationRun:
             pytest.exit("the tests could not be collected, or there are none", returncode=1)
         usual = self._run_unmutated(session)
         self._recorder.coverage.load()
-        self._recorder.coverage.report(show_missing=True, skip_covered=True, skip_empty=True)
         self._try_mutants(usual)
         return True
 

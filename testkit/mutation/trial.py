@@ -56,6 +56,7 @@ class MutantTrials:
         """Whether the test alone passes without the mutant, and fails again with it. The machine may have been busy."""
         [without] = self._run(replace(mutant, mutated=mutant.original), [test])
         if without.failure:
+            print(f"{test.nodeid} does not count: alone, it also fails without a mutant.", flush=True)
             return False
         [again] = self._run(mutant, [test])
         return bool(again.failure)
