@@ -106,3 +106,29 @@ async def test_what_was_reserved_just_as_the_call_ended_is_released(is_labelled,
     assert isinstance(result, asyncio.CancelledError | PlacementError)
     assert (len(waiter.reserved), h.reservations) == (1, [])
     assert node_of(h, "mine") == ("" if is_labelled else "n1")
+
+
+async def test_a_wait_for_an_item_that_runs_is_refused():
+    error = await error_of(await waiting(await started(pod_json("mine", on="n1", **MINE))))
+    assert (error.reason, error.metadata["why"]) == (Reason.NOT_ELIGIBLE, "AlreadyAssigned")
+    assert "Pod ns/mine" in error.message
+
+
+async def test_a_wait_that_runs_out_behind_a_gate_names_the_item():
+    h = await started(pod_json("mine", gates=["kueue"], **MINE))
+    assert (await waiting(h, seconds=1)).result().message.startswith("Pod ns/mine waits: ")
+
+
+async def test_giving_up_what_is_gone_releases_nothing(caller):
+    h = await started(member_pod("mine", **MINE)) if isinstance(caller, Gang) else await started()
+    assert not await caller.give_up(h)
+
+
+async def test_a_wait_counts_the_members_that_join_its_gang():
+    h = await full(Gang())
+    await waiting(h)
+    h.put(member_pod("third", **MINE))
+    h.pump()
+    await h.rest()
+    [waiter] = h.service.reader.waiters.present.values()
+    assert sorted(item.name for item in waiter.items) == ["mine", "peer", "third"]

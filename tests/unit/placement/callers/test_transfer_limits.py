@@ -5,6 +5,7 @@ import pytest
 from berth_server.api.errors import Reason
 from berth_server.api.requests import BindRequest, TransferRequest
 from berth_server.config.reservations import ReservationsConfig
+from testkit.devices import device_claim, device_class, device_slice, uses
 from testkit.holders import ME, MINE, OnePod, error_of, hold_on, holding
 from testkit.pods import named, node_json, pod_json
 from testkit.preempting import Preempting
@@ -102,3 +103,27 @@ async def test_a_priority_that_is_too_low_is_told_which_would_do():
     )
     assert error.reason is Reason.RESERVATION_CONFLICT
     assert error.metadata == {"why": "PriorityTooLow", "candidate": "n1"}
+
+
+@pytest.mark.parametrize(
+    "spec", [{"unschedulable": True}, {"taints": [{"key": "new", "effect": "NoSchedule"}]}], ids=["cordon", "taint"]
+)
+async def test_a_filter_that_would_also_reject_the_stand_in_still_rejects_its_successor(spec):
+    h = await holding(caller := OnePod(), pod_json("real", **MINE))
+    await h.change("Node", "n1", {"spec": spec}, "")
+    h.pump()
+    assert (await error_of(transfer(h, caller.id))).reason is Reason.RESERVATION_CONFLICT
+    assert held_names(h) == ["mine"]
+
+
+async def test_a_lower_priority_does_not_get_the_device_that_a_higher_one_has_waited_for():
+    def with_gpu(name, priority, **fields):
+        return device_claim(name), pod_json(name, cpu="0", priority=priority, resourceClaims=uses(name), **fields)
+
+    mine = with_gpu("mine", 10, labels=MINE["labels"])
+    real = with_gpu("real", 0, labels=MINE["labels"])
+    rival = with_gpu("rival", 5, preemptionPolicy="Never")
+    h = await Preempting(node_json(), device_class(), device_slice("n1"), *mine, *real, *rival).start()
+    held = await hold_on(h, "mine")
+    await h.drive()
+    assert "priority 5 was waiting for it" in (await error_of(transfer(h, held.id))).message

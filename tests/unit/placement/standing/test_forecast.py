@@ -108,3 +108,13 @@ async def test_each_pod_in_the_way_counts_more_than_all_capacity():
     _, state, _ = await cluster(*THREE, running("d", on="n2"))
     kept = {"node/n1": (("cpu", 3000),), "node/n2": (("cpu", 1000),)}
     assert await prospect(state, kept, NOW, lambda item: item.name != "a", never) == (inf, 0.5 + 1 + 3)
+
+
+@pytest.mark.parametrize(("node", "want_wait"), [("gpus", 20), ("n1", inf)], ids=["a Node with GPUs", "one without"])
+async def test_a_pod_frees_only_the_resources_that_it_has(node, want_wait):
+    gpus = node_json("gpus")
+    gpus["status"]["allocatable"]["gpu.example.com/gpu"] = "1"
+    trainer = running("trainer", on="gpus", limit=20)
+    trainer["spec"]["containers"][0]["resources"]["requests"]["gpu.example.com/gpu"] = "1"
+    _, state, _ = await cluster(gpus, trainer, running("web", on=node, limit=10))
+    assert await prospect(state, {f"node/{node}": (("gpu.example.com/gpu", 1),)}, NOW, None, never) == (want_wait, 1)

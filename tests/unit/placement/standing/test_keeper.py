@@ -1,14 +1,17 @@
 """What a standing reservation says, where it goes, when it moves, and how its changes are counted."""
 
 from dataclasses import replace
+from itertools import count
 
 import pytest
 
 from berth_server.config.queue import QueueConfig
 from berth_server.groups.model.tree import Composite, Leaf
 from berth_server.objects.clock import SECOND
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.standing.keeper import HOPELESS_SECONDS, PERIOD_SECONDS, REVIEW_SECONDS
 from berth_server.placement.standing.owners import Owner
+from berth_server.placement.standing.planner import StandingPlanner
 from testkit.builders import NOW, ago
 from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
 from testkit.holders import avoiding
@@ -59,7 +62,7 @@ def places(harness):
 def changes(harness):
     names = ("created", "moved", "ended", "given_up", "displaced")
     counts = {name: harness.metric("berth_standing_reservation_changes_total", change=name) for name in names}
-    return {name: count for name, count in counts.items() if count}
+    return {name: number for name, number in counts.items() if number}
 
 
 async def test_a_reservation_describes_its_owner_and_its_plan_also_after_a_review():
@@ -163,6 +166,25 @@ async def test_an_owner_that_fits_no_node_is_looked_at_again_after_a_while():
     assert places(await checked(harness, 1)) == {"big": ["b"]}
 
 
+async def test_the_end_of_a_reservation_gives_hopeless_owners_another_try_but_its_beginning_does_not():
+    harness = await started(*nodes("a"), on("a"), pod_json("huge", cpu="8", priority=9), BIG)
+    harness.api.load([*nodes("b", cpu="8"), on("b", cpu="5")])
+    assert places(await checked(harness, 1)) == {"big": ["a"]}
+    await harness.delete("Pod", "big")
+    assert places(await checked(harness, 1)) == {"huge": ["b"]}
+
+
+async def test_an_owner_whose_capacity_is_free_does_not_sit_out_its_backoff():
+    harness = await started(*nodes("a"), on("a"), *gang(4))
+    queue = harness.service.queue
+    await harness.drive()
+    await harness.delete("Pod", "on-a")
+    harness.pump()
+    assert queue.is_backing_off("PodGroup/ns/g")
+    await harness.service.standing.check(ON)
+    assert not queue.is_backing_off("PodGroup/ns/g")
+
+
 async def test_an_owner_waits_for_a_pod_in_its_way_even_if_the_capacity_is_free():
     shy = pod_json("shy", **avoiding("noisy"))
     running = [on(name, limit, labels={"app": "noisy"}) for name, limit in (("a", 90), ("b", 50))]
@@ -187,6 +209,14 @@ async def test_a_gang_that_no_nodes_could_hold_keeps_only_what_it_has_gathered()
         assert gathered(harness) == [("g0", "a"), ("g1", "a")]
     await cordon(harness)
     assert (places(await checked(harness, REVIEW_SECONDS, SOFT)), changes(harness)) == ({}, {})
+
+
+async def test_a_failed_attempt_gathers_at_once_and_the_next_check_adds_the_plan():
+    harness = await started(*nodes("a"), on("a", cpu="2"), config=SOFT)
+    harness.api.load(gang(3))
+    await harness.drive()
+    assert (standing(harness).is_soft, places(harness), len(gathered(harness))) == (True, {"g": []}, 2)
+    assert (places(await checked(harness, 0, SOFT)), standing(harness).is_soft) == ({"g": ["a"]}, True)
 
 
 async def test_a_gang_gathers_in_the_domain_in_which_most_members_fit():
@@ -251,3 +281,74 @@ async def test_a_new_leader_keeps_the_emptiest_node_although_it_has_more_pods(re
     harness.service.standing._config = ON
     await harness.service.standing.take_over()
     assert places(harness) == {"big": ["a"]}
+
+
+async def test_a_new_leader_that_runs_out_of_time_says_so_and_begins_to_work(monkeypatch):
+    harness = await stage(*nodes("a", "b"), on("a"), on("b"), BIG, pod_json("next", cpu="4"))
+    await harness.drive()
+    plan = StandingPlanner.soonest
+
+    def slowly(*arguments, **options):
+        harness.clock.advance(PERIOD_SECONDS)
+        return plan(*arguments, **options)
+
+    monkeypatch.setattr(StandingPlanner, "soonest", slowly)
+    harness.service.standing._config = ON
+    await harness.service.standing.take_over()
+    assert list(places(harness)) == ["big"]
+    assert ("not all standing reservations were derived in time", {}) in harness.log.lines
+
+
+# --- the cluster changes during a check -------------------------------------------------------------------------------
+
+
+async def deletes_the_owner(harness):
+    await harness.delete("Pod", "g0")
+
+
+async def deletes_its_node(harness):
+    await harness.delete("Node", "a", "")
+
+
+async def binds_a_member(harness):
+    await harness.delete("Pod", "g0")
+    harness.put(member_pod("g0", on="b", cpu="0"))
+
+
+@pytest.mark.one_in(2)
+@pytest.mark.parametrize("happen", [deletes_the_owner, deletes_its_node, binds_a_member])
+@pytest.mark.parametrize("occasion", ["the first check", "a review", "a new leader"])
+async def test_a_change_in_any_pause_leaves_no_reservation_for_what_is_gone(occasion, happen, monkeypatch):
+    countdown = None
+
+    async def pause(_):
+        nonlocal countdown
+        if countdown is None:
+            return False
+        countdown -= 1
+        if countdown == 0:
+            await happen(harness)
+            harness.pump()
+        return True
+
+    monkeypatch.setattr(ShortSteps, "__call__", pause)
+    for pauses in count(1, 5):
+        harness = await stage(*nodes("a", "b"), on("a", 50), on("b", 90, cpu="4"), *gang(4))
+        await harness.drive()
+        keeper = harness.service.standing
+        if occasion == "a review":
+            await checked(harness)
+            await harness.advance(REVIEW_SECONDS)
+        keeper._config = ON
+        countdown = pauses
+        await (keeper.take_over() if occasion == "a new leader" else keeper.check(ON))
+        if countdown > 0:
+            break  # it has no more pauses
+        countdown = None
+        if happen is not deletes_its_node:
+            assert not any("ns/g0" in each.members for each in harness.service.state.holds.all_standings)
+            continue
+        if occasion != "a review":
+            assert places(harness).get("g") != ["a"]
+        assert places(await checked(harness, HOPELESS_SECONDS / 2)) == {"g": ["b"]}
+    assert pauses > 1

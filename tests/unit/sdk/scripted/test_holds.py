@@ -373,6 +373,20 @@ async def test_closing_the_client_ends_a_hold(server, client, act, want_metadata
     assert (too_late.message, too_late.metadata) == ("the client was closed during the hold", {})
 
 
+async def test_a_release_that_outlasts_its_client_raises_nothing(server, client):
+    async def holder():
+        async with client.hold(A) as held:
+            await error_of(held.transfer(B))
+
+    server.on("TransferReservation", BUSY)
+    server.on("Release", Late(3))
+    holding = asyncio.create_task(holder())
+    await asyncio.sleep(0.5)
+    await client.close()
+    await holding
+    assert server.methods == ["Plan", "TransferReservation", "Release"]
+
+
 async def test_a_client_holds_again_once_it_is_reopened(server, client):
     await client.close()
     async with client:
