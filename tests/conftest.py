@@ -10,6 +10,9 @@ from unittest.mock import patch
 import pytest
 from hypothesis import HealthCheck, settings
 
+from testkit.chart.binaries import MISSING, Binaries, find
+from testkit.chart.rendering import Chart
+from testkit.needs import skip
 from testkit.seeds import SEED_VARIABLE, base_seed
 
 YOUNG = 50_000
@@ -18,7 +21,13 @@ MARKER_OF_FIXTURE = {"binaries": "cluster", "bare_cluster_of": "cluster", "tools
 
 
 # pytest shows the values of a failed assertion only in test files, and in the modules that are named here.
-pytest.register_assert_rewrite("testkit.contracts")
+pytest.register_assert_rewrite(
+    "testkit.cluster.polling",
+    "testkit.cluster.watch_world",
+    "testkit.cluster.write_world",
+    "testkit.contracts",
+    "testkit.node.routing",
+)
 
 # No limit on the wall clock: a busy machine must not fail a property.
 settings.register_profile(
@@ -98,3 +107,14 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Print the seed after a failure, because `-q` hides the header."""
     if terminalreporter.stats.get("failed"):
         terminalreporter.write_line(pytest_report_header())
+
+
+@pytest.fixture(scope="session")
+def tools() -> Binaries:
+    return find() or skip(MISSING)
+
+
+@pytest.fixture(scope="session")
+def chart(tools: Binaries) -> Chart:
+    """The chart of this checkout."""
+    return Chart(tools.helm)

@@ -9,6 +9,7 @@ from berth_server.api.ports import KubeError
 PATIENCE: Final = 300
 """Seconds after which waiting has failed. Generous, because the node shares the machine with other tests."""
 T = TypeVar("T")
+WAIT: Final = f"--wait --timeout {PATIENCE}s"
 
 
 async def sh(script: str, *, want_code: int = 0) -> str:

@@ -3,7 +3,7 @@
 from berth_server.app.extender import url_of
 from berth_server.auth import rights
 from berth_server.objects.access import API_GROUP
-from tests.chart.test_server import understood
+from testkit.chart.server_settings import understood
 
 ON = {"extender": {"enabled": True, "port": 9000}}
 

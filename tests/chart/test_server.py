@@ -15,7 +15,6 @@ from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import engines_of, groups_of, kinds_of, metrics_of
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config
-from berth_server.config.resolve import resolve
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.model.taints import PREEMPTING
@@ -24,6 +23,7 @@ from berth_server.objects.lease_timing import Timing
 from berth_server.objects.reports import CORE_EVENTS, KUEUE_WORKLOADS, WORKLOAD_APIS
 from berth_server.rpc.method_rights import READS, RIGHTS
 from testkit.chart.rendering import CHART, Chart, Json, Rendered
+from testkit.chart.server_settings import understood
 from testkit.generators.chart_values import README, readme
 from testkit.property.scheduler_configs import scheduler_config
 
@@ -31,19 +31,6 @@ SCHEDULES: Final[Json] = {"kinds": {"pod": {"mode": "schedule"}}}
 ALLOCATES: Final[Json] = {"kinds": {"pod": {"mode": "schedule", "allocateDevices": True}}}
 GROUPS: Final[Json] = {"groups": {"podGroup": "v1beta1", "compositePodGroup": "v1beta1"}}
 MUTUAL: Final[Json] = {"mode": "secret", "secretName": "ours", "clientCertificates": True}
-
-
-def understood(rendered: Rendered, folder: Path, pod_ip: str = "10.0.0.7") -> tuple[Settings, Config]:
-    """Parse the rendered configuration file and flags as the server would in its container."""
-    file = folder / "berth.yaml"
-    file.write_text(rendered.config.replace("/etc/berth/config/scheduler.yaml", str(folder / "scheduler.yaml")))
-    (folder / "scheduler.yaml").write_text(rendered.named("ConfigMap", "berth")["data"].get("scheduler.yaml", ""))
-    command, *args = rendered.container["args"]
-    assert command == "serve"
-    flags = dict(each.removeprefix("--").split("=", 1) for each in args)
-    assert flags.pop("config") == "/etc/berth/config/berth.yaml"
-    flags = {name: value.replace("$(POD_IP)", pod_ip) for name, value in flags.items()}
-    return resolve({name.replace("-", "_"): value for name, value in flags.items()} | {"config": str(file)}, {})
 
 
 @pytest.mark.parametrize(

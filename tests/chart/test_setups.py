@@ -5,13 +5,9 @@ import os
 import pytest
 import yaml
 
-from testkit import markdown
 from testkit.chart.rendering import CHART
+from testkit.chart.setups import FILES
 
-PAGE = markdown.ROOT / "docs" / "tasks" / "choose-a-setup.md"
-FILES = {
-    (PAGE.parent / link).stem: PAGE.parent / link for link in markdown.links(PAGE.read_text()) if link.endswith(".yaml")
-}
 BIND, EVICT, ASSIGN = ("pods/binding", "create"), ("pods", "delete"), ("runs/status", "patch")
 SETUPS = {
     "only-ask": (set(), ""),

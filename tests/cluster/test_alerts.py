@@ -7,15 +7,13 @@ import pytest
 import yaml
 
 from testkit.chart.alerts import continued, judged, scrape
+from testkit.chart.installed import NAMESPACE, PATIENT_LEASE, server_kubeconfig
 from testkit.chart.rendering import CHART
 from testkit.cluster.berth import until
+from testkit.cluster.creating import DEFAULT_PODS, add_node, add_pod
 from testkit.cluster.processes import free_port
 from testkit.e2e.process import ANY_PORT, process
-from tests.chart.conftest import chart, tools
-from tests.cluster.test_chart import NAMESPACE, PODS, add_pod, server_kubeconfig
-from tests.cluster.test_setups import PATIENT, add_node
 
-__all__ = ["chart", "tools"]  # fixtures
 pytestmark = pytest.mark.cluster
 VALUES = {"kinds": {"pod": {"mode": "schedule"}}}
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
@@ -38,7 +36,7 @@ def cluster(chart, bare_cluster):
 def serving(cluster, folder, *flags):
     (folder / "berth.json").write_text(json.dumps(VALUES | {"leaseNamespace": NAMESPACE, "logFormat": "json"}))
     files = ("--config", str(folder / "berth.json"), "--kubeconfig", server_kubeconfig(cluster, folder))
-    with process(*files, *PATIENT, "--listen", ANY_PORT, *flags) as server:
+    with process(*files, *PATIENT_LEASE, "--listen", ANY_PORT, *flags) as server:
         server.until("serving")
         yield server
 
@@ -80,7 +78,7 @@ async def test_an_outage_is_one_warning_and_one_recovery(cluster, tmp_path):
         cluster.wait_ready()
         server.until("the API server answers again")
         add_pod(cluster, "web", "berth", "1")
-        await until(lambda: "nodeName" in cluster.call("GET", f"{PODS}/web")["spec"], "the Pod is bound")
+        await until(lambda: "nodeName" in cluster.call("GET", f"{DEFAULT_PODS}/web")["spec"], "the Pod is bound")
         warnings = [line["msg"] for line in server.warnings()]
     print(*server.said, sep="\n")
     assert warnings == ["the API server is unavailable"]

@@ -10,12 +10,13 @@ from berth_server.config.groups import GroupsConfig
 from berth_server.objects.followed import Absence
 from testkit.cluster.api import admin
 from testkit.cluster.berth import serving, until
+from testkit.cluster.configs import SCHEDULER, SCHEDULING
+from testkit.cluster.creating import create_node, create_pod
 from testkit.cluster.faults import LANDED, LOST
 from testkit.cluster.kruntimes import add_pod, beating, in_parallel, run_manifest
 from testkit.cluster.processes import CRDS, install
 from testkit.cluster.proxy import proxying
 from testkit.e2e.process import process
-from tests.cluster.test_pods import SCHEDULER, SCHEDULING, create_node, create_pod
 
 pytestmark = pytest.mark.cluster
 RBAC = "/apis/rbac.authorization.k8s.io/v1"

@@ -28,15 +28,14 @@ from berth_server.kube.client.library import LibraryClient
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.election.lease import LEASES, LeaseClient
 from testkit.chart.binaries import Binaries
+from testkit.chart.installed import NAMESPACE, account_token, server_kubeconfig
 from testkit.chart.rendering import Chart
 from testkit.cluster.api import Api, admin
 from testkit.cluster.berth import until
-from testkit.cluster.kubeconfigs import kubeconfig, unverified
+from testkit.cluster.creating import DEFAULT_PODS, add_pod
 from testkit.cluster.processes import Cluster, free_port
 from testkit.e2e.process import ANY_PORT, COMMAND, environment, process
-from tests.chart.conftest import chart, tools
 
-__all__ = ["chart", "tools"]  # fixtures
 pytestmark = pytest.mark.cluster
 MORE = {
     "strategy": {"type": "Recreate"},
@@ -72,26 +71,8 @@ async def test_the_api_server_takes_every_object(
 
 # --- helm install on a cluster without CRDs. No kubelet runs, so the tests start what the Pods would. ----------------
 
-NAMESPACE = "berth"
 LEASE = f"/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases/berth"
-PODS = "/api/v1/namespaces/default/pods"
 FLOW_CONTROL = "/apis/flowcontrol.apiserver.k8s.io/v1"
-
-
-def token_of(cluster, account, *audiences):
-    path = f"/api/v1/namespaces/{NAMESPACE}/serviceaccounts/{account}/token"
-    return cluster.call("POST", path, {"spec": {"audiences": audiences}})["status"]["token"]
-
-
-def server_kubeconfig(cluster, folder):
-    return kubeconfig(folder, unverified(cluster), server={"token": token_of(cluster, "berth")})
-
-
-def add_pod(cluster, name, scheduler, cpu):
-    container = {"name": "main", "image": "main", "resources": {"requests": {"cpu": cpu}}}
-    cluster.call(
-        "POST", PODS, {"metadata": {"name": name}, "spec": {"schedulerName": scheduler, "containers": [container]}}
-    )
 
 
 @pytest.mark.parametrize("release", ["1.38", "1.34"])
@@ -109,7 +90,7 @@ def test_a_default_install_explains_pods_and_binds_none(bare_cluster_of, release
     for name, data in rendered["Secret"]["data"].items():
         (tmp_path / name).write_bytes(base64.b64decode(data))
     (tmp_path / "berth.yaml").write_text(rendered.config.replace("/etc/berth/tls", str(tmp_path)))
-    (tmp_path / "token").write_text(token_of(cluster, rendered["Pod"]["spec"]["serviceAccountName"], "berth"))
+    (tmp_path / "token").write_text(account_token(cluster, rendered["Pod"]["spec"]["serviceAccountName"], "berth"))
     flags = ("--config", str(tmp_path / "berth.yaml"), "--kubeconfig", server_kubeconfig(cluster, tmp_path))
     health = f"127.0.0.1:{free_port()}"
     with process(*flags, "--listen", ANY_PORT, "--health-listen", health, "--metrics-listen", "off") as server:
@@ -132,7 +113,7 @@ def test_a_default_install_explains_pods_and_binds_none(bare_cluster_of, release
         assert "cpu" in run("berth", "why", "pod/large", "--namespace", "default")
         assert "would fit on node" in run("berth", "why", "pod/ours", "--namespace", "default")
         run(*rendered["Pod"]["spec"]["containers"][0]["command"])
-    assert [pod["spec"].get("nodeName") for pod in cluster.call("GET", PODS)["items"]] == [None, None]
+    assert [pod["spec"].get("nodeName") for pod in cluster.call("GET", DEFAULT_PODS)["items"]] == [None, None]
     assert not [line for line in server.said if "forbidden" in line]
 
 
@@ -196,7 +177,7 @@ async def test_renewals_have_another_priority_level_than_binds(bare_cluster, cha
             return [f"{method} {code}" for method, code, _ in sent if method != "GET"]
 
         binding = {"metadata": {"name": "ours"}, "target": {"name": "node"}}
-        await Api(connection).send("POST", f"{PODS}/ours/binding", binding)
+        await Api(connection).send("POST", f"{DEFAULT_PODS}/ours/binding", binding)
         assert take_requests() == [("POST", 201, "workload-high")]
 
         lease, stamp = LeaseClient(connection, NAMESPACE, "berth"), "2026-01-01T00:00:00.000000Z"

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import secrets
 import subprocess
 import sys
 import sysconfig
@@ -15,15 +14,15 @@ from berth.embedded import is_cluster_of
 from testkit.cluster.api import admin
 from testkit.cluster.gates import workload_flags
 from testkit.cluster.kruntimes import add_pod, alive, run_manifest
+from testkit.cluster.listing_users import grant, kubeconfig_of
 from testkit.cluster.processes import CRDS, running
 from testkit.cluster.proxy import passing, proxying
+from testkit.e2e.terminal import on_terminal
 from testkit.paths import ROOT
-from tests.e2e.test_terminal import on_terminal
 from tests.unit.cli.asking import berth
 
 pytestmark = pytest.mark.cluster
 
-RBAC = "/apis/rbac.authorization.k8s.io/v1"
 PODS = "/api/v1/namespaces/{}/pods"
 NO_FIT = "n1 comes nearest, with 1 cpu free."
 EVERYTHING = ["*"]
@@ -48,35 +47,6 @@ def populate(cluster):
     cluster.call("PUT", "/api/v1/nodes/n1", {**node, "spec": {}})  # admission taints a new Node
     cluster.call("POST", PODS.format("other"), pod("big", "3", nodeName="n1"))
     cluster.call("POST", PODS.format("shop"), pod("web", "2"))
-
-
-def grant(cluster, subject, resources, namespace=""):
-    kind, where = ("Role", f"{RBAC}/namespaces/{namespace}") if namespace else ("ClusterRole", RBAC)
-    metadata = {"name": f"list-{secrets.token_hex(4)}"}
-    rule = {"apiGroups": ["*"], "resources": resources, "verbs": ["list"]}
-    cluster.call("POST", f"{where}/{kind.lower()}s", {"metadata": metadata, "rules": [rule]})
-    binding = {"metadata": metadata, "roleRef": {"kind": kind, **metadata}, "subjects": [subject]}
-    cluster.call("POST", f"{where}/{kind.lower()}bindings", binding)
-    attributes = {"verb": "list", "resource": resources[0], "namespace": namespace}
-    name = subject["name"] if subject["kind"] == "User" else f"system:serviceaccount:shop:{subject['name']}"
-    review = ("POST", "/apis/authorization.k8s.io/v1/subjectaccessreviews")
-    body = {"spec": {"user": name, "resourceAttributes": attributes}}
-    cluster.apiserver.wait_until(lambda: cluster.call(*review, body)["status"]["allowed"])
-
-
-def kubeconfig_of(cluster, everywhere=(), in_shop=()):
-    """Return the kubeconfig of a new user who may only list these resources. Its namespace is shop."""
-    name, accounts = f"u-{secrets.token_hex(4)}", "/api/v1/namespaces/shop/serviceaccounts"
-    cluster.call("POST", accounts, {"metadata": {"name": name}})
-    for resources, namespace in ((everywhere, ""), (in_shop, "shop")):
-        if resources:
-            grant(cluster, {"kind": "ServiceAccount", "namespace": "shop", "name": name}, resources, namespace)
-    path = cluster.kubeconfig()
-    content = yaml.safe_load(path.read_text())
-    content["users"][0]["user"] = {"token": cluster.call("POST", f"{accounts}/{name}/token", {})["status"]["token"]}
-    content["contexts"][0]["context"]["namespace"] = "shop"
-    path.write_text(yaml.safe_dump(content))
-    return str(path)
 
 
 def ask(line, kubeconfig):

@@ -5,11 +5,9 @@ import json
 
 import pytest
 
-from berth_server.config.file import Config
-from berth_server.config.kinds import PodsConfig
-from berth_server.config.preemption import PreemptionConfig
 from testkit.cluster.api import admin
 from testkit.cluster.berth import serving, until
+from testkit.cluster.configs import PREEMPTING
 from testkit.cluster.gang_story import PRIORITY_CLASS, SIZE, GangStory, eventually, reason_of
 from testkit.cluster.gates import admission_flags
 from testkit.cluster.processes import install
@@ -17,7 +15,6 @@ from testkit.declared_gangs import COSCHEDULING, SOURCES, VOLCANO, crd_of
 from testkit.pods import node_json, pod_json
 
 pytestmark = pytest.mark.cluster
-CONFIG = Config(pods=PodsConfig(mode="schedule"), preemption=PreemptionConfig(enabled=True))
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 READ = ["list", "watch"]
 
@@ -105,7 +102,7 @@ async def test_every_source(bare_cluster_of, release, has_status, tmp_path):
         await api.send("POST", f"{RBAC}/clusterroles", {"metadata": {"name": "berth"}, "rules": RELEASED_RULES})
         await api.send("POST", f"{RBAC}/clusterrolebindings", binding)
         await api.send("POST", "/apis/scheduling.k8s.io/v1/priorityclasses", PRIORITY_CLASS)
-        async with serving(cluster.kubeconfig("nobody"), config=CONFIG) as berth:
+        async with serving(cluster.kubeconfig("nobody"), config=PREEMPTING) as berth:
             views = [berth.service.ingest.views[source.kind] for source in (COSCHEDULING, VOLCANO)]
             for source in (COSCHEDULING, VOLCANO):
                 (tmp_path / "crd.json").write_text(json.dumps(crd_of(source, has_status=has_status)))

@@ -1,51 +1,28 @@
 """Gangs after their first start, on a real API server. The tests act as the kubelet."""
 
-import asyncio
 from dataclasses import replace
 
 import pytest
 
 from berth_server.api.ports import ObjectRef
-from berth_server.config.file import Config
-from berth_server.config.groups import GroupsConfig
-from berth_server.config.kinds import PodsConfig
 from berth_server.config.queue import QueueConfig
 from testkit.cluster.api import admin, path_of
 from testkit.cluster.berth import serving, until
 from testkit.cluster.binaries import RELEASE
+from testkit.cluster.configs import WITH_POD_GROUPS
 from testkit.cluster.controllers import controlling
+from testkit.cluster.creating import create_only_node
 from testkit.cluster.gangs import create_group
 from testkit.cluster.gates import workload_flags
+from testkit.cluster.polling import bound, eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
-
-CONFIG = Config(pods=PodsConfig("schedule"), groups=GroupsConfig("v1beta1", "off"))
 
 
 def pod_spec(group):
     main = {"name": "main", "image": "main", "resources": {"requests": {"cpu": "1"}}}
     member = {"schedulerName": "berth", "schedulingGroup": {"podGroupName": group}}
     return member | {"restartPolicy": "Never", "containers": [main]}
-
-
-async def create_node(api, cpu):
-    await api.create({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}})
-    await api.patch("Node", "", "n", {"spec": {"taints": None}}, status=False)
-    await api.patch("Node", "", "n", {"status": {"allocatable": {"cpu": str(cpu), "pods": "110"}}})
-
-
-async def eventually(api, path, holds):
-    """Return the object at `path` once it satisfies `holds`."""
-    async with asyncio.timeout(120):
-        while not holds(found := await api.send("GET", path)):
-            await asyncio.sleep(0.05)
-    return found
-
-
-def bound(pods):
-    """Return the names of the Pods that are bound, and neither finished nor terminating."""
-    live = [pod for pod in pods["items"] if pod["status"]["phase"] == "Pending" and pod["spec"].get("nodeName")]
-    return [pod["metadata"]["name"] for pod in live if "deletionTimestamp" not in pod["metadata"]]
 
 
 async def test_a_job_completes_despite_a_failure_a_restart_and_garbage_collection(bare_cluster_of):
@@ -62,12 +39,12 @@ async def test_a_job_completes_despite_a_failure_a_restart_and_garbage_collectio
                 await api.patch("Pod", namespace, name, {"status": {"phase": phase}})
             return names
 
-        await create_node(api, 2)
+        await create_only_node(api, 2)
         await create_group(api, namespace, "g", 2, "")
         spec = {"completions": 3, "parallelism": 2, "template": {"spec": pod_spec("g")}}
         await api.send("POST", jobs, {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "j"}, "spec": spec})
         with controlling(cluster, "job"):
-            async with serving(cluster.kubeconfig(), config=CONFIG):
+            async with serving(cluster.kubeconfig(), config=WITH_POD_GROUPS):
                 done = await end_next(2, "Succeeded")
                 await eventually(api, pods, lambda found: len(bound(found)) == 1)
                 await eventually(api, f"{jobs}/j", lambda job: job["status"].get("succeeded") == 2)
@@ -75,7 +52,7 @@ async def test_a_job_completes_despite_a_failure_a_restart_and_garbage_collectio
                     await api.delete(ObjectRef("Pod", namespace, name))
                 await eventually(api, group, lambda found: "2 succeeded" in str(found.get("status")))
             await end_next(1, "Failed")
-            async with serving(cluster.kubeconfig(), config=CONFIG):
+            async with serving(cluster.kubeconfig(), config=WITH_POD_GROUPS):
                 await end_next(1, "Succeeded")
                 await eventually(api, f"{jobs}/j", lambda job: job["status"].get("succeeded") == 3)
 
@@ -91,13 +68,13 @@ async def test_two_restarting_gangs_do_not_each_get_a_part(bare_cluster_of):
             metadata, spec = {"name": name, "namespace": namespace}, pod_spec(name[0]) | more
             await api.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
 
-        await create_node(api, 10)
+        await create_only_node(api, 10)
         for group in "gh":
             await create_group(api, namespace, group, 3, "")
             for name in (f"{group}-old{number}" for number in range(3)):
                 await create(name, nodeName="n")
                 await api.send("DELETE", path_of("Pod", namespace, name), {"gracePeriodSeconds": 3600})
-        async with serving(cluster.kubeconfig(), config=CONFIG) as berth:
+        async with serving(cluster.kubeconfig(), config=WITH_POD_GROUPS) as berth:
             for name in ("g0", "h0", "g1", "h1", "g2", "h2"):
                 await create(name)
                 await berth.quiet()
@@ -113,7 +90,7 @@ async def test_two_restarting_gangs_do_not_each_get_a_part(bare_cluster_of):
 
 async def test_a_gang_gets_a_standing_reservation_that_survives_a_restart(bare_cluster_of):
     """A gang of 4 waits on a Node of 4 cpu. The slot that a small Pod frees is kept, also by the next leader."""
-    cluster, config = bare_cluster_of(RELEASE, flags=workload_flags()), replace(CONFIG, queue=QueueConfig(1.0))
+    cluster, config = bare_cluster_of(RELEASE, flags=workload_flags()), replace(WITH_POD_GROUPS, queue=QueueConfig(1.0))
     async with admin(cluster) as api:
         namespace = await api.new_namespace()
 
@@ -121,7 +98,7 @@ async def test_a_gang_gets_a_standing_reservation_that_survives_a_restart(bare_c
             metadata, spec = {"name": name, "namespace": namespace}, pod_spec("g") | more
             await api.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
 
-        await create_node(api, 4)
+        await create_only_node(api, 4)
         await create_group(api, namespace, "g", 4, "")
         for number in range(4):
             await create(f"old{number}", nodeName="n", schedulingGroup=None)

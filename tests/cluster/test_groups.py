@@ -13,8 +13,8 @@ from berth_server.config.kinds import PodsConfig
 from berth_server.objects.conditions import read_conditions
 from testkit.cluster.api import Api, admin
 from testkit.cluster.berth import Berth, serving, until
+from testkit.cluster.creating import create_node
 from testkit.cluster.processes import Cluster
-from tests.cluster.test_pods import create_node
 
 pytestmark = pytest.mark.cluster
 

@@ -15,9 +15,7 @@ from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from testkit.cluster.api import Api
 from testkit.cluster.kubeconfigs import SELF_REVIEWS
-from tests.chart.conftest import tools
 
-__all__ = ["tools"]  # fixture
 pytestmark = pytest.mark.cluster
 
 V1 = "client.authentication.k8s.io/v1"

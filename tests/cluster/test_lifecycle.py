@@ -12,6 +12,7 @@ from berth_server.kinds.run.objects import Run
 from testkit.cluster.api import JSON, Api, WritableKubernetesStore, admin, path_of
 from testkit.cluster.berth import serving, until
 from testkit.cluster.kruntimes import add_pod, beating, claim, in_parallel, run_manifest, send_back, succeed
+from testkit.cluster.polling import events_of, until_told
 from testkit.cluster.processes import Cluster
 from testkit.listing import listed
 
@@ -167,24 +168,6 @@ async def test_foreign_conditions_stay_as_they_are(shared_cluster: Cluster) -> N
             assert status["completionTime"]
         assert "spec.resources.requests" in failed["message"]
         await api.clear(namespace)
-
-
-async def events_of(api: Api, namespace: str) -> list[JSON]:
-    found: list[JSON] = (await api.send("GET", path_of("Event.events.k8s.io", namespace)))["items"]
-    return found
-
-
-async def until_told(api: Api, namespace: str, name: str, reason: str) -> dict[tuple[str, str], JSON]:
-    """Wait for an Event, then return the first Event of each object name and reason. Fail if a note repeats."""
-    async with asyncio.timeout(60):
-        while True:
-            events = await events_of(api, namespace)
-            events.sort(key=lambda each: each["eventTime"], reverse=True)
-            told = {(each["regarding"]["name"], each["reason"]): each for each in events}
-            if (name, reason) in told:
-                assert len({(each["regarding"]["name"], each["note"]) for each in events}) == len(events)
-                return told
-            await asyncio.sleep(0.05)
 
 
 async def test_events_tell_what_happened(shared_cluster: Cluster) -> None:

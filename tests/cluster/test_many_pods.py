@@ -4,9 +4,9 @@ import pytest
 
 from testkit.cluster.api import admin
 from testkit.cluster.berth import serving
+from testkit.cluster.configs import SCHEDULER, SCHEDULING
 from testkit.cluster.many_pods import PODS, check_bound, create_nodes, create_pods
 from testkit.cluster.rate import placing_rate
-from tests.cluster.test_pods import SCHEDULER, SCHEDULING
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -4,12 +4,12 @@ import pytest
 
 from testkit.cluster.api import admin
 from testkit.cluster.berth import serving
+from testkit.cluster.configs import PREEMPTING
 from testkit.cluster.controllers import controlling
 from testkit.cluster.gang_story import PRIORITY_CLASS, SIZE, GangStory
 from testkit.cluster.gates import admission_flags
 from testkit.cluster.mpi_operator import operating
 from testkit.declared_gangs import TOPOLOGY_KEY
-from tests.cluster.test_declared_gangs import CONFIG
 
 pytestmark = [pytest.mark.cluster, pytest.mark.mpi_operator]
 
@@ -36,6 +36,6 @@ async def test_an_mpi_job_is_a_gang(bare_cluster_of, release):
     """The launcher is a Job, so the Job controller runs too."""
     cluster = bare_cluster_of(release, flags=admission_flags("ServiceAccount"))
     with controlling(cluster, "job"), operating(cluster):
-        async with admin(cluster) as api, serving(cluster.kubeconfig(), config=CONFIG):
+        async with admin(cluster) as api, serving(cluster.kubeconfig(), config=PREEMPTING):
             await api.send("POST", "/apis/scheduling.k8s.io/v1/priorityclasses", PRIORITY_CLASS)
             await GangStory(api, await api.new_namespace(), MPIJobs(api)).run()

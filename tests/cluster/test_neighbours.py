@@ -12,8 +12,8 @@ from testkit.cluster.api import admin
 from testkit.cluster.binaries import RELEASE
 from testkit.cluster.extender import create, node, pod
 from testkit.cluster.gates import scheduling_flags
+from testkit.cluster.polling import eventually
 from testkit.e2e.process import ANY_PORT, COMMAND, environment, process
-from tests.cluster.test_gang_lifecycle import eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 

@@ -10,9 +10,7 @@ import yaml
 from berth_server.kube.client.credentials import Source
 from testkit.cluster.issuer import EXPIRED, VALID, issuing
 from testkit.cluster.kubeconfigs import kubeconfig
-from tests.chart.conftest import tools
 
-__all__ = ["tools"]  # fixture
 pytestmark = pytest.mark.cluster
 
 

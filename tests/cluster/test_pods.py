@@ -6,8 +6,6 @@ from collections.abc import AsyncIterator
 import pytest
 
 from berth_server.api.ports import ObjectRef
-from berth_server.config.file import Config
-from berth_server.config.kinds import PodsConfig
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import pod_kind
@@ -16,16 +14,15 @@ from berth_server.kube.scheme import Scheme
 from berth_server.objects.clock import SystemClock
 from testkit.cluster.api import JSON, Api, admin
 from testkit.cluster.berth import serving, until
+from testkit.cluster.configs import SCHEDULER, SCHEDULING
+from testkit.cluster.creating import create_node, create_pod
+from testkit.cluster.polling import until_told
 from testkit.cluster.processes import Cluster
 from testkit.contracts.bind import BindContract, BindSubject
 from testkit.fakes.log import NullLog
 from testkit.harness import new_metrics
-from tests.cluster.test_lifecycle import until_told
 
 pytestmark = pytest.mark.cluster
-
-SCHEDULER = "berth-pods"
-SCHEDULING = Config(pods=PodsConfig("schedule", (SCHEDULER,)))
 
 
 class TestContract(BindContract):
@@ -42,23 +39,6 @@ class TestContract(BindContract):
             namespace = await api.new_namespace()
             yield BindSubject(store, namespace, api.create, api.delete)
             await api.clear(namespace)
-
-
-async def create_node(api: Api, name: str, cpu: str) -> None:
-    """Create a Node that is ready for Pods."""
-    made = await api.create({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}})
-    # Remove the not-ready taint that the API server puts on a new Node.
-    await api.update({**made, "spec": {}})
-    room = {"cpu": cpu, "memory": "8Gi", "pods": "10"}
-    await api.patch("Node", "", name, {"status": {"allocatable": room, "capacity": room}})
-
-
-async def create_pod(api: Api, namespace: str, name: str, cpu: str, scheduler: str = SCHEDULER) -> JSON:
-    """Create a Pod; return it as stored."""
-    main = {"name": "main", "image": "main:1", "resources": {"requests": {"cpu": cpu}}}
-    metadata = {"name": name, "namespace": namespace}
-    spec = {"schedulerName": scheduler, "containers": [main]}
-    return await api.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
 
 
 async def _until_condition(api: Api, namespace: str, name: str, status: str) -> JSON:

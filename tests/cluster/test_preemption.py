@@ -10,12 +10,14 @@ from berth_server.objects.writes import Deletion
 from testkit.cluster.api import admin, path_of
 from testkit.cluster.berth import serving
 from testkit.cluster.binaries import RELEASE
+from testkit.cluster.configs import WITH_POD_GROUPS
+from testkit.cluster.creating import create_only_node
 from testkit.cluster.gates import workload_flags
-from tests.cluster.test_gang_lifecycle import CONFIG, bound, create_node, eventually
+from testkit.cluster.polling import bound, eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
-PREEMPTS = replace(CONFIG, preemption=PreemptionConfig(enabled=True))
+PREEMPTS = replace(WITH_POD_GROUPS, preemption=PreemptionConfig(enabled=True))
 HIGH = {"priorityClassName": "high"}
 
 
@@ -46,7 +48,7 @@ async def test_a_gang_evicts_a_unit_spares_a_budget_and_is_bound_after_a_restart
     async with admin(cluster) as api:
         namespace = await api.new_namespace()
         pods = path_of("Pod", namespace)
-        await create_node(api, 4)
+        await create_only_node(api, 4)
         await api.send("POST", "/apis/scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "high"}, "value": 9})
         selector = {"matchExpressions": [{"key": "app", "operator": "In", "values": ["kept-0", "kept-1"]}]}
         budget = {"metadata": {"name": "b"}, "spec": {"maxUnavailable": 0, "selector": selector}}
@@ -62,7 +64,7 @@ async def test_a_gang_evicts_a_unit_spares_a_budget_and_is_bound_after_a_restart
             await api.create(pod(namespace, f"urgent-{number}", "urgent", **HIGH))
         await api.patch("Pod", namespace, "unit-0", {"status": {"conditions": [{"type": "Ready", "status": "True"}]}})
 
-        async with serving(cluster.kubeconfig(), config=CONFIG):
+        async with serving(cluster.kubeconfig(), config=WITH_POD_GROUPS):
             await eventually(api, f"{pods}/urgent-0", lambda found: "PodScheduled" in conditions(found))
             assert not terminating(await api.send("GET", pods)), "preemption is off by default"
 

@@ -8,8 +8,8 @@ from testkit.cluster.api import JSON, path_of
 from testkit.cluster.berth import serving, until
 from testkit.cluster.kruntimes import in_parallel, succeed
 from testkit.cluster.processes import Cluster
+from testkit.cluster.watch_world import watch_world
 from testkit.fakes.clock import rest
-from tests.cluster.test_watches import world
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -25,7 +25,7 @@ def config_map(namespace: str, name: str) -> JSON:
 async def test_an_etcd_that_is_restored(new_cluster: Callable[[], Cluster]) -> None:
     """The view returns to the objects in the backup and drops later ones. Berth logs the restore once."""
     cluster = new_cluster()
-    async with world(cluster) as here, serving(cluster.kubeconfig()) as berth:
+    async with watch_world(cluster) as here, serving(cluster.kubeconfig()) as berth:
         await here.create("ended", "deleted", "same")
         await until(lambda: berth.scheduled == 3, "three are placed")
         await berth.quiet()

@@ -7,15 +7,12 @@ import pytest
 
 from berth_server.app.wiring import router_of
 from berth_server.config.file import parse_config
+from testkit.cluster.creating import DEFAULT_PODS, add_node
+from testkit.cluster.listing_users import kubeconfig_of
 from testkit.cluster.routing import ALL_PODS, new_pods_get, until_new_pods_get
-from tests.chart.conftest import chart, tools
-from tests.cluster.test_chart import PODS
-from tests.cluster.test_cli import kubeconfig_of
-from tests.cluster.test_setups import add_node
 from tests.unit.cli.asking import berth
 from tests.unit.cli.test_routing import GANG, KUBE
 
-__all__ = ["chart", "tools"]  # fixtures
 pytestmark = pytest.mark.cluster
 
 NAMED = (KUBE, "gke.io/optimize-utilization-scheduler", "berth", "third")
@@ -63,7 +60,7 @@ def check_command_line(cluster, folder):
     add_node(cluster, "n", "8")
     owner = {"apiVersion": "batch/v1", "kind": "Job", "name": "j", "uid": "j", "controller": True}
     spec = {"containers": [{"name": "main", "image": "main"}]}
-    cluster.call("POST", PODS, {"metadata": {"name": "routed", "ownerReferences": [owner]}, "spec": spec})
+    cluster.call("POST", DEFAULT_PODS, {"metadata": {"name": "routed", "ownerReferences": [owner]}, "spec": spec})
     (folder / "gang.json").write_text(json.dumps(GANG))
     for kubeconfig, is_blind in ((cluster.kubeconfig(), False), (kubeconfig_of(cluster, ["pods", "nodes"]), True)):
         result = berth("simulate", "-f", str(folder / "gang.json"), "-n", "default", "--kubeconfig", str(kubeconfig))

@@ -16,16 +16,13 @@ import yaml
 from berth_server.app.doctor import KRUNTIMES_LEASE
 from testkit import markdown
 from testkit.chart.alerts import continued, judged, scrape
+from testkit.chart.installed import NAMESPACE, PATIENT_LEASE, account_token, server_kubeconfig
+from testkit.chart.setups import FILES, PAGE
+from testkit.cluster.creating import DEFAULT_PODS, add_node, add_pod
 from testkit.cluster.processes import CRDS, free_port
 from testkit.e2e.process import ANY_PORT, COMMAND, environment, process
-from tests.chart.conftest import chart, tools
-from tests.chart.test_setups import FILES, PAGE
-from tests.cluster.test_chart import NAMESPACE, PODS, add_pod, server_kubeconfig, token_of
 
-__all__ = ["chart", "tools"]  # fixtures
 pytestmark = pytest.mark.cluster
-PATIENT = ("--lease-duration", "300s", "--renew-deadline", "240s")
-"""A busy machine must not cost the leader its Lease."""
 NOT_OF_SPEED = 'alertname!~"BerthDecidesSlowly|BerthEventLoopStalls"'
 """These two would measure the other tests on this machine."""
 
@@ -42,11 +39,11 @@ def installed(chart, cluster, name, folder):
         (folder / file).write_bytes(base64.b64decode(data))
     for file, text in rendered.named("ConfigMap", "berth")["data"].items():
         (folder / file).write_text(re.sub(r"/etc/berth/\w+", str(folder), text).replace("[::]:8888", ANY_PORT))
-    (folder / "token").write_text(token_of(cluster, "berth-viewer", "berth"))
+    (folder / "token").write_text(account_token(cluster, "berth-viewer", "berth"))
     flags = ("--config", str(folder / "berth.yaml"), "--kubeconfig", server_kubeconfig(cluster, folder))
     metrics = f"127.0.0.1:{free_port()}"
     ports = ("--listen", ANY_PORT, "--health-listen", ANY_PORT, "--metrics-listen", metrics)
-    with process(*flags, *ports, *PATIENT) as server:
+    with process(*flags, *ports, *PATIENT_LEASE) as server:
         variables = environment() | {
             "BERTH_SERVER": server.until_serving(),
             "BERTH_CA_FILE": str(folder / "ca.crt"),
@@ -92,12 +89,6 @@ def run_without_warning(command, variables):
     return output
 
 
-def add_node(cluster, name, cpu, labels=None, taints=()):
-    status = {"allocatable": {"cpu": cpu, "pods": "110"}, "conditions": [{"type": "Ready", "status": "True"}]}
-    node = cluster.call("POST", "/api/v1/nodes", {"metadata": {"name": name, "labels": labels}, "status": status})
-    cluster.call("PUT", f"/api/v1/nodes/{name}", node | {"spec": {"taints": taints}})
-
-
 @pytest.fixture
 def kubectl(tools, bare_cluster, tmp_path):
     def call(line):
@@ -136,7 +127,7 @@ def test_pods(chart, bare_cluster, kubectl, name, want_nodes, tmp_path):
         if name == "second-scheduler":
             kubectl("create deployment web --image web")
             follow_the_alerts("berth version", "berth why pod/default", "berth why web")
-    assert [pod["spec"].get("nodeName") for pod in bare_cluster.call("GET", PODS)["items"]] == want_nodes
+    assert [pod["spec"].get("nodeName") for pod in bare_cluster.call("GET", DEFAULT_PODS)["items"]] == want_nodes
 
 
 def test_kruntimes(chart, bare_cluster, kubectl, tmp_path):

@@ -6,8 +6,8 @@ from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 import pytest
 
 from testkit.cluster.api import admin
+from testkit.cluster.creating import create_node, create_pod
 from testkit.ui.browser import ui
-from tests.cluster.test_pods import create_node, create_pod
 
 pytestmark = pytest.mark.cluster
 

@@ -10,9 +10,7 @@ import pytest
 from testkit.cluster import upstream
 from testkit.cluster.binaries import RELEASE
 from testkit.needs import skip
-from tests.chart.conftest import chart, tools
 
-__all__ = ["chart", "tools"]  # fixtures
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(upstream.SUITE_SECONDS + 180)]
 
 

@@ -16,7 +16,7 @@ from testkit.cluster.berth import PATIENCE, Berth, serving, until
 from testkit.cluster.faults import answering, failing, landing, resetting
 from testkit.cluster.processes import Cluster
 from testkit.cluster.proxy import Exchange, Fault, passing
-from tests.cluster.test_writes import World, world
+from testkit.cluster.write_world import WriteWorld, write_world
 
 pytestmark = pytest.mark.cluster
 
@@ -25,23 +25,23 @@ REFUSALS = 25
 """Enough refusals to engage the brake, if they were spread over several Runs."""
 
 
-def named(here: World, name: str) -> ExistingItem:
+def named(here: WriteWorld, name: str) -> ExistingItem:
     return ExistingItem("Run", here.namespace, name)
 
 
-async def planned(here: World, berth: Berth, name: str, hold: float = 30.0) -> results.PlanOutcome:
+async def planned(here: WriteWorld, berth: Berth, name: str, hold: float = 30.0) -> results.PlanOutcome:
     """Plan a Run, and reserve its capacity for `hold` seconds."""
     return (await berth.service.plan(PlanRequest(named(here, name), OWNER, hold=hold))).result
 
 
-async def until_says(here: World, name: str, what: str) -> None:
+async def until_says(here: WriteWorld, name: str, what: str) -> None:
     """Wait until the Run's status message contains `what`."""
     async with asyncio.timeout(PATIENCE):
         while what not in (await here.status(name)).get("message", ""):
             await asyncio.sleep(0.05)
 
 
-async def until_event(here: World, name: str, what: str) -> None:
+async def until_event(here: WriteWorld, name: str, what: str) -> None:
     """Wait until the note of an Event about the Run contains `what`."""
     path = f"/apis/events.k8s.io/v1/namespaces/{here.namespace}/events"
     async with asyncio.timeout(PATIENCE):
@@ -57,7 +57,7 @@ async def until_event(here: World, name: str, what: str) -> None:
 
 async def test_a_hold_ends_at_its_moment(shared_cluster: Cluster) -> None:
     """The first Plan after `held_until` gets the capacity, and the expired reservation is gone."""
-    async with world(shared_cluster) as here:
+    async with write_world(shared_cluster) as here:
         await here.create("a")
         await here.create("b")
         async with serving(here.cluster.kubeconfig(), driven=False) as berth:
@@ -75,7 +75,7 @@ async def test_a_hold_ends_at_its_moment(shared_cluster: Cluster) -> None:
 
 async def test_who_waits_for_a_hold_is_woken_by_its_end(shared_cluster: Cluster) -> None:
     """The expiry alone gets a Run placed, without another event or the sweep."""
-    async with world(shared_cluster) as here:
+    async with write_world(shared_cluster) as here:
         await here.create("a")
         async with serving(here.cluster.kubeconfig(), driven=False) as berth:
             assert isinstance(await planned(here, berth, "a", hold=3.0), results.Reserved)
@@ -119,7 +119,7 @@ def policy(namespace: str) -> tuple[JSON, JSON]:
     )
 
 
-async def deny(here: World) -> None:
+async def deny(here: WriteWorld) -> None:
     """Create the policy, and wait until the API server enforces it."""
     for each, plural in zip(
         policy(here.namespace),
@@ -136,7 +136,7 @@ async def deny(here: World) -> None:
 
 async def test_one_run_that_is_refused_for_ever(shared_cluster: Cluster) -> None:
     """Refusals of one Run neither engage the brake nor block newer Runs. Its status and an Event give the reason."""
-    async with world(shared_cluster) as here:
+    async with write_world(shared_cluster) as here:
         pod = await here.tenant.add_candidate("Run", 20)
         await here.create("bad")
         await deny(here)
@@ -160,7 +160,7 @@ async def test_one_run_that_is_refused_for_ever(shared_cluster: Cluster) -> None
 # --- the status message is written despite failures ----------------------------------------------------------------
 
 
-def touching(here: World) -> Fault:
+def touching(here: WriteWorld) -> Fault:
     """Return a fault that modifies the Run just before the message is written, which causes a conflict."""
 
     async def touch(exchange: Exchange) -> None:
@@ -171,7 +171,7 @@ def touching(here: World) -> Fault:
     return touch
 
 
-def always(fault: Fault) -> Callable[[World], Fault]:
+def always(fault: Fault) -> Callable[[WriteWorld], Fault]:
     return lambda _: fault
 
 
@@ -187,11 +187,11 @@ def always(fault: Fault) -> Callable[[World], Fault]:
     ],
 )
 async def test_a_message_is_owed_until_it_is_written(
-    shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch, fault: Callable[[World], Fault]
+    shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch, fault: Callable[[WriteWorld], Fault]
 ) -> None:
     """The first write of the status message fails, and the Run gets its message without any further event."""
     monkeypatch.setattr(reporter, "NOTE_PAUSE_SECONDS", 1.0)
-    async with world(shared_cluster) as here:
+    async with write_world(shared_cluster) as here:
         await here.create("a")
         async with serving(here.cluster.kubeconfig(server=here.proxy.url)) as berth:
             await until(lambda: berth.scheduled == 1, "the slot is taken")

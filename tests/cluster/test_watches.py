@@ -3,91 +3,33 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
 
 import msgspec
 import pytest
 
 from berth_server.kube.cluster import KubernetesStore
 from berth_server.kube.informer.informer import SHORT_SECONDS
-from testkit.cluster.api import JSON, Api, admin, path_of
+from testkit.cluster.api import JSON, path_of
 from testkit.cluster.berth import Berth, serving, until
 from testkit.cluster.faults import answering, breaking_objects, passing_broken_objects
-from testkit.cluster.kruntimes import add_pod, beating, in_parallel, run_manifest, succeed
-from testkit.cluster.observer import replayed
+from testkit.cluster.kruntimes import run_manifest, succeed
 from testkit.cluster.processes import Cluster
-from testkit.cluster.proxy import Exchange, Proxy, proxying
+from testkit.cluster.proxy import Exchange, Proxy
+from testkit.cluster.watch_world import SLOTS, WatchWorld, watch_world
 
 pytestmark = pytest.mark.cluster
 
 AGE = "berth_watch_last_event_age_seconds"
 RESTARTS = "berth_watch_restarts_total"
-SLOTS = 100
 DEPTH = 2000
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 TERM = {"topologyKey": "kruntimes.io/runtime-pod"}
 
 
-@dataclass(frozen=True)
-class World:
-    """Capacity for 100 Runs on four Pods. `since` is a resource version from before the first Run."""
-
-    cluster: Cluster
-    api: Api
-    proxy: Proxy
-    namespace: str
-    pods: list[JSON]
-    since: int
-
-    async def create(self, *names: str) -> None:
-        await in_parallel(self.api.create(run_manifest(self.namespace, name)) for name in names)
-
-    async def check(self, berth: Berth, want: int) -> None:
-        """All Runs are placed once, within capacity at every version, and Berth's view is the API server's."""
-        await until(lambda: berth.scheduled >= want, f"{want} Runs are scheduled")
-        await berth.quiet()
-        observer = replayed(self.cluster, self.since, *self.pods)
-        for namespace in {each.resource.metadata.namespace for each in observer.events if each.resource is not None}:
-            if namespace != self.namespace:
-                observer.forget(namespace)
-        assigned = observer.judge()
-        assert len(assigned) == want
-        assert max(assigned.values()) == 1
-        assert berth.scheduled == want
-        assert berth.metric("berth_assumed") == 0
-        await self.same(berth)
-
-    async def same(self, berth: Berth) -> None:
-        """Wait until Berth's view of every Run matches the API server."""
-        listing = await self.api.send("GET", path_of("Run", self.namespace))
-        want = {
-            (each["metadata"]["uid"], int(each["metadata"]["resourceVersion"])): each["status"].get(
-                "assignedPodUID", ""
-            )
-            for each in listing["items"]
-        }
-
-        def believed() -> dict[tuple[str, int], str]:
-            items = berth.service.state.items.values()
-            return {(each.uid, each.version): each.assigned_uid for each in items if each.namespace == self.namespace}
-
-        await until(lambda: believed() == want, "the view is the API server's")
-
-
 @asynccontextmanager
-async def world(cluster: Cluster) -> AsyncIterator[World]:
-    async with admin(cluster) as api, proxying(cluster) as proxy:
-        namespace, since = await api.new_namespace(), cluster.revision()
-        pods = [await add_pod(api, namespace, f"p{index}", {"runs": SLOTS // 4}) for index in range(4)]
-        async with beating(api, pods):
-            yield World(cluster, api, proxy, namespace, pods, since)
-        await api.clear(namespace)
-
-
-@asynccontextmanager
-async def watching(cluster: Cluster) -> AsyncIterator[tuple[World, Berth]]:
+async def watching(cluster: Cluster) -> AsyncIterator[tuple[WatchWorld, Berth]]:
     """Serve through the proxy, with two Runs placed and their watch open."""
-    async with world(cluster) as here, serving(cluster.kubeconfig(server=here.proxy.url)) as berth:
+    async with watch_world(cluster) as here, serving(cluster.kubeconfig(server=here.proxy.url)) as berth:
         await here.create("a", "b")
         await until(lambda: berth.scheduled == 2, "both are placed")
         yield here, berth
@@ -258,7 +200,7 @@ async def test_objects_that_cannot_be_decoded(shared_cluster: Cluster) -> None:
         await here.check(berth, 5)
 
 
-async def load(here: World, count: int) -> None:
+async def load(here: WatchWorld, count: int) -> None:
     """Create Runs one at a time, and retry while the API server is unavailable."""
     for index in range(count):
         while True:
@@ -276,7 +218,7 @@ async def load(here: World, count: int) -> None:
 async def test_the_server_is_killed_under_load(new_cluster: Callable[[], Cluster]) -> None:
     """The API server is killed twice during binds. Each Run is placed once, and the view's age rises and falls."""
     cluster = new_cluster()
-    async with world(cluster) as here, serving(cluster.kubeconfig()) as berth:
+    async with watch_world(cluster) as here, serving(cluster.kubeconfig()) as berth:
         loading = asyncio.create_task(load(here, SLOTS - 20))
         for placed in (15, 50):
             await until(lambda: berth.scheduled >= placed, f"{placed} Runs are placed")  # noqa: B023
@@ -293,7 +235,7 @@ async def test_the_server_is_killed_under_load(new_cluster: Callable[[], Cluster
 async def test_history_is_compacted_while_the_server_is_away(new_cluster: Callable[[], Cluster]) -> None:
     """The watch's version is compacted away during the restart, so Berth relists to find the changes."""
     cluster = new_cluster()
-    async with world(cluster) as here, serving(cluster.kubeconfig()) as berth:
+    async with watch_world(cluster) as here, serving(cluster.kubeconfig()) as berth:
         await here.create("a", "b")
         await until(lambda: berth.scheduled == 2, "both are placed")
         await berth.quiet()

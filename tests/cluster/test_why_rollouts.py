@@ -13,12 +13,12 @@ import pytest
 from google.protobuf.json_format import ParseDict
 
 from berth.v1 import resources_pb2 as pb
+from testkit.cluster.why_objects import APART, GPU_TAINT, worker, workload
+from testkit.cluster.why_stage import Stage, why_cluster
 from testkit.pods import class_json
 from testkit.remedies import CORDON
 from testkit.volumes import STATIC, free_volume, waiting_claim
-from tests.cluster.test_why import APART, GPU_TAINT, Stage, cluster, node, workload
 
-__all__ = ["cluster"]
 pytestmark = pytest.mark.cluster
 
 FIRST, LAST = 0, -1
@@ -50,13 +50,19 @@ STRATEGIES = (
 UPDATE_STRATEGIES = ({}, {"type": "RollingUpdate"}, {"type": "OnDelete"}, {"rollingUpdate": {"partition": 1}})
 
 
+@pytest.fixture(scope="module")
+def cluster(binaries, tmp_path_factory):
+    with why_cluster(binaries, tmp_path_factory.mktemp("why")) as cluster:
+        yield cluster
+
+
 def world(seed):
     """Return the other objects, and the versions of a workload."""
     rng = Random(seed)
     kind, replicas = ("Deployment", "StatefulSet")[seed % 2], rng.randint(2, 4)
-    objects = [node(f"w{number}", labels=DISK) for number in range(rng.randint(1, 2))]
+    objects = [worker(f"w{number}", labels=DISK) for number in range(rng.randint(1, 2))]
     if spare := rng.choice(SPARE_NODES):
-        objects.append(node("spare", "20", labels=DISK, **spare))
+        objects.append(worker("spare", "20", labels=DISK, **spare))
     spec = {"strategy": rng.choice(STRATEGIES)}
     if kind == "StatefulSet":
         order = rng.choice(["OrderedReady", "Parallel"])

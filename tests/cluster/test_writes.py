@@ -1,80 +1,20 @@
 """Binds whose writes fail: each item is assigned once, no candidate is overcommitted, and no reservation leaks."""
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from dataclasses import dataclass
 
 import pytest
 
 from berth_server.kube import cluster as kube_cluster
 from berth_server.kube.write_timeout import SHORT_SECONDS, WriteTimeout
-from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.state.reservations import State
-from testkit.cluster.api import JSON, Api
-from testkit.cluster.berth import Berth, serving, until
+from testkit.cluster.berth import until
 from testkit.cluster.faults import LANDED, LOST, HeldRequest, answering, resetting
 from testkit.cluster.processes import Cluster
-from testkit.cluster.proxy import Exchange, Proxy, Request, passing, proxying
-from testkit.cluster.tenant import BOTH_KINDS, Tenant, tenant_on
+from testkit.cluster.proxy import Exchange, Request, passing
 from testkit.cluster.watch_faults import Withheld, watching
+from testkit.cluster.write_world import write_world
 
 pytestmark = pytest.mark.cluster
-
-
-@dataclass(frozen=True)
-class World:
-    """One slot for items of one kind, and a proxy between Berth and the API server."""
-
-    cluster: Cluster
-    api: Api
-    proxy: Proxy
-    namespace: str
-    kind: str
-    tenant: Tenant
-
-    def serving(self) -> AbstractAsyncContextManager[Berth]:
-        """Run Berth behind the proxy."""
-        return serving(
-            self.cluster.kubeconfig(server=self.proxy.url), config=BOTH_KINDS if self.kind == "Pod" else None
-        )
-
-    async def create(self, name: str) -> JSON:
-        return await self.tenant.create(self.kind, name)
-
-    async def get(self, name: str) -> JSON:
-        return await self.api.get(self.kind, self.namespace, name)
-
-    async def status(self, name: str) -> JSON:
-        status: JSON = (await self.get(name)).get("status") or {}
-        return status
-
-    async def until_waits(self, berth: Berth, name: str) -> None:
-        """Wait until the queue shows that the item was rejected for lack of capacity."""
-
-        def waits() -> bool:
-            shown = (shown_row(berth.service.reader, row) for row in berth.service.queue.rows())
-            rows = (row for row in shown if (row.namespace, row.name) == (self.namespace, name))
-            return any({"InsufficientCapacity", "TooManyPods"} & set(row.reasons) for row in rows)
-
-        await until(waits, f"{name} waits for room")
-
-    async def check(self, berth: Berth) -> None:
-        """Check that exactly one item is assigned and counted, with no overcommit and no reservation left."""
-        await until(lambda: berth.scheduled > 0, "an item is counted as scheduled")
-        await berth.quiet()
-        await self.tenant.caught_up()
-        assert (self.tenant.assigned.total(), self.tenant.ledger.overcommits) == (1, [])
-        assert berth.scheduled == 1
-        await berth.quiet()
-        assert berth.metric("berth_assumed") == 0
-        assert berth.metric("berth_inflight_events") == 0
-
-
-@asynccontextmanager
-async def world(cluster: Cluster, kind: str = "Run") -> AsyncIterator[World]:
-    async with proxying(cluster) as proxy, tenant_on(cluster, {kind: [1]}) as tenant:
-        yield World(cluster, tenant.api, proxy, tenant.namespace, kind, tenant)
 
 
 def assignment(request: Request) -> bool:
@@ -100,7 +40,7 @@ both_kinds = pytest.mark.parametrize("kind", ["Run", "Pod"])
 @pytest.mark.parametrize("fault", [*LANDED, *LOST])
 async def test_an_outcome_that_nobody_knows(shared_cluster: Cluster, kind: str, fault: str) -> None:
     """Two items compete for one slot while the watch is stalled. One gets it, whether or not the write was applied."""
-    async with world(shared_cluster, kind) as here:
+    async with write_world(shared_cluster, kind) as here:
         lag = Withheld()
         here.proxy.always(lambda request: request.is_watch_of(f"{kind.lower()}s"), watching(lag))
         here.proxy.on(assignment, {**LANDED, **LOST}[fault])
@@ -116,7 +56,7 @@ async def test_an_outcome_that_nobody_knows(shared_cluster: Cluster, kind: str, 
 @both_kinds
 async def test_a_write_that_lands_late_is_kept_out(shared_cluster: Cluster, kind: str, impatient: None) -> None:
     """The proxy delays the write's last byte until Berth has invalidated it, so the write gets a conflict."""
-    async with world(shared_cluster, kind) as here:
+    async with write_world(shared_cluster, kind) as here:
         held = HeldRequest()
         here.proxy.on(assignment, held)
         await here.create("a")
@@ -129,7 +69,7 @@ async def test_a_write_that_lands_late_is_kept_out(shared_cluster: Cluster, kind
 @both_kinds
 async def test_a_write_that_lands_before_the_fence(shared_cluster: Cluster, kind: str, impatient: None) -> None:
     """The capacity stays reserved while the write is in flight. When it is applied, Berth detects the assignment."""
-    async with world(shared_cluster, kind) as here:
+    async with write_world(shared_cluster, kind) as here:
         held, fenced = HeldRequest(), HeldRequest()
         here.proxy.on(assignment, held)
         here.proxy.on(fence, fenced)
@@ -150,7 +90,7 @@ async def test_a_write_that_lands_before_the_fence(shared_cluster: Cluster, kind
 @pytest.mark.slow
 async def test_the_server_kills_a_late_write(shared_cluster: Cluster, kind: str) -> None:
     """A write that is delayed beyond its `?timeout` gets a 504 and is never applied."""
-    async with world(shared_cluster, kind) as here:
+    async with write_world(shared_cluster, kind) as here:
         held = HeldRequest()
         here.proxy.on(assignment, held)
         # Block the invalidating write, so that only the server's timeout stops the late one.
@@ -166,7 +106,7 @@ async def test_the_server_kills_a_late_write(shared_cluster: Cluster, kind: str)
 
 async def test_throttling_is_honoured(shared_cluster: Cluster) -> None:
     """After a 429, Berth does not repeat that write until Retry-After has passed."""
-    async with world(shared_cluster) as here:
+    async with write_world(shared_cluster) as here:
         sent: list[float] = []
         clock = asyncio.get_running_loop().time
 
@@ -189,7 +129,7 @@ async def test_throttling_is_honoured(shared_cluster: Cluster) -> None:
 @pytest.mark.parametrize("code", [400, 401, 403, 405, 413, 415, 422])
 async def test_a_refusal_gives_the_room_back(shared_cluster: Cluster, code: int) -> None:
     """These codes prove that nothing was written, so Berth invalidates nothing. The Run is placed on a retry."""
-    async with world(shared_cluster) as here:
+    async with write_world(shared_cluster) as here:
         # A request that was not authenticated is sent once more with fresh credentials.
         here.proxy.on(assignment, answering(code, {"kind": "Status", "code": code}), times=2 if code == 401 else 1)
         here.proxy.on(fence, passing)

@@ -1,9 +1,7 @@
 """Manual use of grpcurl, which has none of our proto files and relies on reflection."""
 
 import json
-import os
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -12,7 +10,7 @@ import pytest
 
 from testkit import needs
 from testkit.e2e.process import ANY_PORT, DEADLINE, process, serving
-from testkit.paths import ROOT
+from testkit.e2e.shell import run_in_shell
 from testkit.pods import node_json, pod_json
 
 
@@ -97,22 +95,6 @@ def test_the_line_that_show_prints_works_when_pasted(shown_address: str, grpcurl
             pass
         pasted = "\n".join(server.said[-2:])
         assert json.loads(run_in_shell(pasted, grpcurl))["diagnosis"]["considered"] == 8
-
-
-def run_in_shell(block: str, grpcurl: str) -> str:
-    """Run a block in bash with grpcurl on the PATH, and return its output."""
-    path = f"{Path(grpcurl).parent}:{Path(sys.executable).parent}:{os.environ['PATH']}"
-    done = subprocess.run(  # noqa: S603 -- blocks of our docs
-        ["/bin/bash", "-euo", "pipefail", "-c", block],
-        capture_output=True,
-        text=True,
-        timeout=DEADLINE,
-        check=False,
-        cwd=ROOT,
-        env={**os.environ, "PATH": path},
-    )
-    assert done.returncode == 0, f"{block}\n{done.stderr}"
-    return done.stdout
 
 
 def test_a_deployment_on_a_dump_from_stdin(grpcurl: str) -> None:

@@ -12,8 +12,8 @@ import pytest
 from berth import embedded
 from testkit import markdown, needs
 from testkit.e2e.process import serving
+from testkit.e2e.shell import run_in_shell
 from testkit.paths import QUICKSTART, ROOT
-from tests.e2e.test_grpcurl import run_in_shell
 
 _PROMPTED: Final = re.compile(r"^\$ ((?:'[^']*'|\\\n|[^'\n])*)", re.MULTILINE)
 _SERVER: Final = re.compile(r"\S*berth-server serve --cluster (.*)\n")

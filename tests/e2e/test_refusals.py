@@ -10,10 +10,10 @@ import grpc
 import pytest
 
 from testkit import needs
+from testkit.e2e.health import check_health
 from testkit.e2e.process import ANY_PORT, Process, process, serving
 from testkit.paths import QUICKSTART
 from testkit.sampling import sampled
-from tests.e2e.test_serving import check_health
 
 FREE_PORTS = Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")
 

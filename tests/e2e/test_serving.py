@@ -9,20 +9,14 @@ from urllib.request import urlopen
 import grpc
 import pytest
 from google.protobuf.descriptor_pool import DescriptorPool
-from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 
 from berth import Client
 from testkit.cluster.processes import free_port
+from testkit.e2e.health import check_health
 from testkit.e2e.process import COMMAND, DEADLINE, environment, serving
 
 SERVICES = [f"berth.v1.{name}Service" for name in ("Group", "Inspection", "Placement", "Queue")]
-
-
-def check_health(channel: grpc.Channel, service: str = "") -> str:
-    """Return the name of a service's health status."""
-    answer = health_pb2_grpc.HealthStub(channel).Check(health_pb2.HealthCheckRequest(service=service), timeout=DEADLINE)
-    return str(health_pb2.HealthCheckResponse.ServingStatus.Name(answer.status))
 
 
 @pytest.mark.costly

@@ -10,13 +10,14 @@ from functools import partial
 import pytest
 
 from testkit.node.callers import TEAM, marked, start_controller
-from testkit.node.commands import PATIENCE, sh, until_prints
+from testkit.node.commands import PATIENCE, WAIT, sh, until_prints
+from testkit.node.fixtures import node, release
 from testkit.node.launch import VERSION
+from testkit.node.notes import BERTH as OF_THE_CHECKOUT
+from testkit.node.notes import follow_the_notes
 from testkit.node.release import container_id, idle_pod
+from testkit.node.routing import SMALL_JOB, until_pods
 from testkit.paths import ROOT
-from tests.node.routing import SMALL_JOB, until_pods
-from tests.node.scenario import BERTH as OF_THE_CHECKOUT
-from tests.node.scenario import WAIT, follow_the_notes, node, release
 
 __all__ = ["node", "release"]  # fixtures
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(3 * PATIENCE)]

@@ -8,12 +8,10 @@ import asyncio
 import json
 import re
 from collections import Counter
-from collections.abc import AsyncIterator, Iterator
 from itertools import count
 from typing import Final
 
 import pytest
-import pytest_asyncio
 
 from berth_server.kube.recorder import CONTROLLER
 from testkit import markdown
@@ -25,51 +23,26 @@ from testkit.declared_gangs import COSCHEDULING, VOLCANO, crd_of
 from testkit.e2e.usage import usage_of
 from testkit.node.audit import Handover
 from testkit.node.callers import TEAM, marked, start_controller, start_sidecar_example
-from testkit.node.commands import PATIENCE, eventually, sh, until_prints
-from testkit.node.daemons import Node, running_node
+from testkit.node.commands import PATIENCE, WAIT, eventually, sh, until_prints
+from testkit.node.daemons import Node
+from testkit.node.fixtures import node, release
 from testkit.node.launch import REPOSITORY, VERSION
-from testkit.node.release import USER, Release, container_id, idle_pod, is_ready, prepared
+from testkit.node.notes import BERTH, follow_the_notes
+from testkit.node.release import USER, Release, container_id, idle_pod, is_ready
+from testkit.node.routing import route_all_pods_and_go_back
 from testkit.node.webhook import interrupting
 from testkit.reports import workload_json
-from tests.node import routing
 
+__all__ = ["node", "release"]  # fixtures
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(3 * PATIENCE)]
-WAIT: Final = f"--wait --timeout {PATIENCE}s"
 NEXT_VERSION: Final = f"{int(VERSION.partition('.')[0]) + 1}.0.0"
-BERTH: Final = (
-    "BERTH_SERVER=localhost:50051 BERTH_CA_FILE=~/berth-ca.crt BERTH_TOKEN_FILE=~/berth-token berth"  # as in the notes
-)
 Handovers = dict[str, list[Handover]]
-
-
-@pytest.fixture(scope="module")
-def node() -> Iterator[Node]:
-    with running_node() as running:
-        yield running
-
-
-@pytest_asyncio.fixture(scope="module", loop_scope="module", autouse=True)
-async def release(node: Node) -> AsyncIterator[Release]:
-    """The observers of the release. The container logs are saved at the end."""
-    async with prepared(node.cluster) as made:
-        yield made
-        await sh("cp -r /var/log/pods ~; kubectl get pods,events --all-namespaces > ~/objects.log")
 
 
 @pytest.fixture(scope="module")
 def handovers() -> Handovers:
     """The leader changes, by cause."""
     return {}
-
-
-async def follow_the_notes() -> str:
-    """Run the commands in Helm's notes, replacing any earlier port-forward, and return their output."""
-    commands = "\n".join(re.findall(r"^  (.+)$", await sh("helm get notes berth -n berth"), re.MULTILINE))
-    forward, calls = commands.split(" &\n")
-    await sh("kill -KILL $(cat ~/forward.pid) || true; rm -f ~/forward.log")
-    await sh(f"{forward} &> ~/forward.log & echo $! > ~/forward.pid")
-    await until_prints("cat ~/forward.log", "Forwarding from")
-    return await until_prints(f"cd ~\n{calls}", "leader)")
 
 
 async def test_install_with_defaults(release: Release) -> None:
@@ -550,7 +523,7 @@ async def test_replace_kube_scheduler(node: Node, release: Release) -> None:
 
 async def test_route_all_pods(node: Node) -> None:
     """The step before has uninstalled Berth, and left kube-scheduler running."""
-    await routing.test_route_all_pods_and_go_back(node)
+    await route_all_pods_and_go_back()
 
 
 async def test_the_gaps_are_short(handovers: Handovers) -> None:

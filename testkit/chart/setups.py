@@ -1,0 +1,8 @@
+"""The values files that the page "Choose a setup" offers."""
+
+from testkit import markdown
+
+PAGE = markdown.ROOT / "docs" / "tasks" / "choose-a-setup.md"
+FILES = {
+    (PAGE.parent / link).stem: PAGE.parent / link for link in markdown.links(PAGE.read_text()) if link.endswith(".yaml")
+}

@@ -1,0 +1,20 @@
+"""Connects to a release on the test node as Helm's notes tell a user to."""
+
+import re
+from typing import Final
+
+from testkit.node.commands import sh, until_prints
+
+BERTH: Final = (
+    "BERTH_SERVER=localhost:50051 BERTH_CA_FILE=~/berth-ca.crt BERTH_TOKEN_FILE=~/berth-token berth"  # as in the notes
+)
+
+
+async def follow_the_notes() -> str:
+    """Run the commands in Helm's notes, replacing any earlier port-forward, and return their output."""
+    commands = "\n".join(re.findall(r"^  (.+)$", await sh("helm get notes berth -n berth"), re.MULTILINE))
+    forward, calls = commands.split(" &\n")
+    await sh("kill -KILL $(cat ~/forward.pid) || true; rm -f ~/forward.log")
+    await sh(f"{forward} &> ~/forward.log & echo $! > ~/forward.pid")
+    await until_prints("cat ~/forward.log", "Forwarding from")
+    return await until_prints(f"cd ~\n{calls}", "leader)")
