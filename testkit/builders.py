@@ -349,3 +349,9 @@ def reasons_in(cycle: Cycle) -> dict[str, str]:
     """Return the rejection reason of every candidate, or "" if it is feasible."""
     words = [""] + [reason for _, reason in cycle.profile.reasons]
     return {name: words[code] for name, code in zip(cycle.view.columns.names, cycle.filter().tolist(), strict=True)}
+
+
+def as_submitted(thing: Json) -> Json:
+    """Return an object as a user would write it: no status, and only the name and namespace as metadata."""
+    kept = {key: value for key, value in thing["metadata"].items() if key in ("name", "namespace") and value}
+    return {key: value for key, value in thing.items() if key != "status"} | {"metadata": kept}

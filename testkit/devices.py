@@ -6,13 +6,18 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from testkit.builders import Json, metadata
+from testkit.builders import Json, as_submitted, metadata
+from testkit.pods import pod_json
 
 CLAIM: Final = "ResourceClaim"
 DRIVER: Final = "gpu.example.com"
 FINALIZER: Final = "resource.kubernetes.io/delete-protection"
 RECORDED: Final = sorted((Path(__file__).parents[1] / "tests" / "vectors" / "claims").glob("dra-*.json"))
 """Worlds with the verdicts and writes of kube-scheduler 1.38."""
+GPU = "example.com/gpu"
+EXTENDED_RESOURCE_POD = as_submitted(
+    pod_json(containers=[{"name": "main", "image": "i", "resources": {"limits": {GPU: 1}}}])
+)
 
 
 def _resource(kind: str, name: str, namespace: str, spec: Json) -> Json:

@@ -1,4 +1,4 @@
-"""Loads a world of plain Kubernetes JSON into the engine, through the same ingest path as a real cluster."""
+"""Gives a world of plain Kubernetes JSON to the oracle, and to the engine through the ingest of a real cluster."""
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
@@ -18,6 +18,7 @@ from testkit.builders import KINDS
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.fakes.store import DeafStore
+from testkit.oracle.rules import Verdict, judge
 from testkit.oracle.worlds import World
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -46,3 +47,7 @@ def reader_of(world: World, kinds: Iterable[str] = tuple(KINDS.followed)) -> Rea
     choices = [PluginConfig("WorkspacePlacement", arguments={"unbound": world.unbound})]
     engines = {"default": {"Run": Engine(build("default", choices, PLUGINS))}}
     return Reader(ingest, KINDS, engines, clock, Replica("test"))
+
+
+def oracle_verdict(world: World, key: tuple[str, str]) -> Verdict:
+    return judge(world.objects, world.as_of, key, reserved=world.reserved, unbound=world.unbound)

@@ -16,7 +16,7 @@ from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.kube_scheduler import scheduling
 from testkit.cluster.processes import free_port, running
 from testkit.e2e.process import ANY_PORT, COMMAND, process
-from testkit.plugins import install_example
+from testkit.plugins.installing import install_example
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 

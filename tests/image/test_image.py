@@ -10,7 +10,7 @@ import pytest
 
 from testkit.image.building import Image, build, build_on_top, missing
 from testkit.paths import ROOT
-from testkit.plugins import EXAMPLE
+from testkit.plugins.installing import EXAMPLE
 
 pytestmark = [pytest.mark.slow, pytest.mark.programs, pytest.mark.timeout(900)]
 MIB = 2**20

@@ -17,8 +17,9 @@ from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.pending import PendingQueue
 from testkit.builders import run, runtime_pod, workspace
 from testkit.harness import Harness
+from testkit.property.wake_cases import ENGINES, HINTS, WAITS
+from testkit.property.wake_events import Event, capacity, comes, gone, label, ready, spec, status
 from testkit.waits import rejected
-from tests.property.test_wake import ENGINES, HINTS, WAITS, Event, capacity, comes, gone, label, ready, spec, status
 
 DECLARED = {
     (kind, reason): hints

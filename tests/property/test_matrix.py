@@ -14,10 +14,9 @@ from testkit.oracle.rules import judge_by_all
 from testkit.oracle.scores import PodScore
 from testkit.oracle.worlds import random_world
 from testkit.pods import stage
-from testkit.property.engine_worlds import reader_of
+from testkit.property.engine_worlds import oracle_verdict, reader_of
 from testkit.property.pod_service import objects_of
 from testkit.seeds import base_seed
-from tests.property.test_oracle import oracle_verdict
 
 WORLDS = 250
 ALL = 1000

@@ -12,10 +12,10 @@ from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import diagnose_rows, summarize
 from testkit.builders import KINDS
-from testkit.oracle.rules import Verdict, judge
+from testkit.oracle.rules import Verdict
 from testkit.oracle.scores import PodScore
 from testkit.oracle.worlds import REQUIRED_FEATURES, World, features, random_world
-from testkit.property.engine_worlds import micros, reader_of
+from testkit.property.engine_worlds import micros, oracle_verdict, reader_of
 from testkit.sampling import sampled
 from testkit.seeds import base_seed
 
@@ -77,10 +77,6 @@ def engine_verdict(reader: Reader, world: World, key: tuple[str, str]) -> Verdic
         feasible=diagnosis.feasible,
         message=diagnosis.message,
     )
-
-
-def oracle_verdict(world: World, key: tuple[str, str]) -> Verdict:
-    return judge(world.objects, world.as_of, key, reserved=world.reserved, unbound=world.unbound)
 
 
 @pytest.mark.costly

@@ -22,10 +22,10 @@ from berth_server.groups.model.tree import Leaf
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 from testkit import builders
+from testkit.plugins.staging import add_metadata, wired
 from testkit.pods import node_json, pod_json
 from testkit.sampling import sampled
 from testkit.seeds import base_seed
-from tests.unit.plugins.staging import wired, with_metadata
 
 REASONS = ("First", "Second")
 WEIGHT = 3
@@ -148,9 +148,9 @@ class World:
             raw = builders.runtime_pod(name, capacity={"runs": size}, ready=str(not closed))
         for field, key in (("labels", "c"), ("annotations", "d")):
             kept = {} if old is None else {k: v for k, v in old["metadata"][field].items() if k == key}
-            with_metadata(raw, **{field: kept if old and change != field else self.some(key)})
+            add_metadata(raw, **{field: kept if old and change != field else self.some(key)})
         self.candidates[name], self.capacity[name] = raw, size
-        with_metadata(raw, labels={"rack": f"r{int(name[1:]) % 3}"} | ({"closed": ""} if closed else {}))
+        add_metadata(raw, labels={"rack": f"r{int(name[1:]) % 3}"} | ({"closed": ""} if closed else {}))
         self.state.put_candidate(self.translated(raw), monotonic=0.0, wall=builders.NOW)
 
     def new_item(self, name="", on=""):
@@ -161,7 +161,7 @@ class World:
             raw = pod_json(name, on=on, cpu=self.rng.choice(("1", "1", "2")), **rules)
         else:
             raw = builders.run(name, on=self.candidates[on] if on else None)
-        with_metadata(raw, labels=self.some("a"), annotations=self.some("b"))
+        add_metadata(raw, labels=self.some("a"), annotations=self.some("b"))
         return raw, self.translated(raw)
 
     def change(self):

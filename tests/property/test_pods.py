@@ -11,45 +11,14 @@ from berth_server.api.ports import KubeError
 from berth_server.kinds.pod.model.spec import needs_of
 from testkit.harness import Harness
 from testkit.invariants import check_judged, check_one, check_same, misses
-from testkit.pods import node_json, node_of, pod_json, stage
-from testkit.property.pod_weather import PodWeather, random_node, random_pod, related
+from testkit.pods import node_json, node_of, pod_json
+from testkit.property.pod_steps import start_random_cluster, take_random_step
+from testkit.property.pod_weather import PodWeather
 from testkit.seeds import base_seed
 
 STEPS = 60
 HINTS = 30
 SEEDS = range(12)
-
-
-async def _start(rng: Random) -> Harness:
-    nodes = [random_node(rng, f"n{number}", f"n{number}-0") for number in range(2)]
-    pods = [random_pod(rng, f"p{number}", f"pod-0-{number}") for number in range(3)]
-    return await stage(*nodes, *related(), *pods)
-
-
-async def _move(rng: Random, harness: Harness) -> None:
-    """Take one random step in Berth: run a driver batch, advance a write, deliver events, or advance the clock."""
-    store = harness.store
-    match rng.choice(("drive", "drive", "write", "write", "late", "pump", "pump", "time")):
-        case "drive":
-            await harness.driver.step(wait=0)
-            await harness.rest()
-        case "write" if store.writes:
-            write = rng.choice(store.writes)
-            if write.landed is None and rng.random() < 0.5:
-                await store.land(write)
-            elif rng.random() < 0.7:
-                await store.answer(write)
-            else:
-                store.lose(write)
-            await harness.rest()
-        case "late" if store.late:
-            await store.land(rng.choice(store.late))
-        case "pump":
-            harness.pump(count=rng.randrange(1, 4))
-        case "time":
-            await harness.advance(rng.choice((0.1, 1, 15)))
-        case _:
-            pass
 
 
 def check_cap(harness: Harness) -> None:
@@ -104,14 +73,14 @@ async def _settle(harness: Harness) -> None:
 async def test_in_any_weather(seed: int, others: bool) -> None:  # noqa: FBT001
     """The invariants hold in any order of events. CAP is checked only if no other scheduler binds Pods."""
     rng = Random(base_seed() * 100_003 + seed)
-    harness = await _start(rng)
+    harness = await start_random_cluster(rng)
     settler = asyncio.create_task(harness.service.binding.settler.run())
     harness.store.held = True
     weather = PodWeather(rng, harness, others=others)
     happened = []
     for _ in range(STEPS):
         happened.append(await weather.blow() if rng.random() < 0.3 else "")
-        await _move(rng, harness)
+        await take_random_step(rng, harness)
         check_one(harness)
         check_judged(harness)
         check_same(harness)

@@ -22,12 +22,12 @@ from testkit.pods import stage
 from testkit.property.engine_worlds import micros
 from testkit.property.gang_weather import GangWeather
 from testkit.property.pod_service import objects_of
+from testkit.property.pod_steps import start_random_cluster, take_random_step
 from testkit.property.pod_weather import PodWeather
 from testkit.property.weather import Weather
 from testkit.replays import check_replay, dump_of
 from testkit.sampling import sampled
 from testkit.seeds import base_seed
-from tests.property.test_pods import _move, _start
 
 WORLDS, STEPS = 12, 50
 Setting = tuple[Harness, Callable[[], Awaitable[object]]]
@@ -42,7 +42,7 @@ async def _runs(rng: Random) -> Setting:
 
 
 async def _pods(rng: Random) -> Setting:
-    harness = await _start(rng)
+    harness = await start_random_cluster(rng)
     return harness, PodWeather(rng, harness, others=True).blow
 
 
@@ -90,7 +90,7 @@ async def test_a_dump_replays_identically(start: Callable[[Random], Awaitable[Se
         for _ in range(STEPS):
             await blow()
             for _ in range(rng.randrange(6)):
-                await _move(rng, harness)
+                await take_random_step(rng, harness)
         counts = await check_replay(harness, tmp_path, redact=bool(number % 3))
         assert not counts["skipped"], f"world {number}"
         identical += counts["identical"]

@@ -6,12 +6,12 @@ import sys
 import pytest
 
 from berth.cli.session import Session
+from testkit.builders import as_submitted
 from testkit.devices import allocated, claim_template, device_claim, device_class, device_slice, from_template
 from testkit.group_objects import RACK, member_pod, pod_group
 from testkit.pods import class_json, node_json, pod_json, storage_json
 from testkit.volumes import COMPLETED, HOSTNAME, STATIC, free_volume, mounts, waiting_claim
 from tests.unit.cli.asking import Cluster
-from tests.unit.kinds.pod.devices.test_answers import manifest
 
 VERBS = ["why", "plan --dry-run", "simulate", "preempt --dry-run"]
 CLAIM = waiting_claim("any")["spec"]
@@ -42,13 +42,13 @@ def bound(claim, on):
 
 
 def fits(cluster, verb, *files):
-    done = cluster.ask(*verb.split(), "-f", "-", "--exit-code", text="".join(map(json.dumps, map(manifest, files))))
+    done = cluster.ask(*verb.split(), "-f", "-", "--exit-code", text="".join(map(json.dumps, map(as_submitted, files))))
     assert done.exit_code in (0, 3), done.output
     return done.exit_code == 0
 
 
 def simulated(cluster, line, *files):
-    text = "".join(map(json.dumps, map(manifest, files)))
+    text = "".join(map(json.dumps, map(as_submitted, files)))
     return json.loads(
         cluster.ask("simulate", *line.split(), *["-f", "-"] * bool(files), "-o", "json", text=text).stdout
     )

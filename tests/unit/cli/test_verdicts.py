@@ -10,11 +10,11 @@ from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import preemption_pb2 as preemption_pb
 from berth.v1.simulation_pb2 import SimulateResponse
+from testkit.builders import as_submitted
 from testkit.group_objects import member_pod, pod_group
 from testkit.pods import node_json, pod_json
 from testkit.volumes import waiting_claim
 from tests.unit.cli.asking import Cluster, berth
-from tests.unit.kinds.pod.devices.test_answers import manifest
 
 VERBS = ["why", "simulate", "preempt --dry-run", "plan --dry-run", "explain", "filter", "score"]
 CONFIG_MAP = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}}
@@ -38,7 +38,7 @@ def tainted(name, effect):
 
 
 def new(**fields):
-    return manifest(pod_json("new", **fields))
+    return as_submitted(pod_json("new", **fields))
 
 
 @pytest.fixture(scope="module")
@@ -91,7 +91,7 @@ def dumps(cluster, tmp_path_factory):
         pytest.param("whole", [new(runtimeClassName="r")], "RuntimeClass r was not found", id="missing-class"),
         pytest.param("redacted", [new()], "Redaction", id="redacted"),
         pytest.param("redacted", [new(cpu="100")], "Redaction", id="redacted-does-not-fit"),
-        pytest.param("redacted", [pod_group("g", 1), manifest(member_pod("a"))], "Redaction", id="redacted-gang"),
+        pytest.param("redacted", [pod_group("g", 1), as_submitted(member_pod("a"))], "Redaction", id="redacted-gang"),
     ],
 )
 def test_all_verbs_report_what_they_cannot_know_about_a_manifest(dumps, dump, objects, want_caveat):
@@ -104,7 +104,7 @@ def test_all_verbs_report_what_they_cannot_know_about_a_manifest(dumps, dump, ob
 
 @pytest.mark.parametrize("verb", ["explain", "filter", "score"])
 def test_a_verb_about_one_pod_refuses_objects_that_it_cannot_apply(cluster, verb):
-    done = cluster.ask(verb, "-f", "-", text=json.dumps(new()) + json.dumps(manifest(waiting_claim("data"))))
+    done = cluster.ask(verb, "-f", "-", text=json.dumps(new()) + json.dumps(as_submitted(waiting_claim("data"))))
     assert done.exit_code == 1
     assert "has objects that affect the placement (PersistentVolumeClaim)" in done.stderr
 

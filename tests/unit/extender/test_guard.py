@@ -9,8 +9,8 @@ from berth_server.placement.extender.waker import MIN_SAMPLE
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS
 from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND
 from testkit.extender import WITH_HOST_PORT, Rig, rig_of, theirs
+from testkit.held_needs import NEEDS, ON_N2, nominate, retry, wait_long, waiting
 from testkit.pods import node_json, pod_json
-from tests.unit.placement.test_holds import NEEDS, ON_N2, nominate, retry, wait_long, waiting
 
 NODES = (node_json("n1", labels={"zone": "a"}), node_json("n2", labels={"zone": "a"}), node_json("n3"))
 HELD = pod_json("held")

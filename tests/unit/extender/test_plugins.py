@@ -10,8 +10,8 @@ from berth_server.config.file import parse_config
 from berth_server.config.settings import Settings
 from berth_server.placement.extender.checks import UNKNOWN
 from testkit.extender import Rig, theirs
+from testkit.plugins.staging import add_metadata, installed, stage
 from testkit.pods import node_json
-from tests.unit.plugins.staging import installed, stage, with_metadata
 
 REJECTED = "node(s) were rejected by Berth's plugin SameTier (OtherTier)"
 
@@ -41,7 +41,7 @@ def node(name, tier="gold", rating=0, **more):
 
 
 def gold():
-    return with_metadata(theirs(), annotations={"tier": "gold"})
+    return add_metadata(theirs(), annotations={"tier": "gold"})
 
 
 async def test_a_filter_applies_in_filter_preempt_and_bind():

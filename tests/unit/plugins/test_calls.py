@@ -10,21 +10,11 @@ from berth.plugins import ArrayFilter, ArrayScore, Filter, Reads, Score
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.objects.timestamps import instant
 from testkit.builders import NOW
+from testkit.plugins.samples import plugin
+from testkit.plugins.staging import add_metadata, decide, pod_of, stage
 from testkit.pods import condition_of, node_json, node_of, pod_json
-from tests.unit.plugins.staging import pod_of, stage, with_metadata
 
-DECLARED = Reads(item_labels=["a"], candidate_labels=["c"], candidate_used=["cpu"])
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
-
-
-def plugin(base, answer, reads=DECLARED):
-    method = "filter" if base in (Filter, ArrayFilter) else "score"
-    return type("P", (base,), {"reasons": ("No", "Never"), "reads": reads, method: lambda _, *views: answer(*views)})
-
-
-def decide(harness, name="a"):
-    cycle = harness.service.reader.new_cycle(pod_of(harness, name))
-    return harness.service.reader.engine("", "Pod").decide(cycle)
 
 
 async def problem_of(base, answer):
@@ -116,8 +106,8 @@ async def test_the_views_show_the_declared_values():
     extra = {"labels": {"k": "1", "other": "2"}, "annotations": {"k": "3", "other": "4"}}
     harness = await stage(
         [plugin(Filter, lambda *views: seen.extend(views), reads)],
-        with_metadata(node_json(cpu="4"), **extra),
-        with_metadata(pod_json(cpu="250m", priority=7), **extra),
+        add_metadata(node_json(cpu="4"), **extra),
+        add_metadata(pod_json(cpu="250m", priority=7), **extra),
         pod_json("there", on="n1"),
         pod_json("nominated", cpu="500m", priority=9, status={"nominatedNodeName": "n1"}),
     )

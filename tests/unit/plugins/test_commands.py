@@ -12,11 +12,11 @@ from berth.plugins import Filter, Reads
 from berth.testing import Cluster
 from testkit import builders, markdown
 from testkit.group_objects import member_pod, pod_group
-from testkit.plugins import EXAMPLE, install_example
+from testkit.plugins.installing import EXAMPLE, install_example
+from testkit.plugins.samples import Shortest, Tier, minutes
+from testkit.plugins.staging import add_metadata, config_of, installed
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import berth
-from tests.unit.plugins.staging import config_of, installed, with_metadata
-from tests.unit.plugins.test_scheduling import Shortest, Tier, minutes
 
 GUIDE = (markdown.ROOT / "docs/tasks/write-a-plugin.md").read_text()
 REFERENCE = (markdown.ROOT / "docs/reference/plugins.md").read_text()
@@ -129,14 +129,14 @@ def test_commands_show_the_reason_and_name_a_plugin_that_fails(ask, command):
     class Broken(Tier):
         reads = Reads()
 
-    objects = [node_json(), with_metadata(pod_json(), annotations={"t": "x"})]
+    objects = [node_json(), add_metadata(pod_json(), annotations={"t": "x"})]
     assert "WrongTier" in ask([Tier], objects, *command.split()).stdout
     assert "plugin Broken: UndeclaredReadError" in ask([Broken], objects, *command.split()).output
 
 
 def test_a_simulation_applies_the_plugin_to_new_items_and_copied_nodes(ask, tmp_path):
-    (tmp_path / "pod.json").write_text(json.dumps(with_metadata(pod_json("new", cpu="2"), annotations={"t": "x"})))
-    nodes = [with_metadata(node_json("n1"), annotations={"t": "x"}), node_json("n2")]
+    (tmp_path / "pod.json").write_text(json.dumps(add_metadata(pod_json("new", cpu="2"), annotations={"t": "x"})))
+    nodes = [add_metadata(node_json("n1"), annotations={"t": "x"}), node_json("n2")]
     command = "simulate", "-f", str(tmp_path / "pod.json"), "--count", "2", "--exit-code", "--add"
     assert ask([Tier], nodes, *command, "node/n1=1").exit_code == 0
     assert ask([Tier], nodes, *command, "node/n2=1").exit_code == 3
@@ -158,7 +158,7 @@ def dumps(tmp_path):
         cluster.add_node("n1")
         cluster.add_node("n2", annotations={"t": "secret", "undeclared": "private"})
         cluster.add_runtime_pod("p1", runtime="py", namespace="ns")
-        cluster.create(minutes(with_metadata(pod_json(), annotations={"t": "secret"}), "5"))
+        cluster.create(minutes(add_metadata(pod_json(), annotations={"t": "secret"}), "5"))
         cluster.create(minutes(builders.run("r", annotations={"t": "secret"}), "5"))
         assert berth("dump", paths[0], "--no-redact", "-s", cluster.target).exit_code == 0
         assert berth("dump", paths[1], "-s", cluster.target).exit_code == 0
@@ -213,7 +213,7 @@ def test_another_configuration_tells_the_members_of_a_dumped_gang_apart(ask, tmp
 
 def test_the_logged_traceback_begins_in_the_plugin(ask, caplog):
     ask([type("Broken", (Tier,), {"reads": Reads()})], [node_json(), pod_json()], "why", "pod/a")
-    assert "test_scheduling.py" in caplog.text.partition("Traceback (most recent call last):\n")[2].splitlines()[0]
+    assert "samples.py" in caplog.text.partition("Traceback (most recent call last):\n")[2].splitlines()[0]
 
 
 @pytest.mark.parametrize("kind", ["Pod", "Run"])

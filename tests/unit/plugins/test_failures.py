@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from berth import inline_group, whatif
-from berth.plugins import ArrayFilter, ArrayScore, Filter, Reads, Score
+from berth.plugins import ArrayScore, Filter, Score
 from berth.v1.simulation_pb2 import SimulateRequest
 from berth_server.api.errors import Reason
 from berth_server.api.explanation import ExplainPendingRequest
@@ -16,36 +16,19 @@ from berth_server.auth.redaction import cause as redacted
 from berth_server.auth.redaction import simulated
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.rpc.codec.simulation import simulate_question
+from testkit.builders import as_submitted
 from testkit.fakes.clock import no_pause
 from testkit.group_objects import member_pod, pod_group
+from testkit.plugins.samples import ANSWERS, BAD, READS, failing, plugin
+from testkit.plugins.staging import config_of, decide, installed, stage
 from testkit.pods import node_json, pod_json
 from testkit.simulating import simulate
 from tests.unit.cli.asking import Cluster
-from tests.unit.kinds.pod.devices.test_answers import manifest
-from tests.unit.plugins.staging import config_of, installed, stage
-from tests.unit.plugins.test_calls import decide, plugin
 
-READS = Reads(item_labels=["bad"], candidate_labels=["odd"])
-BAD = {"bad": "yes"}
 # The first Node is too small, so the plugin's candidates are not the pool's rows.
 NODES = [node_json("n0", cpu="0"), node_json("n1"), node_json("n2", labels={"odd": "yes"}), node_json("n3")]
 PODS = [pod_json("bad", labels=BAD), pod_json("good"), pod_json("large", cpu="99")]
 WANT = "plugin P: ValueError: odd (on n2)"
-ANSWERS = {
-    Filter: lambda _: None,
-    Score: lambda _: 1,
-    ArrayFilter: lambda _: {},
-    ArrayScore: lambda nodes: np.ones(len(nodes)),
-}
-
-
-def failing(base):
-    def answer(item, nodes):
-        if "bad" in item.labels and np.any(nodes.labels.get("odd") == "yes"):
-            raise ValueError("odd")
-        return ANSWERS[base](nodes)
-
-    return plugin(base, answer, READS)
 
 
 @pytest.fixture(params=ANSWERS, ids=lambda base: base.__name__)
@@ -74,7 +57,7 @@ async def test_plan_batch_has_one_failure(harness, dry_run):
 
 
 async def test_simulate_fails_one_step(harness):
-    bad, good = manifest(pod_json("x")), manifest(pod_json("y"))
+    bad, good = as_submitted(pod_json("x")), as_submitted(pod_json("y"))
     bad["metadata"]["labels"] = BAD
     failed, placed = await simulate(harness, whatif.step(bad), whatif.step(good))
     assert (failed.placed, failed.reason, failed.message) == (0, "SchedulerError", WANT)
@@ -84,7 +67,7 @@ async def test_simulate_fails_one_step(harness):
 @pytest.mark.parametrize("is_gang", [False, True], ids=["Pod", "gang"])
 async def test_a_redacted_simulation_does_not_name_the_node(is_gang):
     harness = await stage([failing(Filter)], *NODES)
-    bad = manifest(member_pod("x"))
+    bad = as_submitted(member_pod("x"))
     bad["metadata"]["labels"] = BAD
     if not is_gang:
         del bad["spec"]["schedulingGroup"]

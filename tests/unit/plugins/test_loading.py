@@ -11,8 +11,8 @@ from berth_server.app.wiring import StartError, engines_of, kinds_of
 from berth_server.config.file import parse_config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
-from testkit.plugins import install
-from tests.unit.plugins.staging import config_of, wired
+from testkit.plugins.installing import install
+from testkit.plugins.staging import config_of, wired
 
 PATH = "profiles[0].plugins.P"
 

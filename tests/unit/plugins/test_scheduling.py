@@ -2,24 +2,14 @@
 
 import pytest
 
-from berth.plugins import Filter, QueueSort, Reads, Score
+from berth.plugins import Filter, Reads, Score
 from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.search.result import NoPreemption
 from testkit import builders
 from testkit.group_objects import RACK, member_pod, pod_group
+from testkit.plugins.samples import Shortest, Tier, minutes
+from testkit.plugins.staging import add_metadata, pod_of, stage
 from testkit.pods import condition_of, node_json, node_of, pod_json
-from tests.unit.plugins.staging import pod_of, stage, with_metadata
-
-
-class Tier(Filter):
-    """An item with a tier needs a candidate of that tier. Either can be a label or an annotation."""
-
-    reasons = ("WrongTier",)
-    reads = Reads(item_labels=["t"], item_annotations=["t"], candidate_labels=["t"], candidate_annotations=["t"])
-
-    def filter(self, item, candidate):
-        wanted, offered = ({**each.labels, **each.annotations}.get("t") for each in (item, candidate))
-        return None if wanted in (None, offered) else "WrongTier"
 
 
 class Half(Filter):
@@ -38,17 +28,6 @@ class Order(Filter):
 
     def filter(self, item, candidate):
         return None if item.labels.get("after") in (None, str(candidate.used["cpu"])) else "OutOfOrder"
-
-
-class Shortest(QueueSort):
-    reads = Reads(item_annotations=["minutes"])
-
-    def sort_key(self, item):
-        return int(item.annotations.get("minutes", "60"))
-
-
-def minutes(thing, text):
-    return with_metadata(thing, annotations={"minutes": text})
 
 
 async def settle(harness):
@@ -85,7 +64,7 @@ def patched(kind, name, field):
 @pytest.mark.parametrize("in_gang", [pytest.param(False, id="alone"), pytest.param(True, id="in a gang")])
 async def test_a_rejected_item_is_woken_by_a_change_of_what_the_plugin_reads(cls, pod, change, in_gang):
     waiting = (
-        [with_metadata(member_pod("a"), **pod), pod_group(minimum=1)] if in_gang else [with_metadata(pod_json(), **pod)]
+        [add_metadata(member_pod("a"), **pod), pod_group(minimum=1)] if in_gang else [add_metadata(pod_json(), **pod)]
     )
     harness = await stage([cls], node_json(cpu="3"), pod_json("there", on="n1"), *waiting)
     await harness.drive()
@@ -111,7 +90,7 @@ async def test_an_unrelated_change_wakes_nothing():
 
 async def test_a_rejected_item_does_not_block_one_that_differs_only_in_an_annotation():
     pods = [
-        with_metadata(pod_json(name), annotations={"t": tier}) for name, tier in (("a", "x"), ("b", "x"), ("c", "y"))
+        add_metadata(pod_json(name), annotations={"t": tier}) for name, tier in (("a", "x"), ("b", "x"), ("c", "y"))
     ]
     harness = await stage([Tier], node_json(), *pods)
     await harness.drive()
@@ -127,7 +106,7 @@ async def test_runs_are_filtered_and_scored():
         def score(self, item, candidate):
             return 10.5 * int(candidate.name[1])
 
-    pods = [with_metadata(builders.runtime_pod(f"p{n}"), annotations={"t": tier}) for n, tier in enumerate("xxy")]
+    pods = [add_metadata(builders.runtime_pod(f"p{n}"), annotations={"t": tier}) for n, tier in enumerate("xxy")]
     harness = await stage([Tier, Newest], *pods, builders.run(annotations={"t": "x"}))
     await harness.drive()
     assert harness.status("a")["assignedPod"] == "p1"
@@ -135,7 +114,7 @@ async def test_runs_are_filtered_and_scored():
 
 async def test_members_that_differ_only_in_an_annotation_go_to_their_own_tiers():
     nodes = [node_json(f"{rack}{t}", labels={"t": t, RACK: rack}) for rack, t in ("ax", "bx", "by")]
-    members = [with_metadata(member_pod(t), annotations={"t": t}) for t in "xy"]
+    members = [add_metadata(member_pod(t), annotations={"t": t}) for t in "xy"]
     harness = await stage([Tier], *nodes, *members, pod_group(key=RACK))
     await harness.drive()
     assert [node_of(harness, t) for t in "xy"] == ["bx", "by"]

@@ -3,53 +3,16 @@
 import json
 from pathlib import Path
 
-import msgspec
 import pytest
 
-from berth_server.kinds.pod.devices import stored
 from berth_server.kinds.pod.devices.allocator import DeviceSearch
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.selectors import UNKNOWN_FUNCTION, limitation, verdict
-from berth_server.kinds.pod.model.node import candidate_of
-from berth_server.kinds.pod.model.objects import Node
-from berth_server.kinds.pod.model.pod import item_of
-from berth_server.objects.decode import Decoder
-from berth_server.state.cluster import ClusterState
-from testkit.decoded import decoded_pod
+from testkit.device_index import VIEW, device_object, index_of, related, site_of, slice_of
 from testkit.devices import RECORDED, recorded
-from testkit.pods import node_json, pod_json
 
 VECTORS = Path(__file__).parents[4] / "vectors"
 SELECTORS = json.loads((VECTORS / "selectors.json").read_text())
-DECODER = Decoder([stored.ResourceSlice, stored.DeviceClass, stored.DeviceTaintRule, stored.ResourceClaim])
-STATE = ClusterState()
-STATE.put_candidate(candidate_of(msgspec.convert(node_json(), Node)), monotonic=0, wall=0)
-VIEW = STATE.view(item_of(decoded_pod(pod_json())))
-
-
-def related(manifests):
-    known = [each for each in manifests if each["kind"] in DECODER]
-    return [stored.device_related_of(DECODER.decode(each["kind"], json.dumps(each).encode())) for each in known]
-
-
-def index_of(manifests):
-    index = DeviceIndex()
-    for each in related(manifests):
-        index.apply(None, each)
-    return index
-
-
-def site_of(index):
-    return index.layout(VIEW).site(0)
-
-
-def manifest(kind, **spec):
-    return {"kind": kind, "metadata": {"name": "x"}, "spec": spec}
-
-
-def slice_of(devices, driver="d"):
-    pool = {"name": "p", "resourceSliceCount": 1}
-    return manifest("ResourceSlice", driver=driver, pool=pool, allNodes=True, devices=devices)
 
 
 def properties(driver):
@@ -173,7 +136,7 @@ def test_a_constraint_compares_lists_as_sets(constraint, values, want):
     attributes = [{"numa": {"ints" if isinstance(value, list) else "int": value}} for value in values]
     devices = [{"name": str(number), "attributes": own} for number, own in enumerate(attributes)]
     requests = [{"name": "r", "exactly": {"deviceClassName": "x", "count": 3}}]
-    claim = manifest("ResourceClaim", devices={"requests": requests, "constraints": [{constraint: "d/numa"}]})
-    index = index_of([slice_of(devices), manifest("DeviceClass"), claim])
+    claim = device_object("ResourceClaim", devices={"requests": requests, "constraints": [{constraint: "d/numa"}]})
+    index = index_of([slice_of(devices), device_object("DeviceClass"), claim])
     search = DeviceSearch([index.claims["", "x"].requests], index.classes, site_of(index), index.usage.uses, 100)
     assert [int(pick.device.id[2]) for pick in search.run()] == want

@@ -11,7 +11,10 @@ from berth_server.inspection import gauges
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.codec.simulation import simulate_question
+from testkit.builders import as_submitted
 from testkit.devices import (
+    EXTENDED_RESOURCE_POD,
+    GPU,
     allocated,
     claim_template,
     device_claim,
@@ -29,7 +32,6 @@ from testkit.simulating import placements, simulate
 from testkit.volumes import STATIC, mounts, waiting_claim
 from tests.unit.cli.asking import Cluster, berth
 
-GPU = "example.com/gpu"
 CLASS = device_class(extendedResourceName=GPU)
 NODES = [node_json("n1", cpu="64"), node_json("n2", cpu="64")]
 USER = pod_json("user", on="n1", resourceClaims=uses("held"))
@@ -37,16 +39,10 @@ CLUSTER = [*NODES, CLASS, device_slice("n1", 2), device_slice("n2", 3), claim_te
 HELD = allocated(device_claim("held"), "n1", users=[USER])
 
 
-def manifest(thing):
-    kept = {key: value for key, value in thing["metadata"].items() if key in ("name", "namespace") and value}
-    return {key: value for key, value in thing.items() if key != "status"} | {"metadata": kept}
+FROM_TEMPLATE = as_submitted(pod_json(resourceClaims=from_template("t")))
 
 
-FROM_TEMPLATE = manifest(pod_json(resourceClaims=from_template("t")))
-EXTENDED = manifest(pod_json(containers=[{"name": "main", "image": "i", "resources": {"limits": {GPU: 1}}}]))
-
-
-@pytest.mark.parametrize("pod", [FROM_TEMPLATE, EXTENDED], ids=["template", "extended resource"])
+@pytest.mark.parametrize("pod", [FROM_TEMPLATE, EXTENDED_RESOURCE_POD], ids=["template", "extended resource"])
 @pytest.mark.parametrize(
     ("changes", "want"),
     [
@@ -95,7 +91,7 @@ def test_a_users_files_can_change_the_devices(tmp_path, stored, applied, want):
 
 
 def ask(tmp_path, cluster, app, *command):
-    for name, objects in {"app": map(manifest, app), "cluster": cluster}.items():
+    for name, objects in {"app": map(as_submitted, app), "cluster": cluster}.items():
         (tmp_path / name).write_text("".join(map(json.dumps, objects)))
     return berth(*command, "-f", str(tmp_path / "app"), "--cluster", str(tmp_path / "cluster")).stdout
 

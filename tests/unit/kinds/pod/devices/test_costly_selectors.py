@@ -14,12 +14,22 @@ from berth_server.kinds.pod.devices import cel, inventory
 from berth_server.kinds.pod.devices.inventory import Extent
 from berth_server.kinds.pod.devices.selectors import compiled
 from berth_server.placement.preemption.search.result import NoPreemption
-from testkit.devices import DRIVER, allocated, device_claim, device_class, device_slice, selectors, uses
+from testkit.builders import as_submitted
+from testkit.devices import (
+    DRIVER,
+    EXTENDED_RESOURCE_POD,
+    GPU,
+    allocated,
+    device_claim,
+    device_class,
+    device_slice,
+    selectors,
+    uses,
+)
 from testkit.group_objects import member_pod, pod_group, stage
 from testkit.pods import node_json, pod_json
 from testkit.simulating import simulate
 from tests.unit.cli.asking import Cluster
-from tests.unit.kinds.pod.devices.test_answers import EXTENDED, GPU, manifest
 
 UUID = f"device.attributes['{DRIVER}'].uuid"
 MODEL = f"device.attributes['{DRIVER}'].model"
@@ -176,7 +186,7 @@ async def test_a_costly_class_rejects_only_the_nodes_that_need_it():
     advertising = node_json("plugin")
     advertising["status"]["allocatable"][GPU] = "1"
     harness = await stage(costly, node_json("n1"), device_slice("n1"), advertising)
-    (result,) = await simulate(harness, whatif.step(EXTENDED, 2))
+    (result,) = await simulate(harness, whatif.step(EXTENDED_RESOURCE_POD, 2))
     reasons = {each.reason: each.nearest_miss for each in result.diagnosis.reasons}
     assert result.placed == 1
     assert "class gpu, selector #0: the expression is too expensive" in reasons["DeviceSelectorLimit"]
@@ -200,7 +210,7 @@ def test_commands_name_the_selector(tmp_path, command):
 
 NO_MATCH = f"{UUID} == 'none'"
 ALONE, MEMBER = ExistingItem("Pod", "ns", "a"), ExistingItem("Pod", "ns", "m1")
-NEW = manifest(user("a", NO_MATCH)[1])
+NEW = as_submitted(user("a", NO_MATCH)[1])
 
 
 @pytest.mark.parametrize(

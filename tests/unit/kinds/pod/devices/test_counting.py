@@ -8,8 +8,8 @@ import pytest
 from berth_server.kinds.pod.devices import allocator
 from berth_server.kinds.pod.devices.allocator import AllocationError, DeviceSearch, SearchLimitError
 from berth_server.kinds.pod.devices.demand import NODE_STEPS
+from testkit.device_index import device_object, index_of, site_of, slice_of
 from testkit.devices import selectors
-from tests.unit.kinds.pod.devices.test_allocator import index_of, manifest, site_of, slice_of
 
 SIZES = (1, 2, 3, 7)
 
@@ -47,10 +47,10 @@ def search(devices, requests, constraints=(), held=(), steps=NODE_STEPS):
         else {"name": f"r{number}", "exactly": wanted}
         for number, wanted in enumerate(requests)
     ]
-    claim = manifest("ResourceClaim", devices={"requests": specs, "constraints": list(constraints)})
+    claim = device_object("ResourceClaim", devices={"requests": specs, "constraints": list(constraints)})
     results = [{"driver": "d", "pool": "p", "device": name} for name in held]
     claim["status"] = {"allocation": {"devices": {"results": results}}}
-    index = index_of([pool, manifest("DeviceClass"), claim])
+    index = index_of([pool, device_object("DeviceClass"), claim])
     picks = DeviceSearch([index.claims["", "x"].requests], index.classes, site_of(index), index.usage.uses, steps).run()
     return picks and [(pick.option.name, pick.device.id[2]) for pick in picks]
 

@@ -42,7 +42,7 @@ async def stage(classes, *objects, **settings):
     return await harness.start()
 
 
-def with_metadata(thing, **fields):
+def add_metadata(thing, **fields):
     """Add labels or annotations to an object."""
     for name, values in fields.items():
         thing["metadata"][name] = (thing["metadata"].get(name) or {}) | values
@@ -51,3 +51,8 @@ def with_metadata(thing, **fields):
 
 def pod_of(harness, name="a"):
     return harness.service.state.items[harness.service.state.item_uids["Pod", "ns", name]]
+
+
+def decide(harness, name="a"):
+    cycle = harness.service.reader.new_cycle(pod_of(harness, name))
+    return harness.service.reader.engine("", "Pod").decide(cycle)

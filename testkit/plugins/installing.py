@@ -3,7 +3,9 @@
 import tomllib
 from pathlib import Path
 
-EXAMPLE = Path(__file__).parents[1] / "examples" / "plugin"
+from testkit.paths import ROOT
+
+EXAMPLE = ROOT / "examples" / "plugin"
 
 
 def install(folder, points, distribution="some-plugins"):
