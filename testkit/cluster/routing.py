@@ -10,6 +10,8 @@ from testkit.paths import ROOT
 
 ALL_PODS: Final = yaml.safe_load((ROOT / "examples/helm/all-pods.yaml").read_text())
 _PATIENCE: Final = 120
+KUBE_SCHEDULER = "default-scheduler"
+UNROUTED_GANG = yaml.safe_load((ROOT / "examples/gangs/job.yaml").read_text().replace("schedulerName: berth", ""))
 
 
 def new_pods_get(

@@ -3,6 +3,7 @@
 from contextlib import contextmanager, suppress
 from urllib.error import HTTPError
 
+from testkit.cli import berth
 from testkit.cluster.controllers import controlling
 from testkit.cluster.gates import scheduling_flags, workload_flags
 from testkit.cluster.kube_scheduler import scheduling
@@ -10,7 +11,6 @@ from testkit.cluster.processes import running
 from testkit.cluster.why_objects import node_affinity, worker
 from testkit.remedies import CONTROL_PLANE, applied
 from testkit.volumes import free_volume
-from tests.unit.cli.asking import berth
 
 MUTABLE = ("Node", "Deployment", "StatefulSet", "ReplicaSet")
 PICKY = "picky-scheduler"

@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from berth.embedded import is_cluster_of
+from testkit.cli import berth
 from testkit.cluster.api import admin
 from testkit.cluster.gates import workload_flags
 from testkit.cluster.kruntimes import add_pod, alive, run_manifest
@@ -19,7 +20,6 @@ from testkit.cluster.processes import CRDS, running
 from testkit.cluster.proxy import passing, proxying
 from testkit.e2e.terminal import on_terminal
 from testkit.paths import ROOT
-from tests.unit.cli.asking import berth
 
 pytestmark = pytest.mark.cluster
 

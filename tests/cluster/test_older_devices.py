@@ -7,11 +7,11 @@ import pytest
 from berth_server.api.requests import ExistingItem, FilterRequest
 from berth_server.config.file import Config
 from berth_server.config.kinds import PodsConfig
+from testkit.cli import berth
 from testkit.cluster.berth import serving
 from testkit.cluster.realistic.objects import eventually
 from testkit.devices import device_claim, device_class, device_slice, in_v1beta1, taint_rule, uses
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import berth
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

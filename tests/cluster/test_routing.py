@@ -7,15 +7,14 @@ import pytest
 
 from berth_server.app.wiring import router_of
 from berth_server.config.file import parse_config
+from testkit.cli import berth
 from testkit.cluster.creating import DEFAULT_PODS, add_node
 from testkit.cluster.listing_users import kubeconfig_of
-from testkit.cluster.routing import ALL_PODS, new_pods_get, until_new_pods_get
-from tests.unit.cli.asking import berth
-from tests.unit.cli.test_routing import GANG, KUBE
+from testkit.cluster.routing import ALL_PODS, KUBE_SCHEDULER, UNROUTED_GANG, new_pods_get, until_new_pods_get
 
 pytestmark = pytest.mark.cluster
 
-NAMED = (KUBE, "gke.io/optimize-utilization-scheduler", "berth", "third")
+NAMED = (KUBE_SCHEDULER, "gke.io/optimize-utilization-scheduler", "berth", "third")
 PRIORITIES = {"": 0, "highest": 10**9, "system-cluster-critical": 2 * 10**9}
 
 
@@ -34,13 +33,13 @@ def test_the_life_of_the_policy(chart, bare_cluster, tmp_path):
         if chosen:
             uninstall = ["uninstall", "berth", "--no-hooks"]  # no kubelet would run the Job that removes taints
             chart.run([*uninstall, "--namespace", "berth", "--kubeconfig", str(cluster.kubeconfig())])
-            until_new_pods_get(cluster, KUBE)
+            until_new_pods_get(cluster, KUBE_SCHEDULER)
     check_command_line(cluster, tmp_path)
 
     ending = cluster.call("DELETE", "/api/v1/namespaces/berth")
-    until_new_pods_get(cluster, KUBE)  # no controller runs, so the namespace stays Terminating
+    until_new_pods_get(cluster, KUBE_SCHEDULER)  # no controller runs, so the namespace stays Terminating
     cluster.call("PUT", "/api/v1/namespaces/berth/finalize", ending | {"spec": {}})  # as its controller would
-    until_new_pods_get(cluster, KUBE)
+    until_new_pods_get(cluster, KUBE_SCHEDULER)
 
 
 def check_prediction(cluster, router):
@@ -51,8 +50,8 @@ def check_prediction(cluster, router):
         labels = {"berth.dev/routing": value}
         got = new_pods_get(cluster, labels=labels, schedulerName=named)
         assert got == router.scheduler_of(named, "default", 0, labels), (named, value)
-    assert new_pods_get(cluster, labels={"berth.dev/routing": "false"}) == KUBE
-    assert new_pods_get(cluster, nodeName="n") == new_pods_get(cluster, "berth") == KUBE
+    assert new_pods_get(cluster, labels={"berth.dev/routing": "false"}) == KUBE_SCHEDULER
+    assert new_pods_get(cluster, nodeName="n") == new_pods_get(cluster, "berth") == KUBE_SCHEDULER
 
 
 def check_command_line(cluster, folder):
@@ -61,7 +60,7 @@ def check_command_line(cluster, folder):
     owner = {"apiVersion": "batch/v1", "kind": "Job", "name": "j", "uid": "j", "controller": True}
     spec = {"containers": [{"name": "main", "image": "main"}]}
     cluster.call("POST", DEFAULT_PODS, {"metadata": {"name": "routed", "ownerReferences": [owner]}, "spec": spec})
-    (folder / "gang.json").write_text(json.dumps(GANG))
+    (folder / "gang.json").write_text(json.dumps(UNROUTED_GANG))
     for kubeconfig, is_blind in ((cluster.kubeconfig(), False), (kubeconfig_of(cluster, ["pods", "nodes"]), True)):
         result = berth("simulate", "-f", str(folder / "gang.json"), "-n", "default", "--kubeconfig", str(kubeconfig))
         assert "Job default/train" in result.stdout, result.output

@@ -14,11 +14,11 @@ from berth.v1 import resources_pb2 as pb
 from testkit.cluster.describe import unexplained_warnings
 from testkit.cluster.why_objects import APART, APP, GPU, GPU_TAINT, OF_APP, app_pod, node_affinity, worker, workload
 from testkit.cluster.why_stage import PICKY, RETAINED, Stage, why_cluster
+from testkit.explaining.failing_pods import CRASHING, DONE, HEALTHY, PROBED, UNREADY
 from testkit.lived_in import nodes as lived_in
 from testkit.pods import class_json
 from testkit.remedies import CORDON
 from testkit.volumes import COMPLETED, SELECTED_NODE, STATIC, free_volume, mounts, waiting_claim
-from tests.unit.cli.test_why_workloads import CRASHING, DONE, HEALTHY, PROBED, UNREADY
 
 pytestmark = pytest.mark.cluster
 

@@ -21,6 +21,7 @@ from berth_server.config.kinds import PodsConfig
 from berth_server.kube import lookup
 from berth_server.objects.access import API_GROUP, User
 from testkit import reports
+from testkit.cli import berth
 from testkit.cluster.berth import built, serving
 from testkit.cluster.controllers import WORKLOADS, controlling
 from testkit.cluster.describe import unexplained_warnings
@@ -30,7 +31,6 @@ from testkit.cluster.processes import running
 from testkit.lived_in.nodes import Node
 from testkit.pods import class_json, pod_json
 from testkit.volumes import mounts, waiting_claim
-from tests.unit.cli.asking import berth
 
 pytestmark = pytest.mark.cluster
 

@@ -25,8 +25,8 @@ from berth_server.inspection.replay.registry import Record, Registry
 from berth_server.kinds.pod.devices.stored import DeviceObject
 from berth_server.kinds.pod.volumes.facts import ClaimFacts, DriverFacts, NodeDrivers
 from berth_server.objects.admission import Admitted
+from testkit.cli import berth
 from testkit.paths import ROOT
-from tests.unit.cli.asking import berth
 from tools.compat import snapshot
 from tools.compat.dump import surface as schema
 

@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from testkit.builders import run, runtime_pod
+from testkit.cli import Cluster
 from testkit.e2e.process import DEADLINE, environment, serving
 from testkit.group_objects import member_run, pod_group
 from testkit.paths import ROOT
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import Cluster
 from tools.compat import RELEASES
 
 HERE = Path(__file__).parent

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from berth import SyncClient
+from testkit.cli import berth
 from testkit.e2e.load import write_cluster
 from testkit.e2e.process import serving
-from tests.unit.cli.asking import berth
 
 
 @pytest.mark.slow

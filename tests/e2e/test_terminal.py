@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from testkit.cli import berth
 from testkit.e2e.process import DEADLINE, process, serving
 from testkit.e2e.terminal import on_terminal
 from testkit.paths import QUICKSTART
-from tests.unit.cli.asking import berth
 
 CYAN = b"\x1b[36m"
 

@@ -5,11 +5,11 @@ from selenium.webdriver import ActionChains, Keys
 from selenium.webdriver.common.by import By
 
 import berth
+from testkit.cli import berth as run_berth
 from testkit.e2e.process import ANY_PORT, process
 from testkit.paths import QUICKSTART
 from testkit.ui import markup
 from testkit.ui.browser import chromium, ui
-from tests.unit.cli.asking import berth as run_berth
 
 pytestmark = pytest.mark.programs
 PAGES = {

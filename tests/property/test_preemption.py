@@ -10,10 +10,10 @@ import pytest
 
 from berth_server.api.preemption import PreviewOutcome, PreviewRequest
 from berth_server.api.requests import ExistingItem, GroupRef
+from testkit.cli import berth
 from testkit.group_objects import stage
 from testkit.oracle.preemption import Cluster, name_of
 from testkit.property.preemption_worlds import RandomWorld
-from tests.unit.cli.asking import berth
 
 RECORDED = json.loads(gzip.decompress((Path(__file__).parents[1] / "vectors/preemption.json.gz").read_bytes()))
 WORLDS = int(os.environ.get("BERTH_PREEMPTION_WORLDS", "25"))

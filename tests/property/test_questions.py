@@ -14,16 +14,16 @@ from berth_server.app.embedded.question import Question
 from berth_server.kube.client.exchange import Response
 from berth_server.objects.timestamps import instant
 from testkit.builders import NOW, runtime_pod
+from testkit.cli import berth
 from testkit.devices import device_claim, device_class, device_slice, uses
+from testkit.explaining.controllers import SET, daemon_set
+from testkit.explaining.failing_pods import LOST, PODS
 from testkit.group_objects import member_pod, member_run, pod_group, stage
 from testkit.pods import class_json, node_json, pod_json
 from testkit.property.verdict_worlds import random_world
 from testkit.sampling import sampled
 from testkit.troubles import disk_json, owned_by, revision_with_disk
 from testkit.volumes import mounts, waiting_claim
-from tests.unit.cli.asking import berth
-from tests.unit.cli.test_why_stuck import LOST, SET, daemon_set
-from tests.unit.cli.test_why_workloads import PODS
 
 OPTIONAL = {"Run", "Job", "PersistentVolume", "ResourceSlice"}
 

@@ -13,20 +13,15 @@ from berth.v1 import resources_pb2 as pb
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import HypotheticalItem
 from berth_server.api.simulation import SimulateRequest, Step
-from berth_server.framework.kinds import Kinds
-from berth_server.groups.model.objects import follows
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.rpc.codec.responses import encoded
+from testkit.explaining.asking import started
 from testkit.group_objects import pod_group
-from testkit.harness import Harness, new_metrics
-from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, class_json, named, node_json, pod_json
+from testkit.pods import class_json, named, node_json, pod_json
 from testkit.remedies import CONTROL_PLANE, CORDON, REQUIRED, applied
 from testkit.sampling import sampled
 from testkit.volumes import HOSTNAME, SELECTED_NODE, complete, mounts, stored, waiting_claim
 
 WORLDS = 16
-KINDS = Kinds([pod_kind(SCHEDULING)], follows(pod_group="v1", composite_pod_group="v1"))
-METRICS = new_metrics(KINDS, POD_PROFILE)
 DEDICATED = [{"key": "dedicated", "value": team, "effect": "NoSchedule"} for team in ("a", "b")]
 UNHEALTHY = [{"key": f"node.kubernetes.io/{name}", "effect": "NoSchedule"} for name in ("not-ready", "disk-pressure")]
 OURS = {"app": "ours"}
@@ -75,10 +70,6 @@ def random_world(rng):
 
 def is_requested(thing):
     return thing["kind"] == "Pod" and "ownerReferences" in thing["metadata"]
-
-
-def started(objects):
-    return Harness(*objects, kinds=KINDS, engines=ENGINES, metrics=METRICS).start()
 
 
 async def binds_all(objects):

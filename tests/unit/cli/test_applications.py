@@ -10,61 +10,34 @@ from berth import Client, application
 from berth.application.values import pod_count
 from berth.embedded import serving
 from berth.manifests import limits
+from testkit.applications import MEMBER, POD, RAY, STEP, TORCH, deployment, job, manifest_of, mpi, volcano
+from testkit.cli import Cluster, ask_about
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import Cluster
 from tests.unit.inspection.simulate.test_updates import running
 
-POD = {"spec": {"containers": [{"name": "node", "resources": {"requests": {"cpu": "1"}}}]}}
 ONE_ZONE = {"metadata": {"annotations": {"kueue.x-k8s.io/podset-required-topology": "zone"}}, **POD}
-MEMBER = {"metadata": {"labels": {"scheduling.x-k8s.io/pod-group": "x"}}, **POD}
-RAY = {
-    "headGroupSpec": {"template": POD},
-    "workerGroupSpecs": [{"replicas": 9, "maxReplicas": 2, "numOfHosts": 2, "template": POD}],
-}
-
-
-def made(version, kind, spec, **metadata):
-    """Return a manifest named x."""
-    return {"apiVersion": version, "kind": kind, "metadata": {"name": "x", **metadata}, "spec": spec}
-
-
-def deployment(replicas, **metadata):
-    """Return a Deployment whose Pods need one CPU each."""
-    return made("apps/v1", "Deployment", {"replicas": replicas, "template": POD}, **metadata)
 
 
 def job_set(replicas, size, **metadata):
     """Return a JobSet with one replicated Job."""
     jobs = [{"name": "node", "replicas": replicas, "template": {"spec": {"parallelism": size, "template": POD}}}]
-    return made("jobset.x-k8s.io/v1alpha2", "JobSet", {"replicatedJobs": jobs}, **metadata)
+    return manifest_of("jobset.x-k8s.io/v1alpha2", "JobSet", {"replicatedJobs": jobs}, **metadata)
 
 
 def leader_workers(replicas, size, **metadata):
     """Return a LeaderWorkerSet without a leader template."""
     spec = {"replicas": replicas, "leaderWorkerTemplate": {"size": size, "workerTemplate": POD}}
-    return made("leaderworkerset.x-k8s.io/v1", "LeaderWorkerSet", spec, **metadata)
+    return manifest_of("leaderworkerset.x-k8s.io/v1", "LeaderWorkerSet", spec, **metadata)
 
 
-def volcano(replicas, **spec):
-    """Return a Volcano Job with one task."""
-    return made("batch.volcano.sh/v1alpha1", "Job", {"tasks": [{"replicas": replicas, "template": POD}], **spec})
-
-
-def job(size, template):
-    """Return a Job."""
-    return made("batch/v1", "Job", {"parallelism": size, "template": template})
-
-
-TORCH = made(
-    "kubeflow.org/v1",
-    "PyTorchJob",
-    {"pytorchReplicaSpecs": {"Master": {"template": POD}, "Worker": {"replicas": 2, "template": POD}}},
+TRAIN = manifest_of(
+    "trainer.kubeflow.org/v1alpha1", "TrainJob", {"runtimeRef": {"name": "x"}, "trainer": {"numNodes": 9}}
 )
-TRAIN = made("trainer.kubeflow.org/v1alpha1", "TrainJob", {"runtimeRef": {"name": "x"}, "trainer": {"numNodes": 9}})
-RUNTIME = made("trainer.kubeflow.org/v1alpha1", "ClusterTrainingRuntime", {"template": {"spec": job_set(1, 1)["spec"]}})
-STEP = {"metadata": {"labels": {"trainer.kubeflow.org/trainjob-ancestor-step": "trainer"}}, "spec": {"template": POD}}
+RUNTIME = manifest_of(
+    "trainer.kubeflow.org/v1alpha1", "ClusterTrainingRuntime", {"template": {"spec": job_set(1, 1)["spec"]}}
+)
 RENAMED = RUNTIME | {"spec": {"template": {"spec": {"replicatedJobs": [{"name": "workers", "template": STEP}]}}}}
-UNKNOWN = made("example.com/v1", "Render", {"pools": [{"width": 3, "pod": POD}]})
+UNKNOWN = manifest_of("example.com/v1", "Render", {"pools": [{"width": 3, "pod": POD}]})
 JOB_APART = {"alpha.jobset.sigs.k8s.io/exclusive-topology": "zone"}
 GROUP_APART = {"leaderworkerset.sigs.k8s.io/exclusive-topology": "zone"}
 
@@ -75,11 +48,6 @@ def cluster(tmp_path):
     return Cluster(tmp_path, *(node_json(f"n{zone}", cpu="4", labels={"zone": zone}) for zone in "12"))
 
 
-def ask(cluster, command, *manifests):
-    """Run a command with the manifests on standard input."""
-    return cluster.ask(*command.split(), "-f", "-", text="\n".join(map(json.dumps, manifests)))
-
-
 @pytest.mark.parametrize(
     ("manifests", "fits", "pods"),
     [
@@ -87,10 +55,10 @@ def ask(cluster, command, *manifests):
         pytest.param([job_set(3, 2, annotations=JOB_APART)], 0, "4 of 6 Pods)", id="exclusive-jobs"),
         pytest.param([leader_workers(2, 3)], 1, "6 of 6 Pods)", id="leader-workers"),
         pytest.param([leader_workers(3, 2, annotations=GROUP_APART)], 0, "4 of 6 Pods)", id="exclusive-groups"),
-        pytest.param([made("ray.io/v1", "RayService", {"rayClusterConfig": RAY})], 1, "5 of 5 Pods)", id="ray"),
-        pytest.param([made("ray.io/v1", "RayJob", {"rayClusterSpec": RAY})], 1, "6 of 6 Pods)", id="submitter"),
+        pytest.param([manifest_of("ray.io/v1", "RayService", {"rayClusterConfig": RAY})], 1, "5 of 5 Pods)", id="ray"),
+        pytest.param([manifest_of("ray.io/v1", "RayJob", {"rayClusterSpec": RAY})], 1, "6 of 6 Pods)", id="submitter"),
         pytest.param(
-            [made("workload.codeflare.dev/v1beta2", "AppWrapper", {"components": [{"template": TORCH}]})],
+            [manifest_of("workload.codeflare.dev/v1beta2", "AppWrapper", {"components": [{"template": TORCH}]})],
             1,
             "3 of 3 Pods)",
             id="wrapped",
@@ -98,7 +66,7 @@ def ask(cluster, command, *manifests):
         pytest.param([TRAIN, RUNTIME], 0, "8 of 9 Pods)", id="runtime"),
         pytest.param([TRAIN, RENAMED], 0, "8 of 9 Pods)", id="runtime-with-another-job-name"),
         pytest.param(
-            [made("batch.volcano.sh/v1alpha1", "CronJob", {"jobTemplate": volcano(9)})],
+            [manifest_of("batch.volcano.sh/v1alpha1", "CronJob", {"jobTemplate": volcano(9)})],
             0,
             "0 of 9 Pods)",
             id="cron-gang",
@@ -108,13 +76,13 @@ def ask(cluster, command, *manifests):
         pytest.param([volcano(9, minAvailable=8)], 1, "8 of 9 Pods)", id="minimum"),
         pytest.param([job(5, ONE_ZONE)], 0, "0 of 5 Pods)", id="kueue"),
         pytest.param(
-            [job(9, MEMBER), made("scheduling.x-k8s.io/v1alpha1", "PodGroup", {"minMember": 9})],
+            [job(9, MEMBER), manifest_of("scheduling.x-k8s.io/v1alpha1", "PodGroup", {"minMember": 9})],
             0,
             "0 of 9 Pods)",
             id="coscheduling",
         ),
         pytest.param(
-            [made("kruntimes.io/v1alpha1", "Runtime", {"replicas": 9, "template": POD})],
+            [manifest_of("kruntimes.io/v1alpha1", "Runtime", {"replicas": 9, "template": POD})],
             0,
             "8 of 9 Pods), 1 with caveats",
             id="kruntimes",
@@ -125,21 +93,15 @@ def ask(cluster, command, *manifests):
 @pytest.mark.slow
 def test_kinds(cluster, manifests, fits, pods):
     """Each object is one workload with its own kind and name, and keeps its gang and topology."""
-    lines = ask(cluster, "simulate", *manifests).stdout.splitlines()
+    lines = ask_about(cluster, "simulate", *manifests).stdout.splitlines()
     assert lines[0].startswith(f"{manifests[0]['kind']} ns/x: ")
     assert lines[-1] == f"{fits} of 1 workload fits ({pods}"
-
-
-def mpi(**worker):
-    """Return an MPIJob whose launcher has no count."""
-    sets = {"Launcher": {"template": POD}, "Worker": {"template": POD, **worker}}
-    return made("kubeflow.org/v2beta1", "MPIJob", {"mpiReplicaSpecs": sets})
 
 
 def autoscaler(least, kind="Deployment", **metadata):
     """Return a HorizontalPodAutoscaler for the workload x."""
     spec = {"scaleTargetRef": {"kind": kind, "name": "x"}, "minReplicas": least}
-    return made("autoscaling/v2", "HorizontalPodAutoscaler", spec, **metadata)
+    return manifest_of("autoscaling/v2", "HorizontalPodAutoscaler", spec, **metadata)
 
 
 @pytest.mark.parametrize(
@@ -147,8 +109,12 @@ def autoscaler(least, kind="Deployment", **metadata):
     [
         pytest.param([mpi()], 1, id="mpi-has-no-workers-by-default"),
         pytest.param([mpi(replicas=2)], 3, id="mpi"),
-        pytest.param([made("kruntimes.io/v1alpha1", "Runtime", {"replicas": 0, "template": POD})], 1, id="runtime"),
-        pytest.param([made("a.io/v1", "A", {"replicas": 2, "sets": [{"count": 3, "pod": POD}]})], 6, id="guessed"),
+        pytest.param(
+            [manifest_of("kruntimes.io/v1alpha1", "Runtime", {"replicas": 0, "template": POD})], 1, id="runtime"
+        ),
+        pytest.param(
+            [manifest_of("a.io/v1", "A", {"replicas": 2, "sets": [{"count": 3, "pod": POD}]})], 6, id="guessed"
+        ),
         pytest.param([deployment(None), autoscaler(3)], 3, id="autoscaled"),
         pytest.param([autoscaler(3), deployment(2)], 3, id="below-the-autoscaler"),
         pytest.param([deployment(5), autoscaler(3)], 5, id="above-the-autoscaler"),
@@ -169,8 +135,10 @@ def test_pod_counts(manifests, want):
 )
 def test_the_resources_of_a_predictor(cluster, predictor):
     """KServe has several places for them."""
-    service = made("serving.kserve.io/v1beta1", "InferenceService", {"predictor": {"minReplicas": 9, **predictor}})
-    assert ask(cluster, "simulate", service).stdout.endswith("(8 of 9 Pods), 1 with caveats\n")
+    service = manifest_of(
+        "serving.kserve.io/v1beta1", "InferenceService", {"predictor": {"minReplicas": 9, **predictor}}
+    )
+    assert ask_about(cluster, "simulate", service).stdout.endswith("(8 of 9 Pods), 1 with caveats\n")
 
 
 @pytest.mark.parametrize(
@@ -188,7 +156,7 @@ def test_the_resources_of_a_predictor(cluster, predictor):
 )
 def test_an_object_that_may_create_pods_is_not_said_to_need_no_capacity(version, kind, spec, want_warning):
     """It gets a warning instead."""
-    app = application.of_manifests([made(version, kind, spec)])
+    app = application.of_manifests([manifest_of(version, kind, spec)])
     assert (app.entries, bool(app.warnings), bool(app.skipped)) == ([], want_warning, not want_warning)
 
 
@@ -196,17 +164,17 @@ def test_an_object_that_may_create_pods_is_not_said_to_need_no_capacity(version,
 @pytest.mark.parametrize("verb", ["simulate", "why", "plan --dry-run"])
 def test_all_replicas(cluster, verb):
     """The three commands agree."""
-    result = ask(cluster, f"{verb} --exit-code", deployment(100), {"kind": "Secret"})
+    result = ask_about(cluster, f"{verb} --exit-code", deployment(100), {"kind": "Secret"})
     assert (result.stdout.splitlines()[-1], result.exit_code) == ("0 of 1 workload fits (8 of 100 Pods)", 3)
     assert result.stdout.startswith(("Deployment ns/x: 8 of 100 fit\n", "Deployment ns/x: 8 of 100 fit; "))
     assert result.stderr == "note: skipped 1 object that needs no capacity: 1 Secret\n"
-    assert [ask(cluster, f"{verb} --strict", each).exit_code for each in (deployment(1), UNKNOWN)] == [0, 4]
+    assert [ask_about(cluster, f"{verb} --strict", each).exit_code for each in (deployment(1), UNKNOWN)] == [0, 4]
 
 
 def test_json_keeps_the_answer_about_one_pod(cluster):
     """The simulation is added to the fields that scripts already read."""
-    assert {"plan", "verdict"} <= json.loads(ask(cluster, "why -o json", deployment(2)).stdout).keys()
-    planned = json.loads(ask(cluster, "plan --dry-run -o json", deployment(2)).stdout)
+    assert {"plan", "verdict"} <= json.loads(ask_about(cluster, "why -o json", deployment(2)).stdout).keys()
+    planned = json.loads(ask_about(cluster, "plan --dry-run -o json", deployment(2)).stdout)
     assert ("fits" in planned["results"][0]["response"], planned["simulation"]["fits"]) == (True, True)
 
 
@@ -226,7 +194,7 @@ def test_json_keeps_the_answer_about_one_pod(cluster):
 @pytest.mark.slow
 def test_capacity(cluster, options, manifest, want):
     """The last line has the answer."""
-    assert ask(cluster, f"simulate {options}", manifest).stdout.splitlines()[-1].endswith(want)
+    assert ask_about(cluster, f"simulate {options}", manifest).stdout.splitlines()[-1].endswith(want)
 
 
 @pytest.mark.parametrize(("cpu", "code"), [("4", 0), ("1", 3)])
@@ -244,9 +212,9 @@ def test_own_kind(cluster, tmp_path):
         "kinds: [{group: example.com, kind: Render, podSets: [{each: spec.pools, template: [pod], replicas: width}]}]"
     )
     kinds.write_text(text)
-    assert ask(cluster, f"simulate --kinds {kinds}", UNKNOWN).stdout.endswith("(3 of 3 Pods)\n")
+    assert ask_about(cluster, f"simulate --kinds {kinds}", UNKNOWN).stdout.endswith("(3 of 3 Pods)\n")
     kinds.write_text(text.replace("replicas", "replica"))
-    assert "unknown field `replica`" in ask(cluster, f"simulate --kinds {kinds}", UNKNOWN).stderr
+    assert "unknown field `replica`" in ask_about(cluster, f"simulate --kinds {kinds}", UNKNOWN).stderr
 
 
 @pytest.mark.one_in(3)
@@ -285,7 +253,7 @@ def test_messages_name_the_line(cluster, manifest, old, new, want, line_end):
 @pytest.mark.parametrize("verb", ["why", "plan --dry-run"])
 def test_a_bad_quantity_in_one_pod(cluster, verb):
     """The commands that do not simulate a single Pod name the line too."""
-    result = ask(cluster, f"{verb} --exit-code", pod_json("p", cpu="1x"))
+    result = ask_about(cluster, f"{verb} --exit-code", pod_json("p", cpu="1x"))
     assert (result.stderr.startswith("warning: stdin: line 1: Pod/p: spec.containers[0]"), result.exit_code) == (
         True,
         3,
@@ -320,7 +288,7 @@ def test_without_the_pod_group_api():
 def test_the_same_generate_name(cluster, manifest):
     """Each object is a gang of its own, and uses capacity of its own."""
     unnamed = {**manifest, "metadata": {"generateName": "x-"}}
-    assert ask(cluster, "simulate", *[unnamed] * 3).stdout.endswith("2 of 3 workloads fit (6 of 9 Pods)\n")
+    assert ask_about(cluster, "simulate", *[unnamed] * 3).stdout.endswith("2 of 3 workloads fit (6 of 9 Pods)\n")
 
 
 async def test_a_list_of_manifests_in_the_sdk(cluster):

@@ -6,8 +6,8 @@ import pytest
 
 from berth.extras import INSTALL
 from testkit.builders import run, runtime_pod
+from testkit.cli import Cluster, berth
 from testkit.paths import QUICKSTART
-from tests.unit.cli.asking import Cluster, berth
 
 UNREACHABLE = "127.0.0.1:1"
 

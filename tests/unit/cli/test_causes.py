@@ -4,12 +4,12 @@ import json
 
 import pytest
 
-from testkit.builders import metadata
+from testkit.cli import Cluster
 from testkit.declared_gangs import COSCHEDULING, VOLCANO
+from testkit.explaining.controllers import controller
 from testkit.group_objects import pod_group
 from testkit.pods import node_json, pod_json
 from testkit.remedies import CONTROL_PLANE
-from tests.unit.cli.asking import Cluster
 
 CONTROL = node_json("control", cpu="64", taints=[CONTROL_PLANE])
 FULL = [node_json("n1"), pod_json("old", cpu="2", on="n1")]
@@ -18,13 +18,6 @@ REFUSAL = {"type": "ReplicaFailure", "status": "True", "message": "exceeded quot
 
 def tainted(key, effect="NoSchedule", **more):
     return node_json("n1", taints=[{"key": key, "effect": effect, **more}])
-
-
-def controller(kind, spec, status, name="web", **labels):
-    version = "batch/v1" if kind == "Job" else "apps/v1"
-    meta = metadata(name, "ns", f"{kind}/{name}", 1, labels=labels)
-    spec = {"selector": {"matchLabels": {"app": "web"}}} | spec
-    return {"apiVersion": version, "kind": kind, "metadata": meta, "spec": spec, "status": status}
 
 
 def replica(name, **spec):

@@ -7,11 +7,11 @@ import pytest
 
 from berth.cli.session import Session
 from testkit.builders import as_submitted
+from testkit.cli import Cluster
 from testkit.devices import allocated, claim_template, device_claim, device_class, device_slice, from_template
 from testkit.group_objects import RACK, member_pod, pod_group
 from testkit.pods import class_json, node_json, pod_json, storage_json
 from testkit.volumes import COMPLETED, HOSTNAME, STATIC, free_volume, mounts, waiting_claim
-from tests.unit.cli.asking import Cluster
 
 VERBS = ["why", "plan --dry-run", "simulate", "preempt --dry-run"]
 CLAIM = waiting_claim("any")["spec"]

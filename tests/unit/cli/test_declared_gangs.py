@@ -5,12 +5,12 @@ import json
 import pytest
 import yaml
 
+from testkit.cli import Cluster
 from testkit.declared_gangs import COSCHEDULING, LABEL, MIN_COUNT, SOURCES, TOPOLOGY_KEY, VOLCANO
 from testkit.gang_owners import job_json as stored_job
 from testkit.gang_owners import pods_of
 from testkit.paths import ROOT
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import Cluster
 
 NODES = [node_json("a", cpu="3", labels={"rack": "a"}), node_json("b", cpu="2", labels={"rack": "b"})]
 TEMPLATE = {"spec": pod_json()["spec"]}

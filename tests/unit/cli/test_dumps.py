@@ -9,12 +9,10 @@ import pytest
 
 from berth.embedded import serving
 from testkit.builders import run, runtime_pod
+from testkit.cli import Terminal, berth, masked
 from testkit.harness import Harness
 from testkit.paths import QUICKSTART
 from testkit.replays import dump_of
-from tests.unit.cli.asking import berth
-from tests.unit.cli.test_writes import Terminal
-from tests.unit.docs.test_berth_lines import masked
 
 
 @pytest.fixture

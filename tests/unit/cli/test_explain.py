@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from testkit.builders import run, runtime_pod
-from tests.unit.cli.asking import Cluster
+from testkit.cli import Cluster
 
 ROOM = {"runs": 4, "gpu": 4}
 HALF = runtime_pod("p1", capacity=ROOM)

@@ -8,11 +8,10 @@ import pytest
 from berth.embedded import serving
 from berth_server.api.ports import RefusedError
 from testkit.builders import Json, node, runtime_pod
+from testkit.cli import Cluster, Terminal, berth
 from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
 from testkit.pods import node_json
 from testkit.rpc.served_harness import connected
-from tests.unit.cli.asking import Cluster, berth
-from tests.unit.cli.test_writes import Terminal
 
 STATUS = "Status: Pending, created 59s ago, not tried yet, position 1 of 1 in the queue"
 GANG = [pod_group("train", 16, key=RACK), *(member_run(f"w{n:02}", "train", requests={"gpu": 1}) for n in range(16))]

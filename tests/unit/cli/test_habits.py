@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from berth_server.config.file import Config
+from testkit.cli import Cluster, berth
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import Cluster, berth
 
 TAINT = {"key": "gpu", "value": "yes", "effect": "NoSchedule"}
 

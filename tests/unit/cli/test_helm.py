@@ -9,9 +9,9 @@ import pytest
 from berth.application import InputError
 from berth.application.helm import HelmRelease, ReleaseHook, TriedObject, of_upgrade, read_release
 from berth.cli import helm_upgrade
+from testkit.cli import Cluster, berth
 from testkit.cluster.forecasts.charts import WIDGET
 from testkit.pods import node_json
-from tests.unit.cli.asking import Cluster, berth
 from tests.unit.inspection.simulate.test_updates import RAY, release, running
 
 

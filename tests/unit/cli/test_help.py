@@ -8,7 +8,7 @@ import click
 import pytest
 
 from berth.cli import VERBS, main
-from tests.unit.cli.asking import berth
+from testkit.cli import berth
 
 SCREEN = (40, 100)
 OF_SERVERS = [verb for verb in VERBS if verb != "workload"]

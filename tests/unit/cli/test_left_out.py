@@ -6,9 +6,9 @@ import pytest
 
 from berth import application
 from berth.application.values import pod_count, put
+from testkit.applications import MEMBER, POD, RAY, STEP, TORCH, deployment, job, manifest_of, mpi, volcano
+from testkit.cli import Cluster, ask_about
 from testkit.pods import node_json
-from tests.unit.cli.asking import Cluster
-from tests.unit.cli.test_applications import MEMBER, POD, RAY, STEP, TORCH, ask, deployment, job, made, mpi, volcano
 
 GPU = "example.com/gpu"
 GPUS = {"limits": {GPU: 8}}
@@ -34,14 +34,14 @@ def caveats(*manifests, kinds=""):
 
 
 def test_a_skipped_object_is_in_the_text_the_json_and_the_exit_code(cluster):
-    manifests = made("search.example.com/v1", "Search", {"nodeSets": [{"size": 40}]}), deployment(1)
+    manifests = manifest_of("search.example.com/v1", "Search", {"nodeSets": [{"size": 40}]}), deployment(1)
     for verb in ("simulate", "why", "plan --dry-run"):
-        result = ask(cluster, f"{verb} --exit-code --strict", *manifests)
+        result = ask_about(cluster, f"{verb} --exit-code --strict", *manifests)
         assert (result.exit_code, result.stdout.splitlines()[-2:]) == (
             4,
             ["Search ns/x: left out, and may create Pods", "1 of 1 workload fits (1 of 1 Pod), 1 object left out"],
         )
-    data = json.loads(ask(cluster, "simulate -o json", *manifests).stdout)
+    data = json.loads(ask_about(cluster, "simulate -o json", *manifests).stdout)
     assert data["leftOut"] == [{"kind": "Search", "namespace": "ns", "name": "x"}]
 
 
@@ -51,23 +51,23 @@ def test_a_skipped_object_is_in_the_text_the_json_and_the_exit_code(cluster):
         pytest.param([deployment(1, labels=KUEUE)], "Kueue queue q", id="object"),
         pytest.param([job(1, POD | {"metadata": {"labels": KUEUE}})], "Kueue queue q", id="template"),
         pytest.param(
-            [made("batch/v1", "CronJob", {"jobTemplate": job(1, POD) | {"metadata": {"labels": KUEUE}}})],
+            [manifest_of("batch/v1", "CronJob", {"jobTemplate": job(1, POD) | {"metadata": {"labels": KUEUE}}})],
             "Kueue queue q",
             id="job-template",
         ),
         pytest.param(
-            [deployment(1), made("kueue.x-k8s.io/v1beta2", "LocalQueue", {}, name="default")],
+            [deployment(1), manifest_of("kueue.x-k8s.io/v1beta2", "LocalQueue", {}, name="default")],
             "Kueue queue default",
             id="default-local-queue",
         ),
         pytest.param([volcano(1, queue="q")], "Volcano queue q", id="volcano-job"),
         pytest.param(
-            [volcano(1), made("scheduling.volcano.sh/v1beta1", "Queue", {}, name="default")],
+            [volcano(1), manifest_of("scheduling.volcano.sh/v1beta1", "Queue", {}, name="default")],
             "Volcano queue default",
             id="default-queue",
         ),
         pytest.param(
-            [job(1, MEMBER), made("scheduling.volcano.sh/v1beta1", "PodGroup", {"queue": "q"})],
+            [job(1, MEMBER), manifest_of("scheduling.volcano.sh/v1beta1", "PodGroup", {"queue": "q"})],
             "Volcano queue q",
             id="pod-group",
         ),
@@ -87,14 +87,14 @@ def test_pod_fields_keeps_the_fields_of_a_pod_and_names_the_others(tmp_path):
     kinds = tmp_path / "kinds.yaml"
     kinds.write_text("kinds: [{group: a.io, kind: A, podSets: [{podFields: spec, replicas: spec.size}]}]")
     spec = POD["spec"] | {"initContainers": [{"name": "i"}], "volumes": [{"name": "v"}], "runtimeClassName": "r"}
-    manifest = made("a.io/v1", "A", spec | {"size": 2, "image": "i", "sidecars": [], "gpus": 1})
+    manifest = manifest_of("a.io/v1", "A", spec | {"size": 2, "image": "i", "sidecars": [], "gpus": 1})
     assert pod_sets(manifest, kinds=str(kinds)) == {"pods": (2, spec)}
     assert caveats(manifest, kinds=str(kinds)) == ["the fields gpus, sidecars of spec"]
 
 
 @pytest.mark.parametrize("spec", [{"podSpec": POD["spec"]}, POD["spec"]], ids=["nested", "beside-the-count"])
 def test_a_pod_spec_without_a_template_is_guessed(spec):
-    assert pod_sets(made("a.io/v1", "A", {"replicas": 3, **spec})) == {"pods": (3, POD["spec"])}
+    assert pod_sets(manifest_of("a.io/v1", "A", {"replicas": 3, **spec})) == {"pods": (3, POD["spec"])}
 
 
 @pytest.mark.parametrize(
@@ -109,7 +109,9 @@ def runtime(policy, replicas=1):
     """With MPI the launcher is the trainer. Each container requests one cpu."""
     node = {"name": "node", "replicas": replicas, "template": STEP}
     jobs = [node | {"template": {"spec": STEP["spec"]}}, node | {"name": "launcher"}] if "mpi" in policy else [node]
-    return made(TRAINER, "ClusterTrainingRuntime", {"mlPolicy": policy, "template": {"spec": {"replicatedJobs": jobs}}})
+    return manifest_of(
+        TRAINER, "ClusterTrainingRuntime", {"mlPolicy": policy, "template": {"spec": {"replicatedJobs": jobs}}}
+    )
 
 
 @pytest.mark.parametrize(
@@ -125,7 +127,7 @@ def runtime(policy, replicas=1):
 )
 def test_a_train_job_is_merged_into_its_runtime(of_runtime, nodes, want):
     spec = {"runtimeRef": {"name": "x"}, "trainer": {"numNodes": nodes, "resourcesPerNode": GPUS}}
-    sets = pod_sets(made(TRAINER, "TrainJob", spec), of_runtime)
+    sets = pod_sets(manifest_of(TRAINER, "TrainJob", spec), of_runtime)
     assert {name: (count, pod["containers"][0]["resources"]) for name, (count, pod) in sets.items()} == {
         name: (count, {"requests": {"cpu": "1"}} | (GPUS if has_gpus else {}))
         for name, (count, has_gpus) in want.items()
@@ -133,7 +135,7 @@ def test_a_train_job_is_merged_into_its_runtime(of_runtime, nodes, want):
 
 
 def ray(**spec):
-    return made("ray.io/v1", "RayCluster", RAY | spec)
+    return manifest_of("ray.io/v1", "RayCluster", RAY | spec)
 
 
 @pytest.mark.parametrize(
@@ -150,7 +152,7 @@ def ray(**spec):
         ),
         pytest.param(ray(historyServerOptions={"collectorOptions": {}}), "0", ["1", "50m", "200m"], id="collector"),
         pytest.param(
-            made("ray.io/v1", "RayJob", {"submissionMode": "SidecarMode", "rayClusterSpec": RAY}),
+            manifest_of("ray.io/v1", "RayJob", {"submissionMode": "SidecarMode", "rayClusterSpec": RAY}),
             "headgroup",
             ["1", "500m"],
             id="submitter",
@@ -183,12 +185,12 @@ def test_each_failing_pod_set_is_named(cluster, minimum):
         mpi(replicas=5), ("spec", "mpiReplicaSpecs", "Launcher", "template", "spec", "nodeSelector", "a"), "b"
     )
     manifest = put(manifest, ("spec", "runPolicy", "schedulingPolicy", "minAvailable"), minimum)
-    lines = ask(cluster, "simulate", manifest).stdout.splitlines()
+    lines = ask_about(cluster, "simulate", manifest).stdout.splitlines()
     assert [line for line in lines if "Pod set" in line] == [
         "  Pod set launcher: does not fit",
         "  Pod set worker: 4 of 5 fit",
     ]
-    (workload,) = json.loads(ask(cluster, "simulate -o json", manifest).stdout)["workloads"]
+    (workload,) = json.loads(ask_about(cluster, "simulate -o json", manifest).stdout)["workloads"]
     assert [(pods["name"], pods["reason"]) for pods in workload["failingPodSets"]] == [
         ("launcher", "NodeAffinity"),
         ("worker", "InsufficientCPU"),
@@ -202,7 +204,7 @@ def test_each_failing_pod_set_is_named(cluster, minimum):
 def test_the_toleration_of_extended_resources_is_offered_where_it_helps(tmp_path, kind, taint, want):
     node = node_json(taints=[{"key": taint, "effect": "NoSchedule"}])
     cluster = Cluster(tmp_path, put(node, ("status", "allocatable", GPU), "8"))
-    manifest = made("apps/v1", kind, {"template": {"spec": {"containers": [{"name": "c", "resources": GPUS}]}}})
+    manifest = manifest_of("apps/v1", kind, {"template": {"spec": {"containers": [{"name": "c", "resources": GPUS}]}}})
     for verb in ("simulate", "why"):
-        assert ("add --tolerate-extended-resources" in ask(cluster, verb, manifest).stdout) == want
-    assert ("(1 of 1 Pod)\n" in ask(cluster, "simulate --tolerate-extended-resources", manifest).stdout) == want
+        assert ("add --tolerate-extended-resources" in ask_about(cluster, verb, manifest).stdout) == want
+    assert ("(1 of 1 Pod)\n" in ask_about(cluster, "simulate --tolerate-extended-resources", manifest).stdout) == want

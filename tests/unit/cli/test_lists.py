@@ -8,8 +8,8 @@ import pytest
 import yaml
 
 from testkit.builders import ago, run, runtime_pod
+from testkit.cli import Cluster, berth
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import Cluster, berth
 
 P1 = runtime_pod("p1", capacity={"runs": 4, "memory": "16Gi"}, node="n1")
 STALE = runtime_pod("p2", stamp=ago(60), capacity={"runs": 1})

@@ -5,10 +5,10 @@ import yaml
 
 from berth.application.reader import of_manifests
 from berth_server.kube.memory.mergepatch import merge_patch
+from testkit.cli import Cluster
 from testkit.declared_gangs import LABEL, VOLCANO
 from testkit.paths import ROOT
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import Cluster
 
 TEMPLATE = {"spec": pod_json()["spec"]}
 EXCLUSIVE = {"annotations": {"leaderworkerset.sigs.k8s.io/exclusive-topology": "rack"}}

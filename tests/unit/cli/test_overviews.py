@@ -19,13 +19,12 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.kind import pod_kind
 from testkit.builders import run, runtime_pod
+from testkit.cli import Cluster, Terminal, berth
 from testkit.group_objects import member_pod, pod_group
 from testkit.harness import new_metrics
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, node_json, pod_json
 from testkit.rpc.rig import serving
 from testkit.rpc.served_harness import served
-from tests.unit.cli.asking import Cluster, berth
-from tests.unit.cli.test_writes import Terminal
 
 
 def test_top_sums_the_candidates_that_are_ready(tmp_path: Path) -> None:

@@ -8,9 +8,9 @@ import pytest
 import berth
 from berth.embedded import serving
 from testkit.builders import run, runtime_pod
+from testkit.cli import Cluster
 from testkit.group_objects import pod_group
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import Cluster
 
 OTHER = "default-scheduler"
 GPU = [{"key": "gpu", "value": "yes", "effect": "NoSchedule"}]

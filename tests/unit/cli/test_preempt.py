@@ -7,8 +7,8 @@ import pytest
 from berth.cli import preemption_text
 from berth.testing import Cluster
 from berth.v1 import preemption_pb2 as pb
+from testkit.cli import berth
 from testkit.paths import ROOT
-from tests.unit.cli.asking import berth
 
 CONTAINER = {"name": "main", "image": "main", "resources": {"limits": {"nvidia.com/gpu": 2}}}
 

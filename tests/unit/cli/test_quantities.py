@@ -6,8 +6,8 @@ import pytest
 
 from berth.application import of_manifests
 from berth.application.values import put
+from testkit.cli import Cluster
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import Cluster
 
 PLACES = {
     "limits": lambda amounts: {"kind": "Pod", "spec": {"containers": [{"resources": {"limits": amounts}}]}},

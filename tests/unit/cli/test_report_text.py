@@ -4,27 +4,33 @@ import json
 
 import pytest
 
+from testkit.cli import Cluster, berth
+from testkit.explaining.controllers import thing
+from testkit.explaining.waiting_pods import (
+    CREATING,
+    GANG_METADATA,
+    GATED,
+    LARGE,
+    MEMBER_P,
+    MEMBER_Q,
+    NO_QUOTA,
+    gang_members,
+)
 from testkit.pods import node_json, pod_json
 from testkit.reports import AT_MAXIMUM, NO_INSTANCE, NO_SECRET, NOMINATED, event_json, waiting, workload_json
-from tests.unit.cli.asking import Cluster, berth
-from tests.unit.inspection.reports.asking import CREATING, GATED, LARGE, NO_QUOTA, thing, with_meta
 
-GANG = {"labels": {"berth.dev/pod-group-name": "g"}, "annotations": {"berth.dev/min-count": "2"}}
-JOB = thing("Job", version="batch/v1", spec={"suspend": True, "parallelism": 2, "template": {"metadata": GANG}})
+JOB = thing(
+    "Job", version="batch/v1", spec={"suspend": True, "parallelism": 2, "template": {"metadata": GANG_METADATA}}
+)
 GROUP = thing("PodGroup", "g", "scheduling.k8s.io/v1beta1", spec={"schedulingPolicy": {"gang": {"minCount": 2}}})
 GROUPED_JOB = JOB | {"spec": JOB["spec"] | {"template": {"spec": {"schedulingGroup": {"podGroupName": "g"}}}}}
 HELD = f"Kueue has not admitted it: {NO_QUOTA[2]}"
 
 
-def members(**spec):
-    return [with_meta(pod_json(name, **spec), **GANG) for name in "pq"]
-
-
-P, Q = members(cpu="2")
 CASES = {
     "warning-beside-a-wrong-clock": (
         "pod/p",
-        [CREATING, event_json(CREATING, NO_SECRET, 72, count=5), event_json(Q, NO_SECRET, -9000)],
+        [CREATING, event_json(CREATING, NO_SECRET, 72, count=5), event_json(MEMBER_Q, NO_SECRET, -9000)],
         f"ContainerCreating.\nkubelet warns (FailedMount, 5 times, last 12s ago):\n  {NO_SECRET.message}\n",
     ),
     "coming": ("pod/p", [LARGE, event_json(LARGE, NOMINATED)], "is Pending: a Node is coming for it.\n  For now, it"),
@@ -35,16 +41,28 @@ CASES = {
     "custom-kind": ("raycluster/web", [workload_json(thing("RayCluster"), NO_QUOTA)], f"has no Pods: {HELD}"),
     "gang-without-pods": ("group/g", [JOB, workload_json(JOB, NO_QUOTA)], f"job/web lacks 2 of 2 Pods: {HELD}"),
     "group-without-pods": ("g", [GROUP, GROUPED_JOB, workload_json(JOB, NO_QUOTA)], HELD),
-    "gated-gang": ("group/g", [*members(gates=["kueue.x-k8s.io/admission"]), workload_json(P, NO_QUOTA)], HELD),
-    "node-for-another-member": ("pod/p", [P, Q, event_json(Q, NOMINATED)], "a Node is coming for its group"),
+    "gated-gang": (
+        "group/g",
+        [*gang_members(gates=["kueue.x-k8s.io/admission"]), workload_json(MEMBER_P, NO_QUOTA)],
+        HELD,
+    ),
+    "node-for-another-member": (
+        "pod/p",
+        [MEMBER_P, MEMBER_Q, event_json(MEMBER_Q, NOMINATED)],
+        "a Node is coming for its group",
+    ),
     "no-node-for-one-member": (
         "group/g",
-        [P, Q, event_json(P, NO_INSTANCE), event_json(Q, NOMINATED)],
+        [MEMBER_P, MEMBER_Q, event_json(MEMBER_P, NO_INSTANCE), event_json(MEMBER_Q, NOMINATED)],
         "karpenter will add no Node (FailedScheduling, pod/p",
     ),
     "bound-gang": (
         "group/g",
-        [pod_json("no-member"), *members(on="n1", phase="Pending", status=waiting()), event_json(P, NO_SECRET)],
+        [
+            pod_json("no-member"),
+            *gang_members(on="n1", phase="Pending", status=waiting()),
+            event_json(MEMBER_P, NO_SECRET),
+        ],
         "ContainerCreating.\nkubelet warns (FailedMount",
     ),
 }

@@ -5,15 +5,13 @@ import json
 import pytest
 import yaml
 
-from testkit.cluster.routing import ALL_PODS
+from testkit.cli import berth
+from testkit.cluster.routing import ALL_PODS, KUBE_SCHEDULER, UNROUTED_GANG
 from testkit.paths import ROOT
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import berth
 
 pytestmark = pytest.mark.costly
 
-KUBE = "default-scheduler"
-GANG = yaml.safe_load((ROOT / "examples/gangs/job.yaml").read_text().replace("schedulerName: berth", ""))
 CONFIG = yaml.safe_load((ROOT / "examples/helm/second-scheduler.yaml").read_text())["config"] | {
     "kinds": {"pod": ALL_PODS["kinds"]["pod"] | {"routing": {"enabled": True}}},
     "preemption": {"enabled": True},
@@ -42,7 +40,7 @@ def ask(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("verb", ["why", "simulate", "simulate --update"])
-@pytest.mark.parametrize("manifest", [deployment("4"), GANG], ids=["Deployment", "gang"])
+@pytest.mark.parametrize("manifest", [deployment("4"), UNROUTED_GANG], ids=["Deployment", "gang"])
 def test_the_answer_is_that_for_berths_template(ask, verb, manifest):
     named = json.loads(json.dumps(manifest))
     named["spec"]["template"]["spec"]["schedulerName"] = "berth"
@@ -64,14 +62,14 @@ def test_what_is_not_routed(ask, namespace, spec):
 
 
 def test_an_older_pod_keeps_its_scheduler_and_its_copies_are_routed(ask):
-    old = pod_json("old", cpu="1", scheduler=KUBE, namespace="default")
-    assert KUBE in ask("why pod/old", pods=[old]).stdout
+    old = pod_json("old", cpu="1", scheduler=KUBE_SCHEDULER, namespace="default")
+    assert KUBE_SCHEDULER in ask("why pod/old", pods=[old]).stdout
     assert "3 more fit" in ask("simulate pod/old --count max", pods=[old]).stdout
 
 
 @pytest.mark.parametrize(("evicts", "want_code"), [(True, 0), (False, 3)])
 def test_the_gate_preempts_if_the_server_does(ask, evicts, want_code):
-    low = pod_json("low", cpu="3", on="small", scheduler=KUBE, priority=-1)
+    low = pod_json("low", cpu="3", on="small", scheduler=KUBE_SCHEDULER, priority=-1)
     result = ask("simulate --update -f new.json", deployment("3"), [low], preemption={"enabled": evicts})
     assert result.exit_code == want_code, result.output
 

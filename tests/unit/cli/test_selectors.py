@@ -6,9 +6,8 @@ import pytest
 
 from berth.embedded import serving
 from testkit.builders import run, runtime_pod
+from testkit.cli import Cluster, Terminal
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import Cluster
-from tests.unit.cli.test_writes import Terminal
 
 RUNS = (run("a", labels={"app": "web", "x.io/tier": "1"}), run("b", labels={"app": "db"}), run("c", labels={"e": ""}))
 

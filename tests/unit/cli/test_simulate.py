@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from testkit.builders import run, runtime_pod
+from testkit.cli import Cluster
 from testkit.group_objects import composite, member_pod, member_run, pod_group
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import Cluster
 
 
 @pytest.fixture

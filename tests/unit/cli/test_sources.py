@@ -9,9 +9,9 @@ import sys
 import pytest
 
 from berth import SyncClient
+from testkit.cli import Cluster, berth
 from testkit.paths import QUICKSTART
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import Cluster, berth
 
 
 def test_files_are_merged_also_before_the_verb(tmp_path):

@@ -7,7 +7,7 @@ import yaml
 
 from berth.cli.session import Session
 from berth.v1.inspection_service_pb2 import ClusterInfo, GetServerInfoResponse
-from tests.unit.cli.asking import berth
+from testkit.cli import berth
 
 KUBECONFIG = {
     "current-context": "dev",

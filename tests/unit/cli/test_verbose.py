@@ -4,10 +4,10 @@ import json
 
 import pytest
 
+from testkit.cli import Cluster, berth
 from testkit.cluster.kubeconfigs import kubeconfig
 from testkit.fakes.static_api import CAUSE, static_api
 from testkit.pods import node_json
-from tests.unit.cli.asking import Cluster, berth
 
 HIDDEN = "not-to-be-shown" * 20
 VERSION = "client.authentication.k8s.io/v1"

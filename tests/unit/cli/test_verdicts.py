@@ -11,10 +11,10 @@ from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import preemption_pb2 as preemption_pb
 from berth.v1.simulation_pb2 import SimulateResponse
 from testkit.builders import as_submitted
+from testkit.cli import Cluster, berth
 from testkit.group_objects import member_pod, pod_group
 from testkit.pods import node_json, pod_json
 from testkit.volumes import waiting_claim
-from tests.unit.cli.asking import Cluster, berth
 
 VERBS = ["why", "simulate", "preempt --dry-run", "plan --dry-run", "explain", "filter", "score"]
 CONFIG_MAP = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}}

@@ -3,9 +3,9 @@
 import pytest
 
 from berth.embedded import serving
+from testkit.cli import Terminal
 from testkit.fakes.relay import FUTURE_VALUE, newer
 from testkit.paths import QUICKSTART
-from tests.unit.cli.test_writes import Terminal
 
 
 @pytest.mark.costly

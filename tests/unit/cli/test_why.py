@@ -14,18 +14,12 @@ from berth.v1.inspection_service_pb2 import PENDING_STATE_UNSCHEDULABLE, Explain
 from berth_server.api.explanation import ExplainRequest
 from berth_server.rpc.codec.responses import encoded
 from testkit.builders import ago, run, runtime_pod
+from testkit.cli import Cluster
+from testkit.explaining.waiting_pods import BESIDE_LOADER
 from testkit.harness import Harness
 from testkit.paths import QUICKSTART
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import Cluster
 
-FAR = {
-    "runAffinity": {
-        "requiredDuringSchedulingIgnoredDuringExecution": [
-            {"labelSelector": {"matchLabels": {"app": "loader"}}, "topologyKey": "kruntimes.io/runtime-pod"}
-        ]
-    }
-}
 ROOM = {"runs": 4, "gpu": 4}
 TRAIN = run("train", requests={"gpu": 2})
 FULL = runtime_pod("p1", capacity=ROOM)
@@ -72,7 +66,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             id="more-than-any-has",
         ),
         pytest.param(
-            [run("train", affinity=FAR), FREE, FULL],
+            [run("train", affinity=BESIDE_LOADER), FREE, FULL],
             "run/train",
             [
                 "No runtime pod fits: 2 considered",
@@ -85,7 +79,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
         ),
         pytest.param(
             [
-                run("train", requests={"gpu": 2}, affinity=FAR),
+                run("train", requests={"gpu": 2}, affinity=BESIDE_LOADER),
                 FREE,
                 FULL,
                 BUSY,
@@ -104,7 +98,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             id="affinity-to-a-full-pod",
         ),
         pytest.param(
-            [run("train", affinity=FAR), runtime_pod("p1", ready="False", capacity={"runs": 0})],
+            [run("train", affinity=BESIDE_LOADER), runtime_pod("p1", ready="False", capacity={"runs": 0})],
             "train",
             [
                 "No runtime pod fits: 1 considered",

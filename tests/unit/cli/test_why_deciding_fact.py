@@ -6,6 +6,7 @@ import re
 import pytest
 
 from testkit.builders import ago
+from testkit.cli import Cluster, berth
 from testkit.devices import device_claim, from_template, uses
 from testkit.pods import node_json, pod_json
 from testkit.reports import Said, event_json, waiting
@@ -19,7 +20,6 @@ from testkit.troubles import (
     with_metadata,
 )
 from testkit.volumes import mounts
-from tests.unit.cli.asking import Cluster, berth
 
 NODES = [new_node("n1", 0, labels={"zone": "a"}, cpu="8"), new_node("n2", 0, labels={"zone": "a"}, cpu="8")]
 HEALTHY = {"name": "proxy", "ready": True, "state": {"running": {}}}

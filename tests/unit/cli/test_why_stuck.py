@@ -3,22 +3,14 @@
 import pytest
 
 from testkit.builders import ago
+from testkit.cli import Cluster
+from testkit.explaining.controllers import SET, daemon_set, owned, replica, thing
+from testkit.explaining.failing_pods import KILLED, LOST
 from testkit.pods import class_json, node_json, pod_json
 from testkit.remedies import REQUIRED
 from testkit.reports import UNKNOWN, Said, event_json
+from testkit.troubles import with_metadata
 from testkit.volumes import SELECTED_NODE, mounts, waiting_claim
-from tests.unit.cli.asking import Cluster
-from tests.unit.inspection.reports.asking import owned, thing, with_meta
-
-APP = {"app": "web"}
-SET = thing("StatefulSet", spec={"selector": {"matchLabels": APP}}, status={"replicas": 0})
-KILLED = {"terminated": {"reason": "OOMKilled", "exitCode": 137}}
-LOST = node_json("lost")
-LOST["status"]["conditions"] = [{"type": "Ready", "status": "Unknown"}]
-
-
-def replica(on="n1", owner=SET, **more):
-    return owned(pod_json("p", on=on, **more), owner)
 
 
 def initializing(**status):
@@ -28,11 +20,6 @@ def initializing(**status):
 def job(ending, name="web"):
     condition = {"type": ending, "status": "True", "reason": "DeadlineExceeded"}
     return thing("Job", name, "batch/v1", spec={}, status={"conditions": [condition]})
-
-
-def daemon_set(**spec):
-    template = {"metadata": {"labels": APP}, "spec": pod_json(**spec)["spec"]}
-    return thing("DaemonSet", spec={"selector": {"matchLabels": APP}, "template": template})
 
 
 REJECTED = replica(phase="Failed", status={"reason": "SysctlForbidden", "message": "not allowed"})
@@ -57,7 +44,7 @@ CASES = {
     "deleted-claim": (
         "sts/web",
         [
-            with_meta(SET, creationTimestamp=ago(60)),
+            with_metadata(SET, creationTimestamp=ago(60)),
             event_json(SET, Said("controller", "FailedCreate", "error: pvc data-web-0 is being deleted")),
         ],
         "lacks 1 of 1 Pod: claim data-web-0 is being deleted.",
@@ -66,7 +53,7 @@ CASES = {
         "pod/p",
         [
             class_json(provisioner="kubernetes.io/aws-ebs"),
-            with_meta(waiting_claim("data"), annotations={SELECTED_NODE: "n1"}),
+            with_metadata(waiting_claim("data"), annotations={SELECTED_NODE: "n1"}),
             pod_json("p", volumes=mounts("data")),
         ],
         "provisioner ebs.csi.aws.com has not created",
@@ -103,7 +90,7 @@ def test_a_scheduler_that_writes_only_events_has_answered(tmp_path, subject, cpu
 @pytest.mark.parametrize("name", ["a$(id)", "a;id", "a`id`", "--all"])
 def test_a_command_takes_only_a_valid_name_from_an_event(tmp_path, name):
     event = event_json(SET, Said("controller", "FailedCreate", f"pvc {name} is being deleted"))
-    text = Cluster(tmp_path, with_meta(SET, creationTimestamp=ago(60)), event).ask("why", "sts/web").stdout
+    text = Cluster(tmp_path, with_metadata(SET, creationTimestamp=ago(60)), event).ask("why", "sts/web").stdout
     assert (name in text, "kubectl get pvc" in text) == (True, False)
 
 

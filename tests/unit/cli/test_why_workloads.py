@@ -7,34 +7,24 @@ import pytest
 
 from berth_server.inspection.remedies.pending import RemedyFinder
 from testkit.builders import ago
+from testkit.cli import Cluster
+from testkit.explaining.controllers import APP, owned, replica, revision, stateful_set, thing
+from testkit.explaining.failing_pods import CRASHING, LOST, PODS, PROBED, running
 from testkit.pods import node_json, pod_json
 from testkit.reports import UNKNOWN, event_json
-from tests.unit.cli.asking import Cluster
-from tests.unit.cli.test_why_stuck import APP, KILLED, LOST, replica
-from tests.unit.inspection.explain.test_advice import revision, stateful_set
-from tests.unit.inspection.reports.asking import owned, thing, with_meta
-
-UNREADY = {"type": "Ready", "status": "False"}
-BACKING_OFF = {"waiting": {"reason": "CrashLoopBackOff"}}
-DONE = {"terminated": {"exitCode": 0, "reason": "Completed"}}
-CRASHING = {"name": "app", "state": BACKING_OFF, "lastState": KILLED, "restartCount": 9}
-PROBED = {"name": "proxy", "state": {"running": {}}}
-HEALTHY = PROBED | {"ready": True}
+from testkit.troubles import with_metadata
 
 
 def workload(kind, spec=None, **status):
     version = "batch/v1" if "Job" in kind else "apps/v1"
     spec = {"selector": {"matchLabels": APP}} | (spec or {})
-    return with_meta(thing(kind, version=version, spec=spec, status={"observedGeneration": 2} | status), generation=2)
+    return with_metadata(
+        thing(kind, version=version, spec=spec, status={"observedGeneration": 2} | status), generation=2
+    )
 
 
 def failing(name, status):
     return workload("Deployment", conditions=[{"type": name, "status": status, "reason": "Stuck"}])
-
-
-def running(*containers, inits=(), condition=UNREADY, **more):
-    status = {"conditions": [condition], "containerStatuses": containers, "initContainerStatuses": inits}
-    return replica(status=status, **more)
 
 
 STATES = {
@@ -44,7 +34,7 @@ STATES = {
     "unseen": (workload("Deployment", observedGeneration=1), "has not yet seen", 3),
     "deadline": (failing("Progressing", "False"), "Progressing=False: Stuck", 3),
     "refused": (failing("ReplicaFailure", "True"), "ReplicaFailure=True: Stuck", 3),
-    "deleted": (with_meta(workload("Deployment"), deletionTimestamp=ago(1)), "It is being deleted", 0),
+    "deleted": (with_metadata(workload("Deployment"), deletionTimestamp=ago(1)), "It is being deleted", 0),
     "partition": (
         workload("StatefulSet", {"updateStrategy": {"rollingUpdate": {"partition": 2}}}),
         "partition is 2",
@@ -105,33 +95,6 @@ def test_a_cron_job_is_said_to_be_suspended_while_its_job_lacks_pods(tmp_path):
     job = thing("Job", "web-29000000", "batch/v1", spec={}, status={"startTime": ago(9)})
     text = Cluster(tmp_path, node_json(), workload("CronJob", {"suspend": True}), job).ask("why", "web").stdout
     assert "It is suspended" in text
-
-
-GATES = UNREADY | {"reason": "ReadinessGatesNotReady", "message": "example.com/lb does not exist"}
-PODS = {
-    "crash-loop": (
-        running(PROBED, CRASHING),
-        ["and its container app is in Crash", "137 (OOMK", "count is 9", "proxy has not passed"],
-    ),
-    "exits-with-0": (running(CRASHING | {"lastState": DONE}), ["was 0 (Completed)", "logs p -c app -n ns"]),
-    "restarted": (running(PROBED | {"lastState": KILLED}), ["proxy has not passed", "OOMKilled", "--previous"]),
-    "sidecar-stays": (running({"name": "app", "state": DONE}, HEALTHY), ["and its container proxy still runs"]),
-    "exits-with-0-again": (
-        running(HEALTHY, CRASHING | {"state": DONE, "lastState": DONE}),
-        ["and its container app has completed", "count is 9"],
-    ),
-    "evicted-and-deleted": (
-        replica(phase="Failed", terminating=True, status={"reason": "Evicted", "message": "low on memory"}),
-        ["is terminating on n1", "Evicted: low on memory"],
-    ),
-    "native-sidecar": (running(HEALTHY, inits=[CRASHING]), ["and its init container app is in"]),
-    "gate": (running(HEALTHY, condition=GATES), ["its readiness gate is not met", "example.com/lb"]),
-    "lost-node": (running(HEALTHY, on="lost"), ["lost, which is unreachable", "Ready=Unknown"]),
-    "unknown-phase": (running(on="n9", phase="Unknown"), ["n9, which does not exist"]),
-    "failed": (running({"name": "app", "state": KILLED}, phase="Failed"), ["ended on n1", "137 (OOMKilled)"]),
-    "overdue": (with_meta(running(HEALTHY), deletionTimestamp=ago(7200)), ["its deletion passed"]),
-    "odd-name": (running(CRASHING | {"name": "$(id)"}), ["-c '$(id)' -n"]),
-}
 
 
 @pytest.mark.one_in(5)

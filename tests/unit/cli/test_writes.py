@@ -1,30 +1,17 @@
 """`berth plan`, `reserve`, `release`, `bind` and the related read commands, against a server."""
 
-import asyncio
 import json
 import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from click.testing import Result
 
 from berth.embedded import serving
 from testkit.builders import run, runtime_pod
-from tests.unit.cli.asking import Cluster, berth
+from testkit.cli import Cluster, Terminal
 
 RUN = json.dumps({"kind": "Run", "spec": {"runtime": "py", "resources": {"requests": {"gpu": 3}}}})
-
-
-class Terminal:
-    """Runs commands without blocking the event loop of the in-process server."""
-
-    def __init__(self, target: str) -> None:
-        self._target = target
-
-    async def __call__(self, *arguments: str, text: str | None = None) -> Result:
-        """Run a command in a thread."""
-        return await asyncio.to_thread(berth, *arguments, text=text, BERTH_SERVER=self._target, BERTH_NAMESPACE="ns")
 
 
 @pytest.fixture

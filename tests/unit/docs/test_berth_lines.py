@@ -22,9 +22,9 @@ import pytest
 from berth.embedded import serving
 from berth_server.objects import steps
 from testkit import markdown
+from testkit.cli import berth, masked
 from testkit.paths import ROOT
 from testkit.sampling import sampled
-from tests.unit.cli.asking import berth
 
 LIMIT_SECONDS: Final = 120
 _OF_SHELLS: Final = frozenset("|&;<>$~")
@@ -33,11 +33,6 @@ _QUICKSTART: Final = "--cluster examples/quickstart.yaml"
 _CLUSTERS: Final = {"install.md": "--cluster examples/cluster"}
 """Pages whose commands use other manifests than the quickstart."""
 _BERTH: Final = re.compile(r"^berth-server serve --cluster examples|^(?:\w+=\$\()?berth |\| berth ")
-_MASKS: Final = (
-    (r"generation \d+", "generation N"),
-    (r"\b(\d+) decisions: \1 identical", "all identical"),
-    (r"\bid [0-9a-f-]{32,36}", "id ID"),
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,13 +101,6 @@ class Page:
             check=False,
         )
         return done.returncode, done.stdout, done.stderr
-
-
-def masked(text: str) -> str:
-    """Mask the values that differ from run to run."""
-    for pattern, word in _MASKS:
-        text = re.sub(pattern, word, text)
-    return text.rstrip()
 
 
 WITH_LINES: Final = [

@@ -11,12 +11,12 @@ import yaml
 from berth.plugins import Filter, Reads
 from berth.testing import Cluster
 from testkit import builders, markdown
+from testkit.cli import berth
 from testkit.group_objects import member_pod, pod_group
 from testkit.plugins.installing import EXAMPLE, install_example
 from testkit.plugins.samples import Shortest, Tier, minutes
 from testkit.plugins.staging import add_metadata, config_of, installed
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import berth
 
 GUIDE = (markdown.ROOT / "docs/tasks/write-a-plugin.md").read_text()
 REFERENCE = (markdown.ROOT / "docs/reference/plugins.md").read_text()

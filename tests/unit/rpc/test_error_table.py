@@ -14,11 +14,11 @@ from berth_server.api.ports import RefusedError, ThrottledError
 from berth_server.auth import rights
 from berth_server.objects.access import User
 from testkit.builders import run
+from testkit.cli import Terminal
 from testkit.fakes.relay import refusing
 from testkit.fakes.reviewer import FakeReviewer
 from testkit.rpc.errors import details_of
 from testkit.rpc.wire import Wire, wire
-from tests.unit.cli.test_writes import Terminal
 
 A_LONG_WAY = 3600.0
 

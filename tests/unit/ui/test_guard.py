@@ -11,9 +11,9 @@ from berth.cli.failures import CliError
 from berth.extras import INSTALL
 from berth.ui import server
 from berth.ui.pages.what_if import link
+from testkit.cli import berth
 from testkit.paths import QUICKSTART
 from testkit.ui import markup
-from tests.unit.cli.asking import berth
 
 REFUSED = {
     "foreign host": {"Host": "example.com"},

@@ -9,7 +9,7 @@ import pytest
 import berth
 from berth.embedded import EmbeddedError, serving
 from testkit.builders import run, runtime_pod
-from tests.unit.cli.asking import Cluster
+from testkit.cli import Cluster
 
 
 def _is_there(folder: Path) -> bool:

@@ -2,17 +2,17 @@
 
 import pytest
 
-from berth_server.api.explanation import ExplainRequest
+from testkit.explaining.asking import why
+from testkit.explaining.controllers import APP, owned_by_name, revision, stateful_set
+from testkit.explaining.waiting_pods import APART, ZONE, tainted
 from testkit.group_objects import pod_group
-from testkit.pods import claim_json, class_json, named, node_json, pod_json, storage_json
-from testkit.remedies import CONTROL_PLANE, REQUIRED
+from testkit.pods import claim_json, class_json, node_json, pod_json, storage_json
+from testkit.remedies import REQUIRED
+from testkit.troubles import with_metadata
 from testkit.volumes import HOSTNAME, STATIC, free_volume, mounts, waiting_claim
-from tests.property.test_remedies import started
-from tests.unit.cli.test_causes import controller
 
-OS, POOL, ZONE = "kubernetes.io/os", "karpenter.sh/nodepool", "topology.kubernetes.io/zone"
-APP = {"app": "web"}
-APART = {"podAntiAffinity": {REQUIRED: [{"labelSelector": {"matchLabels": APP}, "topologyKey": HOSTNAME}]}}
+OS = "kubernetes.io/os"
+POOL = "karpenter.sh/nodepool"
 STATIC_CLASS = [
     node_json(),
     class_json(provisioner=STATIC),
@@ -21,25 +21,8 @@ STATIC_CLASS = [
 ]
 
 
-async def why(*objects, name="p"):
-    harness = await started([node_json("control", cpu="64", taints=[CONTROL_PLANE]), *objects])
-    return await harness.inspector.explain(ExplainRequest(named(name)))
-
-
-def tainted(name, key, labels=None):
-    return node_json(name, labels=labels, taints=[{"key": key, "effect": "NoSchedule"}])
-
-
 def container(name, cpu, field="requests", **more):
     return {"name": name, "resources": {field: {"cpu": cpu}}, **more}
-
-
-def with_meta(thing, **fields):
-    return thing | {"metadata": thing["metadata"] | fields}
-
-
-def owned(pod, kind, name="web"):
-    return with_meta(pod, ownerReferences=[{"apiVersion": "apps/v1", "kind": kind, "name": name, "controller": True}])
 
 
 def disk_users(claim_of_old, mode="ReadWriteOnce"):
@@ -94,7 +77,10 @@ FACTS = {
     "limit": ([node_json(), pod_json("p", containers=[container("main", "3", "limits")])], "which is its limit"),
     "pod-level": ([node_json(), pod_json("p", resources={"requests": {"cpu": "3"}})], "spec.resources requests 3"),
     "overhead": ([node_json(), pod_json("p", overhead={"cpu": "2"})], "RuntimeClass adds 2 cpu"),
-    "limit-range": ([node_json(), with_meta(pod_json("p", cpu="3"), annotations=DEFAULTED)], "A LimitRange has set"),
+    "limit-range": (
+        [node_json(), with_metadata(pod_json("p", cpu="3"), annotations=DEFAULTED)],
+        "A LimitRange has set",
+    ),
 }
 
 
@@ -172,25 +158,6 @@ async def test_the_remedy_of_a_gang_is_for_its_minimum(minimum, is_leaving, want
     assert answer.would_fit_if[0] == want
 
 
-def revision(serial, nodes, wanted, **spec):
-    """Build a ReplicaSet of the Deployment `web` and its Pods, which are named like `v2-0`."""
-    labels = APP | {"pod-template-hash": f"v{serial}"}
-    template = {"metadata": {"labels": labels}, "spec": pod_json(**spec)["spec"]}
-    made = controller("ReplicaSet", {"replicas": len(nodes), "template": template}, {}, f"web-v{serial}", **labels)
-    counters = {"revision": serial, "desired-replicas": wanted, "max-replicas": wanted + 1}
-    yield with_meta(
-        made, annotations={f"deployment.kubernetes.io/{key}": str(count) for key, count in counters.items()}
-    )
-    for index, on in enumerate(nodes):
-        yield owned(pod_json(f"v{serial}-{index}", on=on, labels=labels, **spec), "ReplicaSet", f"web-v{serial}")
-
-
-def stateful_set(replicas, cpu, cpu_of_pod):
-    template = {"metadata": {"labels": APP}, "spec": pod_json(cpu=cpu)["spec"]}
-    yield controller("StatefulSet", {"replicas": replicas, "template": template}, {"updateRevision": cpu})
-    yield owned(pod_json("web-0", cpu=cpu_of_pod, labels=APP | {"controller-revision-hash": cpu_of_pod}), "StatefulSet")
-
-
 CONTROLLED = {
     "deadlock": ([*revision(1, ["n1", "n1"], 2), *revision(2, [""], 2)], 0, "maxUnavailable at 1"),
     "only-replica": ([*revision(1, ["n1"], 1, cpu="2"), *revision(2, [""], 1)], 0, "no Pod is available meanwhile"),
@@ -199,8 +166,8 @@ CONTROLLED = {
     "fixed-template": ([*stateful_set(2, "1", "9")], 0, "the current template: delete pod/web-0"),
     "half-fixed-template": ([*stateful_set(3, "2", "9")], 0, "2 more Nodes like n1. Then delete pod/web-0"),
     "later-replicas": ([*stateful_set(4, "9", "9")], 0, "500m cpu per Pod. Then delete pod/web-0"),
-    "replica-set": ([owned(pod_json("p", cpu="9"), "ReplicaSet")], 0, "Then delete pod/p"),
-    "job": ([owned(pod_json("p", cpu="9"), "Job")], 0, "Create the Job again"),
+    "replica-set": ([owned_by_name(pod_json("p", cpu="9"), "ReplicaSet")], 0, "Then delete pod/p"),
+    "job": ([owned_by_name(pod_json("p", cpu="9"), "Job")], 0, "Create the Job again"),
 }
 
 

@@ -8,9 +8,9 @@ import pytest
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import ExistingItem
 from testkit.builders import Json, ago, run, runtime_pod
+from testkit.explaining.waiting_pods import BESIDE_LOADER
 from testkit.harness import Harness, new_metrics
 from testkit.pods import node_json, pod_json, stage
-from tests.unit.cli.test_why import FAR
 
 ROOM = {"runs": 9, "gpu": 4}
 P1, P2, DOWN = (
@@ -59,7 +59,9 @@ ME, BUSY = job("me", 2, None), job("busy", 4, 30, ran=20, on=P1)
         pytest.param([ME, job("busy", 4, 10**8, on=P1)], None, id="centuries"),
         pytest.param([job("me", 5, None), BUSY], None, id="too-large"),
         pytest.param(
-            [job("me", 2, None, affinity=FAR), job("x", 4, 9, on=P1, labels={"app": "loader"})], None, id="affinity"
+            [job("me", 2, None, affinity=BESIDE_LOADER), job("x", 4, 9, on=P1, labels={"app": "loader"})],
+            None,
+            id="affinity",
         ),
         pytest.param([ME], None, id="fits-now"),
     ],

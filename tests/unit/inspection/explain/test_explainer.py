@@ -4,19 +4,16 @@ from typing import Any
 
 import pytest
 
-from berth_server.api.explanation import ExplainRequest, ExplainResult
+from berth_server.api.explanation import ExplainRequest
 from berth_server.api.paging import ListQuery
-from berth_server.api.requests import Consistency, ExistingItem, HypotheticalItem, ReadOptions
+from berth_server.api.requests import Consistency, HypotheticalItem, ReadOptions
 from berth_server.api.results import Fits, Unschedulable
 from testkit.builders import ago, run, runtime_pod
+from testkit.explaining.asking import explain
 from testkit.harness import Harness
 
 FREE = runtime_pod("p1", capacity={"runs": 2, "gpu": 4})
 GROUP = {"berth.dev/pod-group-name": "g"}
-
-
-async def explain(harness: Harness, name: str = "r", **more: Any) -> ExplainResult:
-    return await harness.inspector.explain(ExplainRequest(ExistingItem("Run", "ns", name), **more))
 
 
 @pytest.mark.parametrize(

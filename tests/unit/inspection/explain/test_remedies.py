@@ -9,8 +9,8 @@ from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
 from testkit.builders import ago, avoids, run, runtime_pod, term
+from testkit.explaining.asking import explain
 from testkit.harness import Harness
-from tests.unit.inspection.explain.test_explainer import explain
 
 OF_LACKS = {
     "Run": {"InsufficientCapacity"},

@@ -5,11 +5,13 @@ import pytest
 from berth.plugins import Filter
 from berth_server.api.explanation import ExplainPendingRequest
 from berth_server.inspection.remedies import search
+from testkit.explaining.asking import why
+from testkit.explaining.controllers import revision, stateful_set
+from testkit.explaining.waiting_pods import APART, ZONE, tainted
 from testkit.plugins.samples import BAD, failing
 from testkit.plugins.staging import stage
 from testkit.pods import claim_json, node_json, pod_json
-from testkit.volumes import free_volume, mounts
-from tests.unit.inspection.explain.test_advice import APART, HOSTNAME, ZONE, revision, stateful_set, tainted, why
+from testkit.volumes import HOSTNAME, free_volume, mounts
 
 
 def with_spec(thing, **fields):

@@ -6,6 +6,9 @@ from berth_server.api.explanation import ExplainPendingRequest
 from berth_server.api.verdict import VerdictCode
 from berth_server.objects.advice import RemedyKind
 from testkit.builders import ago
+from testkit.explaining.asking import explained, inspector_of
+from testkit.explaining.controllers import owned, thing
+from testkit.explaining.waiting_pods import CREATING, GATED, LARGE, NO_QUOTA
 from testkit.pods import node_json, pod_json
 from testkit.reports import (
     AT_MAXIMUM,
@@ -23,18 +26,8 @@ from testkit.reports import (
     waiting,
     workload_json,
 )
+from testkit.troubles import with_metadata
 from testkit.volumes import mounts, waiting_claim
-from tests.unit.inspection.reports.asking import (
-    CREATING,
-    GATED,
-    LARGE,
-    NO_QUOTA,
-    explained,
-    inspector_of,
-    owned,
-    thing,
-    with_meta,
-)
 
 NO_MAP = NO_SECRET._replace(message='MountVolume.SetUp failed for volume "conf" : configmap "conf" not found')
 PULLING = Said("kubelet", "Pulling", 'Pulling image "main:1"', "Normal")
@@ -117,11 +110,11 @@ def newer_api(**more):
         pytest.param([newer_api(**SERIES)], [(7, 5)], id="series"),
         pytest.param([newer_api(deprecatedCount=7, deprecatedLastTimestamp=ago(5))], [(7, 5)], id="converted"),
         pytest.param([newer_api(**SERIES), event_json(CREATING, UNKNOWN, **SERIES)], [(7, 5)], id="both-apis"),
-        pytest.param([event_json(with_meta(CREATING, uid="old"), UNKNOWN)], [], id="predecessor"),
-        pytest.param([event_json(with_meta(CREATING, uid=None), UNKNOWN, 61)], [], id="no-uid-before-creation"),
-        pytest.param([event_json(with_meta(CREATING, uid=None), UNKNOWN, 59)], [(1, 59)], id="no-uid-since"),
+        pytest.param([event_json(with_metadata(CREATING, uid="old"), UNKNOWN)], [], id="predecessor"),
+        pytest.param([event_json(with_metadata(CREATING, uid=None), UNKNOWN, 61)], [], id="no-uid-before-creation"),
+        pytest.param([event_json(with_metadata(CREATING, uid=None), UNKNOWN, 59)], [(1, 59)], id="no-uid-since"),
         pytest.param([event_json(CREATING | {"kind": "Service"}, UNKNOWN)], [], id="other-kind"),
-        pytest.param([event_json(with_meta(CREATING, namespace="other"), UNKNOWN)], [], id="other-namespace"),
+        pytest.param([event_json(with_metadata(CREATING, namespace="other"), UNKNOWN)], [], id="other-namespace"),
     ],
 )
 async def test_the_object_the_count_and_the_age_are_read_in_every_form(events, want):
@@ -215,7 +208,7 @@ async def test_a_refusal_is_the_cause_of_a_workload_without_pods(owner):
     answer = await pending(workload, owner, event_json(owner, INSECURE))
     assert [entry.cause.message for entry in answer.stalled] == [f"the API server refuses them: {INSECURE.message}"]
     assert answer.verdict.code is VerdictCode.REFUSED
-    for remains in ([], [with_meta(owner, uid="successor")]):
+    for remains in ([], [with_metadata(owner, uid="successor")]):
         assert "PodSecurity" not in str(await pending(workload, *remains, event_json(owner, INSECURE)))
 
 
@@ -257,7 +250,7 @@ async def test_kueues_reason_is_the_cause(owner, conditions, want):
 
 
 async def test_a_queued_job_without_a_workload_of_its_own_names_its_queue():
-    job = with_meta(SUSPENDED_JOB, uid="successor", labels={"kueue.x-k8s.io/queue-name": "research"})
+    job = with_metadata(SUSPENDED_JOB, uid="successor", labels={"kueue.x-k8s.io/queue-name": "research"})
     answer = await pending("Job/web", job, workload_json(SUSPENDED_JOB, NO_QUOTA))
     assert answer.stalled[0].cause.message == "it waits for Kueue to admit it from LocalQueue research"
 

@@ -14,12 +14,13 @@ from berth_server.kube.lookup import ClusterLookup
 from berth_server.kube.memory.lookup import FileLookup
 from berth_server.objects.access import Right
 from berth_server.objects.reports import CORE_EVENTS
+from testkit.explaining.asking import explained, inspector_of
+from testkit.explaining.controllers import SET, replica, thing
+from testkit.explaining.failing_pods import CRASHING, LOST, running
+from testkit.explaining.waiting_pods import CREATING, GATED, NO_QUOTA
 from testkit.fakes.rights import Granting
 from testkit.pods import named, node_json, pod_json
 from testkit.reports import NOMINATED, UNKNOWN, event_json, workload_json
-from tests.unit.cli.test_why_stuck import LOST, SET, replica
-from tests.unit.cli.test_why_workloads import CRASHING, running
-from tests.unit.inspection.reports.asking import CREATING, GATED, NO_QUOTA, explained, inspector_of, thing
 
 HELD = GATED, workload_json(GATED, NO_QUOTA), event_json(GATED, UNKNOWN)
 EVENTS, WORKLOADS = Right("list", "events", "ns", ""), Right("list", "workloads", "ns", "kueue.x-k8s.io")

@@ -9,9 +9,9 @@ from berth.application.values import put
 from berth.v1 import simulation_pb2 as pb
 from berth_server.kinds.pod.controllers.census import OwnerKey, take_census
 from berth_server.state.fork import Fork
+from testkit.cli import Cluster
 from testkit.lived_in.cluster import LivedIn
 from testkit.pods import claim_json, node_json, pod_json, stage
-from tests.unit.cli.asking import Cluster
 from tests.unit.inspection.simulate.test_creation import ask, policy
 from tests.unit.inspection.simulate.test_updates import LABELS, NO_DOWNTIME, quota, release, running, template
 

@@ -11,9 +11,9 @@ from berth_server.inspection.simulate.forecast.forecaster import Forecaster
 from berth_server.kube.memory.lookup import FileLookup
 from berth_server.objects.admitted_pods import annotated
 from berth_server.rpc.codec.simulation import simulate_question
+from testkit.cli import Cluster
 from testkit.fakes.clock import no_pause
 from testkit.pods import node_json, pod_json, stage
-from tests.unit.cli.asking import Cluster
 from tests.unit.inspection.simulate.test_creation import ask, policy
 from tests.unit.inspection.simulate.test_forecasts import (
     COMPLETES,

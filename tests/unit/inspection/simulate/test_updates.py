@@ -8,8 +8,8 @@ from berth.application.values import put
 from berth.v1.resources_pb2 import VERDICT_CODE_NOT_JUDGED
 from berth_server.api.errors import PlacementError
 from berth_server.kinds.pod.model.revisions import revision_of
+from testkit.cli import Cluster
 from testkit.pods import node_json, pod_json
-from tests.unit.cli.asking import Cluster
 from tests.unit.inspection.simulate.test_creation import ask, policy
 
 LABELS = {"app": "w"}

@@ -9,6 +9,7 @@ from berth_server.app.dump_records import RECORDS
 from berth_server.inspection.replay.encoding import Encoder, decode
 from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.state.cluster import ClusterState
+from testkit.cli import berth
 from testkit.decoded import cycle_of, reasons
 from testkit.pods import class_json, node_json, pod_json, stage, storage_json
 from testkit.volumes import (
@@ -22,7 +23,6 @@ from testkit.volumes import (
     reporting_driver,
     waiting_claim,
 )
-from tests.unit.cli.asking import berth
 
 NODES = ["n1", "n2", "n3"]
 LOCAL, DYNAMIC = class_json(provisioner=STATIC), [class_json(), reporting_driver()]

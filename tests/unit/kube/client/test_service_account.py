@@ -5,7 +5,7 @@ import yaml
 
 from berth_server.kube.client import service_account
 from berth_server.kube.client.credentials import CredentialsError, Source
-from tests.unit.cli.asking import berth
+from testkit.cli import berth
 
 POD, FILE = "https://127.0.0.1:1", "https://127.0.0.1:2"
 

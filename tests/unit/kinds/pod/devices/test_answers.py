@@ -12,6 +12,7 @@ from berth_server.placement.preemption.search.result import Preemption
 from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.codec.simulation import simulate_question
 from testkit.builders import as_submitted
+from testkit.cli import Cluster, berth
 from testkit.devices import (
     EXTENDED_RESOURCE_POD,
     GPU,
@@ -30,7 +31,6 @@ from testkit.pods import class_json, node_json, pod_json
 from testkit.replays import check_replay, dump_of
 from testkit.simulating import placements, simulate
 from testkit.volumes import STATIC, mounts, waiting_claim
-from tests.unit.cli.asking import Cluster, berth
 
 CLASS = device_class(extendedResourceName=GPU)
 NODES = [node_json("n1", cpu="64"), node_json("n2", cpu="64")]

@@ -15,6 +15,7 @@ from berth_server.kinds.pod.devices.inventory import Extent
 from berth_server.kinds.pod.devices.selectors import compiled
 from berth_server.placement.preemption.search.result import NoPreemption
 from testkit.builders import as_submitted
+from testkit.cli import Cluster
 from testkit.devices import (
     DRIVER,
     EXTENDED_RESOURCE_POD,
@@ -29,7 +30,6 @@ from testkit.devices import (
 from testkit.group_objects import member_pod, pod_group, stage
 from testkit.pods import node_json, pod_json
 from testkit.simulating import simulate
-from tests.unit.cli.asking import Cluster
 
 UUID = f"device.attributes['{DRIVER}'].uuid"
 MODEL = f"device.attributes['{DRIVER}'].model"
