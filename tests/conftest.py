@@ -26,6 +26,7 @@ pytest.register_assert_rewrite(
     "testkit.cluster.watch_world",
     "testkit.cluster.write_world",
     "testkit.contracts",
+    "testkit.forecasting",
     "testkit.node.routing",
 )
 

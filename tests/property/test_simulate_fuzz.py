@@ -9,15 +9,15 @@ import berth
 from berth import whatif
 from berth_server.api.errors import PlacementError
 from testkit.builders import runtime_pod
+from testkit.forecasting.mixed_cluster import CLUSTER, NEW_GANG, WAITING_GANG
 from testkit.group_objects import stage
 from testkit.simulating import observable, simulate
 from testkit.soaks.fuzz import Fuzzer
-from tests.unit.inspection.simulate.test_simulator import CLUSTER, GANG, G
 
 NAMED: tuple[Any, ...] = (
     "ns/busy",
     "ns/waits",
-    G,
+    WAITING_GANG,
     *(berth.pod(name, namespace="ns") for name in ("p1", "g-0", "old-0")),
 )
 CANDIDATES = (whatif.node("n1"), whatif.runtime_pod("p1", namespace="ns"), whatif.runtime_pod("p1"), whatif.node())
@@ -34,7 +34,7 @@ async def test_every_request_gets_an_answer_or_a_refusal(seed: int) -> None:
     for _ in range(400):
         steps, changes = [], []
         for _ in range(rng.randint(1, 2)):
-            what = [*NAMED, GANG, *(fuzzer.manifest() for _ in range(4))]
+            what = [*NAMED, NEW_GANG, *(fuzzer.manifest() for _ in range(4))]
             steps.append(whatif.step(rng.choice(what), rng.choice((None, None, 3))))
         for key in rng.choices(CANDIDATES, (4, 4, 4, 1), k=rng.randint(0, 3)):
             capacity = {rng.choice(("cpu", "memory", "runs", "example.com/x")): rng.choice(QUANTITIES)}

@@ -12,8 +12,8 @@ from berth.embedded import serving
 from berth.manifests import limits
 from testkit.applications import MEMBER, POD, RAY, STEP, TORCH, deployment, job, manifest_of, mpi, volcano
 from testkit.cli import Cluster, ask_about
+from testkit.forecasting.releases import running
 from testkit.pods import node_json, pod_json
-from tests.unit.inspection.simulate.test_updates import running
 
 ONE_ZONE = {"metadata": {"annotations": {"kueue.x-k8s.io/podset-required-topology": "zone"}}, **POD}
 

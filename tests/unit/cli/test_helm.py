@@ -11,8 +11,8 @@ from berth.application.helm import HelmRelease, ReleaseHook, TriedObject, of_upg
 from berth.cli import helm_upgrade
 from testkit.cli import Cluster, berth
 from testkit.cluster.forecasts.charts import WIDGET
+from testkit.forecasting.releases import RAY, release, running
 from testkit.pods import node_json
-from tests.unit.inspection.simulate.test_updates import RAY, release, running
 
 
 def named(name):

@@ -7,8 +7,8 @@ import pytest
 from berth import application
 from berth.application.values import put
 from testkit.cli import Cluster
+from testkit.forecasting.releases import RAY, release
 from testkit.pods import node_json, pod_json
-from tests.unit.inspection.simulate.test_updates import RAY, release
 
 CLAIM = {"apiVersion": "v1", "kind": "PersistentVolumeClaim"}
 TYPOS = [

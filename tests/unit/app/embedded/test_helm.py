@@ -11,8 +11,7 @@ from berth.application.values import put
 from berth_server.app.wiring import StartError
 from berth_server.kube.client.exchange import Response
 from testkit.fakes.helm import HelmCluster, history, release_secret, revision, thing
-from tests.unit.inspection.simulate.test_forecasts import DATA
-from tests.unit.inspection.simulate.test_updates import release
+from testkit.forecasting.releases import DATA, release
 
 
 @pytest.fixture

@@ -4,39 +4,15 @@ import pytest
 
 from berth import whatif
 from berth.v1 import simulation_pb2 as pb
-from berth.v1.simulation_pb2 import SimulateResponse
-from berth_server.rpc.codec.responses import encoded
-from berth_server.rpc.codec.simulation import simulate_question
-from testkit.fakes.clock import no_pause
+from testkit.forecasting.asking import ask
+from testkit.forecasting.new_workloads import CLAIM, SYSTEM_CLASS, policy, stateful_set, workload
 from testkit.pods import node_json, pod_json
-from tests.unit.inspection.simulate.test_simulator import stage
 
 CPU = {"resources": {"requests": {"cpu": "1"}}}
-CLAIM = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
-
-
-def workload(kind="Deployment", container=None, **spec):
-    template = {"spec": {"containers": [{"name": "c", **(container or {})}], **spec}}
-    return {"kind": kind, "metadata": {"name": "w"}, "spec": {"replicas": 9, "template": template}}
-
-
-def policy(kind, **content):
-    return {"kind": kind, "metadata": {"name": "p"}, **content}
 
 
 def limit_range(**rule):
     return policy("LimitRange", spec={"limits": [{"type": "Container", **rule}]})
-
-
-async def ask(*manifests, objects=(), cluster=(), **fields):
-    """Simulate on two Nodes with 4 cpu each."""
-    harness = await stage(node_json("n1", cpu="4"), node_json("n2", cpu="4"), *cluster)
-    request = pb.SimulateRequest(steps=map(whatif.step, manifests), **fields)
-    for each in objects:
-        request.objects.add().update(each)
-    return encoded(
-        SimulateResponse, await harness.inspector.simulate(await simulate_question(request, no_pause(), deadline=None))
-    )
 
 
 CASES = {
@@ -117,12 +93,6 @@ async def test_a_runtime_class_does_not_narrow_the_nodes_of_a_daemon_set():
     assert (result.placed, result.requested, result.fits) == (1, 2, False)
 
 
-def stateful_set():
-    """Each of its two Pods has a claim named data-w-N."""
-    spec = {"replicas": 2, "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": CLAIM}]}
-    return workload("StatefulSet") | {"spec": workload()["spec"] | spec}
-
-
 def bound_claim(name, node):
     """Return a claim in the default namespace, and its volume on one Node."""
     term = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]}
@@ -150,7 +120,6 @@ async def test_a_stateful_set_creates_the_claims_that_are_missing():
     assert (result.placed, result.reason) == (2, "")
 
 
-SYSTEM_CLASS = {"kind": "PriorityClass", "metadata": {"name": "system-node-critical"}, "value": 2_000_001_000}
 ONLY_P = {"scopeName": "PriorityClass", "operator": "In", "values": ["p"]}
 QUOTA_OF_P = policy("ResourceQuota", spec={"hard": {"pods": "2"}, "scopeSelector": {"matchExpressions": [ONLY_P]}})
 

@@ -5,25 +5,33 @@ import json
 import pytest
 
 from berth import whatif
-from berth.application.values import put
-from berth.v1 import simulation_pb2 as pb
 from berth_server.kinds.pod.controllers.census import OwnerKey, take_census
 from berth_server.state.fork import Fork
 from testkit.cli import Cluster
+from testkit.forecasting.asking import COMPLETES, FULL, ask, check
+from testkit.forecasting.new_workloads import policy
+from testkit.forecasting.releases import (
+    CRON,
+    DATA,
+    LABELS,
+    NO_DOWNTIME,
+    ONE,
+    RECREATE,
+    UNBOUND,
+    changed,
+    claims,
+    job,
+    quota,
+    release,
+    running,
+    stored_set,
+    template,
+)
 from testkit.lived_in.cluster import LivedIn
 from testkit.pods import claim_json, node_json, pod_json, stage
-from tests.unit.inspection.simulate.test_creation import ask, policy
-from tests.unit.inspection.simulate.test_updates import LABELS, NO_DOWNTIME, quota, release, running, template
 
 UNREADY = {"phase": "Running", "conditions": [{"type": "Ready", "status": "False"}]}
 DEAD = node_json("n3", cpu="4", taints=[{"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}])
-DATA = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
-RECREATE = {"type": "Recreate"}
-COMPLETES = ("COMPLETES", "", "")
-
-
-def changed(things, path, value):
-    return [put(thing, tuple(path.split(".")), value) for thing in things]
 
 
 def disk(mode="ReadWriteOnce", source="csi"):
@@ -40,14 +48,6 @@ def stateful(nodes):
     return running("StatefulSet", "1", nodes=nodes)
 
 
-def job(hook=""):
-    return {
-        "kind": "Job",
-        "metadata": {"name": "job", "namespace": "ns", "annotations": {"helm.sh/hook": hook}},
-        "spec": {"parallelism": 2, "template": template("1")},
-    }
-
-
 def budget(name="b", **spec):
     metadata = {"name": name, "namespace": "ns"}
     return {
@@ -56,10 +56,6 @@ def budget(name="b", **spec):
         "metadata": metadata,
         "spec": {"selector": {"matchLabels": LABELS}, **spec},
     }
-
-
-def stored_set(cpu, **spec):
-    return release("ReplicaSet", name="w-old", template=template(cpu, "main:1"), **spec)
 
 
 def on_a_dead_node(**limit):
@@ -71,33 +67,8 @@ def on_a_dead_node(**limit):
     return [manifest], [node, stored, *changed(running(nodes=["n3"]), "spec.tolerations", tolerations)]
 
 
-def check(answer, result, want):
-    forecast, (outcome, reason, fix) = result.forecast, want
-    assert (pb.ForecastOutcome.Name(forecast.outcome), forecast.verdict.reason) == (
-        f"FORECAST_OUTCOME_{outcome}",
-        reason,
-    )
-    assert fix in forecast.fix
-    assert (answer.fits, bool(result.caveats)) == (outcome != "STUCK", outcome == "DEPENDS")
-
-
-FULL = "InsufficientCPU"
 SPARE = [pod_json(f"spare-{node}", on=node, priority=-1) for node in ("n1", "n2")]
-CRON = job() | {
-    "kind": "CronJob",
-    "metadata": {"name": "job", "namespace": "ns"},
-    "spec": {"jobTemplate": {"spec": job()["spec"]}},
-}
 INLINE = [{"name": "data", "awsElasticBlockStore": {"volumeID": "v"}}]
-UNBOUND = [
-    policy("CSIDriver", spec={}),
-    policy("StorageClass", provisioner="p", volumeBindingMode="WaitForFirstConsumer"),
-    {
-        "kind": "PersistentVolumeClaim",
-        "metadata": {"name": "data", "namespace": "ns"},
-        "spec": {"storageClassName": "p", "accessModes": ["ReadWriteOnce"]},
-    },
-]
 OVERDUE = changed(stateful(["n1"]), "metadata.deletionTimestamp", "1999-01-01T00:00:00Z")
 NO_IMAGE = {"phase": "Pending", "containerStatuses": [{"name": "c", "state": {"waiting": {"reason": "ErrImagePull"}}}]}
 UNPULLED = [*changed(running(), "status", NO_IMAGE), stored_set("3")]
@@ -201,7 +172,7 @@ async def test_upgrades(manifests, cluster, want):
     check(answer, answer.results[0], want)
 
 
-ONE, TWO = running(cpu="1", nodes=["n1"]), running(cpu="1", nodes=["n1", "n1"])
+TWO = running(cpu="1", nodes=["n1", "n1"])
 TOLERANT = changed(ONE, "spec.tolerations", [{"operator": "Exists"}])
 SICK = changed(ONE, "status", UNREADY)
 DRAINS = {
@@ -258,10 +229,6 @@ def test_the_text_and_the_exit_code(tmp_path, cluster, want_code, want_lines):
     asked = Cluster(tmp_path, node_json("n1"), node_json("n2"), *cluster)
     result = asked.ask("simulate", "--drain", "node/n1", "--exit-code", "--strict")
     assert (result.exit_code, [line for line in want_lines if line not in result.stdout]) == (want_code, [])
-
-
-def claims(size, **spec):
-    return [{"metadata": {"name": "data"}, "spec": {"resources": {"requests": {"storage": size}}, **spec}}]
 
 
 REFUSALS = {

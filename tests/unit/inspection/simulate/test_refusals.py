@@ -4,8 +4,9 @@ import pytest
 
 from berth import inline_group
 from berth.application.values import put
+from testkit.forecasting.asking import ask
+from testkit.forecasting.new_workloads import CLAIM, SYSTEM_CLASS, policy, stateful_set, workload
 from testkit.pods import pod_json
-from tests.unit.inspection.simulate.test_creation import CLAIM, SYSTEM_CLASS, ask, policy, stateful_set, workload
 
 GPU = "example.com/gpu"
 PORT = {"containerPort": 80, "hostPort": 81}

@@ -13,23 +13,24 @@ from berth_server.objects.admitted_pods import annotated
 from berth_server.rpc.codec.simulation import simulate_question
 from testkit.cli import Cluster
 from testkit.fakes.clock import no_pause
-from testkit.pods import node_json, pod_json, stage
-from tests.unit.inspection.simulate.test_creation import ask, policy
-from tests.unit.inspection.simulate.test_forecasts import (
-    COMPLETES,
+from testkit.forecasting.asking import COMPLETES, FULL, ask, check
+from testkit.forecasting.new_workloads import policy
+from testkit.forecasting.releases import (
     CRON,
     DATA,
-    FULL,
     ONE,
     RECREATE,
     UNBOUND,
     changed,
-    check,
     claims,
     job,
+    quota,
+    release,
+    running,
     stored_set,
+    template,
 )
-from tests.unit.inspection.simulate.test_updates import quota, release, running, template
+from testkit.pods import node_json, pod_json, stage
 
 ZONE = "topology.kubernetes.io/zone"
 DRAIN = [whatif.drain(whatif.node("n1"))]

@@ -18,21 +18,15 @@ from berth_server.rpc.codec.simulation import simulate_question
 from berth_server.state.fork import Fork
 from testkit.builders import Json, run, runtime_pod
 from testkit.fakes.clock import no_pause
-from testkit.group_objects import composite, member_pod, pod_group, stage
+from testkit.forecasting.mixed_cluster import CLUSTER, NEW_GANG, P1, WAITING_GANG
+from testkit.group_objects import member_pod, pod_group, stage
 from testkit.harness import Harness
 from testkit.pods import node_json, pod_json
 from testkit.sampling import sampled
 from testkit.simulating import placements, simulate
 
-P1, ROOMY = runtime_pod("p1", node="n1"), runtime_pod("p1", capacity={"runs": 50})
-CLUSTER = (
-    *(node_json("n1", cpu="4"), P1, run("busy", on=P1), run("waits")),
-    *(composite("top", 1), pod_group("old", 1, parent="top"), member_pod("old-0", "old", on="n1")),
-    *(pod_group("g"), member_pod("g-0"), member_pod("g-1")),
-)
+ROOMY = runtime_pod("p1", capacity={"runs": 50})
 RUNS, PODS = whatif.step(run("new"), "max"), whatif.step(pod_json("new"), "max")
-GANG = berth.inline_group(pod_group("new"), (member_pod("m", "new"), 2))
-G = berth.pod_group("g", namespace="ns")
 
 
 def owner(kind: str, **spec: Any) -> Json:
@@ -54,9 +48,11 @@ def owner(kind: str, **spec: Any) -> Json:
         pytest.param(
             [PODS], [whatif.without(berth.composite_pod_group("top", namespace="ns"))], [{"n1": 4}], id="without-a-tree"
         ),
-        pytest.param([G, G, PODS], [], [{"n1": 2}, {}, {"n1": 1}], id="a-waiting-group-is-placed-once"),
+        pytest.param(
+            [WAITING_GANG, WAITING_GANG, PODS], [], [{"n1": 2}, {}, {"n1": 1}], id="a-waiting-group-is-placed-once"
+        ),
         pytest.param([berth.pod("g-1", namespace="ns")], [], [{"n1": 2}], id="a-member-stands-for-its-tree"),
-        pytest.param([GANG, member_pod("late", "new")], [], [{"n1": 2}, {"n1": 1}], id="joining-an-earlier-step"),
+        pytest.param([NEW_GANG, member_pod("late", "new")], [], [{"n1": 2}, {"n1": 1}], id="joining-an-earlier-step"),
         pytest.param([owner("Deployment", replicas=2)], [], [{"n1": 2}], id="replicas"),
         pytest.param([owner("Deployment", replicas=0)], [], [{}], id="no-replicas"),
         pytest.param([owner("Job", parallelism=4)], [], [{"n1": 3}], id="parallelism"),
@@ -85,7 +81,7 @@ async def test_reserved_room_is_taken_until_its_candidate_goes() -> None:
     assert placements(moved) == {"p1-new-1": 1}
 
 
-@pytest.mark.parametrize("what", [pytest.param(pod_json(), id="items"), pytest.param(GANG, id="trees")])
+@pytest.mark.parametrize("what", [pytest.param(pod_json(), id="items"), pytest.param(NEW_GANG, id="trees")])
 async def test_limits_give_a_lower_bound(what: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """Covers both the size limit and the deadline."""
     monkeypatch.setattr(limits, "MAX_PLACED", 6)
@@ -151,10 +147,10 @@ async def test_forks_are_few_and_freed_at_once(monkeypatch: pytest.MonkeyPatch) 
     sampled(
         [
             pytest.param(PODS, [], id="pods"),
-            pytest.param(whatif.step(GANG), [], id="a-new-gang"),
-            pytest.param(whatif.step(GANG, "max"), [], id="gangs-until-full"),
-            pytest.param(whatif.step(G), [], id="an-existing-gang"),
-            pytest.param(whatif.step(G), [whatif.add(whatif.node("n1"))], id="an-added-node"),
+            pytest.param(whatif.step(NEW_GANG), [], id="a-new-gang"),
+            pytest.param(whatif.step(NEW_GANG, "max"), [], id="gangs-until-full"),
+            pytest.param(whatif.step(WAITING_GANG), [], id="an-existing-gang"),
+            pytest.param(whatif.step(WAITING_GANG), [whatif.add(whatif.node("n1"))], id="an-added-node"),
             pytest.param(PODS, [whatif.drain(whatif.node("n1"))], id="a-drained-node"),
         ]
     ),
@@ -188,9 +184,14 @@ async def test_a_follower_answers_if_any_replica_will_do() -> None:
         pytest.param([], None, "steps: must have 1 to 100", id="no-steps"),
         pytest.param([pb.SimulationStep()], None, "steps[0].item: must hold", id="empty-step"),
         pytest.param([whatif.step(run(), 10**6)], None, "steps[0].count: must be 0 to 50000", id="too-many"),
-        pytest.param([whatif.step(G, 2)], None, "steps[0].count: copies of a group", id="copies-of-a-named-group"),
         pytest.param(
-            [GANG, whatif.step(GANG, 2)], None, "steps[1].count: PodGroup ns/new exists", id="copies-of-a-taken-name"
+            [whatif.step(WAITING_GANG, 2)], None, "steps[0].count: copies of a group", id="copies-of-a-named-group"
+        ),
+        pytest.param(
+            [NEW_GANG, whatif.step(NEW_GANG, 2)],
+            None,
+            "steps[1].count: PodGroup ns/new exists",
+            id="copies-of-a-taken-name",
         ),
         pytest.param(
             [whatif.step(member_pod("m"), "max")], None, "steps[0].count: must be a number", id="filling-a-group"

@@ -9,39 +9,13 @@ from berth.v1.resources_pb2 import VERDICT_CODE_NOT_JUDGED
 from berth_server.api.errors import PlacementError
 from berth_server.kinds.pod.model.revisions import revision_of
 from testkit.cli import Cluster
+from testkit.forecasting.asking import ask
+from testkit.forecasting.releases import NO_DOWNTIME, RAY, quota, release, running, template
 from testkit.pods import node_json, pod_json
-from tests.unit.inspection.simulate.test_creation import ask, policy
-
-LABELS = {"app": "w"}
-NO_DOWNTIME = {"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
-
-
-def template(cpu, image="new", **resources):
-    container = {"name": "c", "image": image, "resources": {"requests": {"cpu": cpu}, **resources}}
-    return {"metadata": {"labels": LABELS}, "spec": {"containers": [container]}}
-
-
-def release(kind="Deployment", cpu="3", name="w", **spec):
-    spec = {"replicas": 2, "selector": {"matchLabels": LABELS}, "template": template(cpu), **spec}
-    return {"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": name, "namespace": "ns"}, "spec": spec}
-
-
-def running(kind="Deployment", cpu="3", name="w", nodes=("n1", "n2")):
-    """Return one Pod on each Node."""
-    controller = {"kind": "ReplicaSet", "name": f"{name}-old"} if kind == "Deployment" else {"kind": kind, "name": name}
-    owners = [{"apiVersion": "apps/v1", "controller": True, **controller}]
-    labels = LABELS | {"pod-template-hash": "old"}
-    pods = (pod_json(f"{name}-{index}", cpu=cpu, on=node, labels=labels) for index, node in enumerate(nodes))
-    return [put(pod, ("metadata", "ownerReferences"), owners) for pod in pods]
 
 
 def replica_set(image):
     return release("ReplicaSet", name="w-old", template=template("3", image))
-
-
-def quota(limit, hard, used):
-    stored = policy("ResourceQuota", spec={"hard": {limit: hard}}, status={"used": {limit: used}})
-    return put(stored, ("metadata", "namespace"), "ns")
 
 
 def restarted(controller, at):
@@ -154,13 +128,6 @@ async def test_caveats(manifest, cluster, want):
 async def test_an_invalid_strategy(kind, field, rolling):
     with pytest.raises(PlacementError, match=rf"spec\.{field}\.rollingUpdate\.maxUnavailable"):
         await ask(release(kind, **{field: {"rollingUpdate": rolling}}), update=True)
-
-
-RAY = release() | {
-    "apiVersion": "ray.io/v1",
-    "kind": "RayCluster",
-    "spec": {"headGroupSpec": {"template": template("3")}},
-}
 
 
 @pytest.mark.one_in(3)

@@ -1,0 +1,1 @@
+"""Support for the tests of Simulate that create or update workloads, in a service without a real cluster."""
