@@ -9,7 +9,7 @@ from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
 from berth_server.kinds.run.objects import GROUP_ANNOTATION
-from testkit.builders import Json, ago, metadata, run
+from testkit.builders import Json, ago, metadata, run, runtime_pod
 from testkit.harness import Harness, new_metrics
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, pod_json
 
@@ -97,3 +97,18 @@ async def stage(
     return await Harness(
         *things, kinds=kinds, engines=ENGINES, metrics=new_metrics(kinds, POD_PROFILE), held=held, config=config
     ).start()
+
+
+def gang(count: int, group: str = "g", **more: Any) -> list[Json]:
+    """Build `count` member Runs of a group."""
+    return [member_run(f"{group}-{number}", group, **more) for number in range(count)]
+
+
+def room(count: int, name: str = "p1") -> Json:
+    """Build a Runtime Pod with `count` slots."""
+    return runtime_pod(name, capacity={"runs": count})
+
+
+def scheduled(count: int, group: str, on: Json) -> list[Json]:
+    """Build members that are assigned but have not started."""
+    return [member_run(f"{group}-{number}", group, on=on, phase="Scheduled") for number in range(count)]

@@ -27,6 +27,7 @@ pytest.register_assert_rewrite(
     "testkit.cluster.write_world",
     "testkit.contracts",
     "testkit.forecasting",
+    "testkit.groups",
     "testkit.node.routing",
 )
 

@@ -6,10 +6,9 @@ from berth_server.api.errors import PlacementError
 from berth_server.api.group_results import GroupState, GroupSummary
 from berth_server.api.paging import ListQuery
 from testkit.builders import Json
-from testkit.group_objects import composite, member_run, pod_group, stage
+from testkit.group_objects import composite, member_run, pod_group, room, stage
+from testkit.groups.calls import bind, reserve
 from testkit.harness import Harness
-from tests.unit.placement.groups.test_holds import bind, reserve
-from tests.unit.placement.groups.test_queue import room
 
 
 async def row(harness: Harness) -> GroupSummary:

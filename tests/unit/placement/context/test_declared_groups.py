@@ -6,24 +6,21 @@ import pytest
 
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.group_results import GroupState
-from berth_server.api.paging import ListQuery
 from berth_server.api.ports import Listing
 from berth_server.api.requests import GroupRef, PlanGroupRequest
 from berth_server.config.queue import QueueConfig
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
-from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.objects.followed import Absence
 from testkit.declared_gangs import COSCHEDULING, DISRUPTION_MODE, LABEL, MIN_COUNT, SOURCES, TOPOLOGY_KEY, VOLCANO
 from testkit.group_objects import RACK, pod_group
-from testkit.members import Pods
+from testkit.groups.arrivals import add, all_with_metadata, placed, state_of
 from testkit.pods import SCHEDULING, named, node_json, pod_json
 from testkit.preempting import KINDS, Preempting
 from testkit.replays import check_replay
 
 every_source = pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.name)
-placed = Pods().placed
 
 
 async def start(*things, accepts_split=False):
@@ -39,23 +36,6 @@ def members(source, size=4, *, name="g", key="", mode="", **fields):
 
 def gang(source, size=4, *, name="g", **fields):
     return [*source.groups(name, size), *members(source, size, name=name, **fields)]
-
-
-def with_metadata(pods, **metadata):
-    return [merge_patch(pod, {"metadata": metadata}) for pod in pods]
-
-
-async def add(harness, *things):
-    """Create the objects one by one, as a controller does, and let Berth act after each."""
-    for thing in things:
-        harness.put(thing)
-        await harness.drive()
-    await harness.run_for(25, step=5)
-
-
-async def state_of(harness):
-    (row,) = (await harness.inspector.list_groups(ListQuery())).rows
-    return row.state
 
 
 @pytest.mark.one_in(3)
@@ -146,7 +126,7 @@ def task(name, count, **fields):
 )
 @pytest.mark.parametrize("key", ["", RACK])
 async def test_which_members_make_the_minimum(minimum, tasks, pods, want_placed, key):
-    group = with_metadata(VOLCANO.groups("g", minimum, minTaskMember=tasks), annotations={TOPOLOGY_KEY: key})
+    group = all_with_metadata(VOLCANO.groups("g", minimum, minTaskMember=tasks), annotations={TOPOLOGY_KEY: key})
     harness = await start(node_json("n", cpu="3", labels={RACK: "r"}), *group, *pods)
     assert sorted(placed(harness)) == want_placed.split()
     plan = await harness.service.plan_group(PlanGroupRequest(named("a0")))
@@ -176,7 +156,7 @@ async def test_it_preempts_only_if_every_task_then_fits(cpu, want_evicted):
 )
 async def test_a_leader_says_why_it_stays_alone(metadata, want_fix):
     harness = await start(node_json("a", cpu="4"))
-    await add(harness, *with_metadata(members(LABEL)[:1], **metadata))
+    await add(harness, *all_with_metadata(members(LABEL)[:1], **metadata))
     assert want_fix in harness.condition("g0")["message"]
     assert want_fix in (await harness.service.plan_group(PlanGroupRequest(named("g0")))).message
 
@@ -198,7 +178,7 @@ async def test_it_gets_a_standing_reservation(source):
 
 
 async def test_the_annotations_may_be_on_the_pod_group():
-    (group,) = with_metadata(VOLCANO.groups("g", 4), annotations={TOPOLOGY_KEY: RACK, DISRUPTION_MODE: "all"})
+    (group,) = all_with_metadata(VOLCANO.groups("g", 4), annotations={TOPOLOGY_KEY: RACK, DISRUPTION_MODE: "all"})
     (derived,) = (await start(group, *members(VOLCANO))).service.state.groups
     assert (derived.minimum, derived.key, derived.all_together) == (4, RACK, True)
 
@@ -207,7 +187,7 @@ async def test_the_annotations_may_be_on_the_pod_group():
 @pytest.mark.parametrize(("of_group", "of_pods"), [(1, 4), (4, 1)])
 async def test_the_larger_minimum_counts(source, of_group, of_pods):
     harness = await start(node_json("a", cpu="3"))
-    pods = with_metadata(members(source), annotations={MIN_COUNT: str(of_pods)})
+    pods = all_with_metadata(members(source), annotations={MIN_COUNT: str(of_pods)})
     await add(harness, *pods, *source.groups("g", of_group))
     assert placed(harness) == {}
     await add(harness, node_json("b", cpu="1"))
@@ -231,7 +211,7 @@ async def test_pods_of_another_scheduler_join_nothing(source):
 @pytest.mark.parametrize(("job", "want_placed"), [("first", True), ("second", False)], ids=["same-job", "next-job"])
 async def test_succeeded_members_count_only_for_their_job(job, want_placed):
     def of_job(name, pods):
-        return with_metadata(pods, ownerReferences=[{"kind": "Job", "name": name, "controller": True}])
+        return all_with_metadata(pods, ownerReferences=[{"kind": "Job", "name": name, "controller": True}])
 
     harness = await start(node_json("a", cpu="4"), *of_job("first", members(LABEL, on="a", phase="Succeeded")))
     await add(harness, *of_job(job, [LABEL.join(pod_json("new"), "g", 4)]))
@@ -252,19 +232,21 @@ REFUSED = [
     pytest.param(volcano_with(networkTopology={"highestTierAllowed": 1}), TOPOLOGY_KEY, id="network-topology"),
     pytest.param(volcano_with(minMember="3"), "spec.minMember must be", id="minimum-as-text"),
     pytest.param(plain(labels={LABEL.link: "g"}), f"set the annotation {MIN_COUNT}", id="no-minimum"),
-    pytest.param(with_metadata(plain(), annotations={MIN_COUNT: "4"}), "names no group", id="no-label"),
-    pytest.param(with_metadata(members(LABEL), annotations={MIN_COUNT: "0"}), "at least 1", id="zero"),
-    pytest.param(with_metadata(members(LABEL), annotations={MIN_COUNT: "four"}), "whole number", id="word"),
-    pytest.param(with_metadata(members(LABEL), annotations={MIN_COUNT: "all"}), "Pods of a Job", id="all-of-nothing"),
+    pytest.param(all_with_metadata(plain(), annotations={MIN_COUNT: "4"}), "names no group", id="no-label"),
+    pytest.param(all_with_metadata(members(LABEL), annotations={MIN_COUNT: "0"}), "at least 1", id="zero"),
+    pytest.param(all_with_metadata(members(LABEL), annotations={MIN_COUNT: "four"}), "whole number", id="word"),
+    pytest.param(
+        all_with_metadata(members(LABEL), annotations={MIN_COUNT: "all"}), "Pods of a Job", id="all-of-nothing"
+    ),
     pytest.param(members(LABEL, key="zone, rack"), "one Node label", id="two-keys"),
-    pytest.param(with_metadata(members(LABEL), labels={TOPOLOGY_KEY: "rack"}), "not a label", id="key-as-label"),
+    pytest.param(all_with_metadata(members(LABEL), labels={TOPOLOGY_KEY: "rack"}), "not a label", id="key-as-label"),
     pytest.param(members(LABEL, mode="All"), "single or all", id="mode"),
     pytest.param([*members(LABEL, 2), LABEL.join(pod_json("odd"), "g", 3)], "differ", id="two-minimums"),
     pytest.param([*members(LABEL, 2), VOLCANO.join(pod_json("odd"), "g", 2)], "its own name", id="two-sources"),
     pytest.param(plain(workloadRef={"name": "w", "podGroup": "g"}), "spec.workloadRef", id="kubernetes-1.35"),
-    pytest.param(with_metadata(plain(), annotations={"pod-group-name": "g"}), "KAI", id="kai"),
+    pytest.param(all_with_metadata(plain(), annotations={"pod-group-name": "g"}), "KAI", id="kai"),
     pytest.param(
-        with_metadata(plain(), annotations={"yunikorn.apache.org/task-group-name": "g"}), "YuniKorn", id="yunikorn"
+        all_with_metadata(plain(), annotations={"yunikorn.apache.org/task-group-name": "g"}), "YuniKorn", id="yunikorn"
     ),
 ]
 

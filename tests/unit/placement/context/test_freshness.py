@@ -10,9 +10,9 @@ from berth_server.placement.context import reader
 from testkit.errors import reason_of
 from testkit.fakes.clock import rest
 from testkit.group_objects import pod_group, stage
+from testkit.groups.calls import reserve
 from testkit.members import KINDS
 from testkit.pods import node_json
-from tests.unit.placement.groups.test_holds import reserve
 
 FRESH = ReadOptions(max_view_age=10)
 each_kind = pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.kind)

@@ -11,12 +11,10 @@ from testkit.builders import ago, metadata
 from testkit.declared_gangs import DISRUPTION_MODE, LABEL, TOPOLOGY_KEY, VOLCANO
 from testkit.gang_owners import job_json, joined, pods_of
 from testkit.group_objects import RACK, pod_group
+from testkit.groups.arrivals import FIRST, SECOND, add, all_with_metadata, placed, start, state_of
 from testkit.pods import node_json, pod_json
-from testkit.preempting import Preempting
 from testkit.replays import check_replay
-from tests.unit.placement.context.test_declared_groups import add, placed, state_of, with_metadata
 
-FIRST, SECOND = "cron-29000000", "cron-29000001"
 RUNNING, SUCCEEDED, FAILED = ({"on": "full", "phase": phase} for phase in ("Running", "Succeeded", "Failed"))
 
 
@@ -36,7 +34,7 @@ def lives(way):
     yield "same-name", [*pods("a", 3, **RUNNING), job("a", 3, uid="again", age=9)], pods("a", 3, uid="again")
     yield "job-not-seen-yet", [job("a", 3, ended=70)], pods("a", 3, uid="again")
     yield "service-after-job", [job("a", 3, ended=70)], pods("s", 3, kind="StatefulSet")
-    server = with_metadata(pods("s", 1, kind="StatefulSet", **RUNNING), creationTimestamp=ago(200))
+    server = all_with_metadata(pods("s", 1, kind="StatefulSet", **RUNNING), creationTimestamp=ago(200))
     yield "cron-beside-a-service", [*server, job(FIRST, 2, ended=50), job(SECOND, 2, age=9)], pods(SECOND, 2)
     if way is not None:
         custom = partial(pods, kind="PyTorchJob")
@@ -72,7 +70,7 @@ def labelled_lives():
 
 
 def owned_by(thing, kind, name, uid):
-    return with_metadata([thing], ownerReferences=[{"kind": kind, "name": name, "uid": uid, "controller": True}])[0]
+    return all_with_metadata([thing], ownerReferences=[{"kind": kind, "name": name, "uid": uid, "controller": True}])[0]
 
 
 def lives_with_leftovers(way):
@@ -80,7 +78,7 @@ def lives_with_leftovers(way):
     pods = partial(pods_of, minimum=3, way=way)
 
     def stored(kind, name, uid=""):
-        return with_metadata([controller(kind, name, "")], uid=uid or name)[0]
+        return all_with_metadata([controller(kind, name, "")], uid=uid or name)[0]
 
     of_set = partial(pods, kind="StatefulSet", labels={"leaderworkerset.sigs.k8s.io/name": "s"})
     old = [stored("StatefulSet", "s"), *of_set("w", 2, **RUNNING)]
@@ -110,7 +108,7 @@ def lives_with_leftovers(way):
         if ended is not None:
             for pod in made:
                 pod["status"]["conditions"] = [{"type": "Ready", "status": "False", "lastTransitionTime": ago(ended)}]
-        return with_metadata(made, creationTimestamp=ago(age))
+        return all_with_metadata(made, creationTimestamp=ago(age))
 
     yield "driver-gone", pods("driver", 2, kind="Pod", **RUNNING), bare("new", 3)
     for name, ended in (("bare", 80), ("bare-without-times", None)):
@@ -144,7 +142,7 @@ def cases():
     for way, groups in (
         (LABEL, []),
         (VOLCANO, VOLCANO.groups("g", 3)),
-        (None, with_metadata([pod_group("g", 3)], creationTimestamp=ago(60))),
+        (None, all_with_metadata([pod_group("g", 3)], creationTimestamp=ago(60))),
     ):
         for name, things, wave in (
             *lives(way),
@@ -158,17 +156,11 @@ def started(harness):
     return sum(name.startswith("new") for name in placed(harness))
 
 
-async def start(*things):
-    harness = await Preempting(node_json("full", cpu="0"), *things).start()
-    await harness.drive()
-    return harness
-
-
 @pytest.mark.one_in(11)
 @pytest.mark.parametrize(("things", "wave"), list(cases()))
 @pytest.mark.parametrize("after_failover", [False, True], ids=["watched", "listed"])
 async def test_a_wave_starts_whole(things, wave, after_failover):
-    things = [node_json("a", cpu=str(len(wave) - 1)), *things, *with_metadata(wave, creationTimestamp=ago(5))]
+    things = [node_json("a", cpu=str(len(wave) - 1)), *things, *all_with_metadata(wave, creationTimestamp=ago(5))]
     harness = await start(*(things if after_failover else ()))
     await add(harness, *(() if after_failover else things))
     assert started(harness) == 0
@@ -232,7 +224,7 @@ async def test_the_record_of_an_earlier_run_does_not_count():
 async def test_each_run_has_its_own_domain_and_is_evicted_alone(tmp_path):
     terms = {TOPOLOGY_KEY: RACK, DISRUPTION_MODE: "all"}
     harness = await start(*(node_json(name, cpu="2", labels={RACK: name}) for name in "ab"))
-    await add(harness, *with_metadata([*pods_of(FIRST, 2, 2), *pods_of(SECOND, 2, 2)], annotations=terms))
+    await add(harness, *all_with_metadata([*pods_of(FIRST, 2, 2), *pods_of(SECOND, 2, 2)], annotations=terms))
     assert started(harness) == 4
     assert (await check_replay(harness, tmp_path))["identical"]
     await add(harness, pod_json("urgent", priority=9))

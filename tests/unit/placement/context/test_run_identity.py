@@ -12,11 +12,10 @@ from berth_server.placement.context import declared_groups
 from testkit.declared_gangs import LABEL, VOLCANO
 from testkit.gang_owners import job_json, pods_of
 from testkit.group_objects import pod_group
+from testkit.groups.arrivals import FIRST, SECOND, add, placed, start
 from testkit.holders import ME, successor
 from testkit.pods import named, node_json, pod_json
 from testkit.replays import check_replay
-from tests.unit.placement.context.test_declared_groups import add, placed
-from tests.unit.placement.context.test_gang_runs import FIRST, SECOND, start
 
 CALLERS = {"labels": {"berth.dev/placed-by": "me"}}
 

@@ -8,13 +8,12 @@ from berth_server.api.errors import Reason
 from berth_server.api.results import BindOutcome
 from testkit.builders import Json, avoids, joins, term
 from testkit.errors import reason_of
-from testkit.group_objects import RACK, composite, member_run, pod_group, stage
+from testkit.group_objects import RACK, composite, member_run, pod_group, room, stage
+from testkit.groups.calls import bind, reserve
+from testkit.groups.progress import after
 from testkit.harness import Harness
 from testkit.members import Members, Pods, Runs
 from testkit.pods import node_json
-from tests.unit.placement.groups.test_holds import bind, reserve
-from tests.unit.placement.groups.test_queue import room
-from tests.unit.placement.groups.test_waking import after
 
 JOB = {"job": "j"}
 TERM = {"labelSelector": {"matchLabels": JOB}, "topologyKey": RACK}

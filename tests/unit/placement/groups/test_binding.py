@@ -6,16 +6,14 @@ import pytest
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError
-from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
+from berth_server.api.requests import BindGroupRequest, ReserveGroupRequest
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.outcome import Outcome
 from berth_server.queue.key import KeyState
 from berth_server.state.reservations import State
-from testkit.builders import Json
-from testkit.group_objects import member_run, pod_group, stage
-from tests.unit.placement.groups.test_queue import G, gang, room, state
-
-GROUP = GroupRef("PodGroup", "ns", "g")
+from testkit.group_objects import gang, member_run, pod_group, room, scheduled, stage
+from testkit.groups.calls import GROUP
+from testkit.groups.progress import GROUP_KEY, queue_state
 
 
 @pytest.mark.parametrize(
@@ -55,7 +53,7 @@ async def test_an_attempt_that_is_over_changes_nothing() -> None:
     with pytest.raises(PlacementError) as caught:
         await harness.service.bind_group(BindGroupRequest(GROUP, "driver", popped.attempt_id))
     assert caught.value.reason is Reason.ATTEMPT_OVER
-    assert state(harness) is KeyState.BACKOFF
+    assert queue_state(harness) is KeyState.BACKOFF
     await harness.advance(1)
     await harness.drive()
     assert len(harness.placements()) == 2
@@ -70,8 +68,8 @@ async def test_of_two_gangs_one_is_whole() -> None:
     assert {uid[:4] for uid in harness.placements()} == {"ns/g"}
     assert len(harness.placements()) == 4
     assert not harness.reservations
-    assert state(harness, "PodGroup/ns/h") is KeyState.UNSCHEDULABLE
-    assert state(harness, G) is None
+    assert queue_state(harness, "PodGroup/ns/h") is KeyState.UNSCHEDULABLE
+    assert queue_state(harness, GROUP_KEY) is None
 
 
 async def test_room_that_is_taken_between_decision_and_reservation(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -166,8 +164,3 @@ async def test_a_group_that_becomes_whole_gives_nothing_more_back(monkeypatch: p
         await harness.store.answer(write)
     await harness.service.drain()
     assert len(harness.placements()) == 4
-
-
-def scheduled(count: int, group: str, on: Json) -> list[Json]:
-    """Build members that are assigned but have not started."""
-    return [member_run(f"{group}-{number}", group, on=on, phase="Scheduled") for number in range(count)]

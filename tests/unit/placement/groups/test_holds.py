@@ -3,47 +3,30 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from itertools import count
-from typing import Any
 
 import pytest
 
 from berth_server.api.errors import Reason
-from berth_server.api.group_results import GroupOutcome, ReserveGroupResult
+from berth_server.api.group_results import GroupOutcome
 from berth_server.api.ports import RefusedError
 from berth_server.api.requests import (
-    BindGroupRequest,
     BindRequest,
-    GroupRef,
     PlanGroupRequest,
     ReleaseGroupRequest,
     ReleaseRequest,
-    ReserveGroupRequest,
 )
-from berth_server.api.results import BindOutcome, Failure
+from berth_server.api.results import BindOutcome
 from berth_server.config.reservations import ReservationsConfig
 from berth_server.placement.binding.group_binder import AT_ONCE
 from testkit.builders import run
 from testkit.errors import reason_of
-from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
+from testkit.group_objects import RACK, composite, gang, member_pod, member_run, pod_group, room, stage
+from testkit.groups.calls import GROUP, ME, bind, reserve
 from testkit.harness import Harness
 from testkit.members import KINDS, Members, Pods
 from testkit.pods import node_json, pod_json
-from tests.unit.placement.groups.test_queue import gang, room
 
-GROUP = GroupRef("PodGroup", "ns", "g")
-ME = "user:me"
 Step = Callable[[Harness], Awaitable[object]]
-
-
-async def reserve(harness: Harness, owner: str = ME, name: str = "g", **more: Any) -> ReserveGroupResult:
-    question = ReserveGroupRequest(GroupRef("PodGroup", "ns", name), owner, explained=True, **more)
-    return await harness.service.reserve_group(question)
-
-
-async def bind(harness: Harness, owner: str = ME) -> list[BindOutcome | Reason]:
-    """Bind the group, and return each member's outcome."""
-    results = [each.result for each in (await harness.service.bind_group(BindGroupRequest(GROUP, owner))).members]
-    return [each.reason if isinstance(each, Failure) else each.outcome for each in results]
 
 
 async def release(harness: Harness, owner: str = ME, *, of_others: bool = False) -> int:

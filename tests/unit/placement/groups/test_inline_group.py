@@ -15,12 +15,12 @@ from berth_server.rpc.codec.responses import encoded
 from testkit.builders import Json
 from testkit.fakes.clock import no_pause
 from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
+from testkit.groups.calls import goes
 from testkit.harness import Harness
 from testkit.invariants import canonical
 from testkit.members import KINDS, Members
 from testkit.pods import node_json, pod_json
 from testkit.soaks.fuzz import Fuzzer
-from tests.unit.placement.groups.test_plan_group import goes
 
 both_kinds = pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.kind)
 GANG: Json = {"schedulingPolicy": {"gang": {}}}

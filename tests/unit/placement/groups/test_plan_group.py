@@ -14,26 +14,8 @@ from berth_server.objects.steps import STEP_SECONDS, ShortSteps
 from testkit.builders import NOW, Json, node, runtime_pod
 from testkit.fakes.clock import FakeClock
 from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
-from testkit.harness import Harness
-from testkit.invariants import canonical
+from testkit.groups.calls import GROUP, asked, goes
 from testkit.pods import node_json, unsubmitted_claim
-
-GROUP = GroupRef("PodGroup", "ns", "g")
-
-
-async def asked(harness: Harness, what: GroupRef | ExistingItem = GROUP) -> PlanGroupResult:
-    """Call PlanGroup, and check that it changed and reserved nothing."""
-    before = canonical(harness.service.state)
-    answer = await harness.service.plan_group(PlanGroupRequest(what))
-    assert canonical(harness.service.state) == before
-    assert not list(harness.service.reservations)
-    return answer
-
-
-def goes(answer: PlanGroupResult) -> dict[str, str]:
-    """Return the candidate of each member of a root PodGroup, omitting members that have none."""
-    assert answer.root is not None
-    return {each.name: each.candidate.name for each in answer.root.members if each.candidate is not None}
 
 
 def member_of(answer: PlanGroupResult, name: str) -> MemberResult:

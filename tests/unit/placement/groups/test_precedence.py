@@ -3,12 +3,10 @@
 import pytest
 
 from testkit.builders import Json
-from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
+from testkit.group_objects import RACK, composite, gang, member_pod, member_run, pod_group, room, scheduled, stage
+from testkit.groups.progress import after
 from testkit.members import Pods
 from testkit.pods import node_json, pod_json
-from tests.unit.placement.groups.test_binding import scheduled
-from tests.unit.placement.groups.test_queue import gang, room
-from tests.unit.placement.groups.test_waking import after
 
 NOMINATED = {"nominatedNodeName": "n1"}
 

@@ -1,40 +1,13 @@
 """How a tree of groups waits in the queue: what blocks it, what wakes it, and how many attempts it costs."""
 
-from typing import Any
-
 import pytest
 
-from berth_server.api.paging import ListQuery
 from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
 from berth_server.queue.key import KeyState
-from testkit.builders import Json, run, runtime_pod
-from testkit.group_objects import composite, member_pod, member_run, pod_group, stage
-from testkit.harness import Harness
+from testkit.builders import Json, run
+from testkit.group_objects import composite, gang, member_pod, member_run, pod_group, room, stage
+from testkit.groups.progress import queue_state, reasons
 from testkit.pods import node_json
-
-G = "PodGroup/ns/g"
-
-
-def gang(count: int, group: str = "g", **more: Any) -> list[Json]:
-    """Build `count` member Runs of a group."""
-    return [member_run(f"{group}-{number}", group, **more) for number in range(count)]
-
-
-def room(count: int, name: str = "p1") -> Json:
-    """Build a Runtime Pod with `count` slots."""
-    return runtime_pod(name, capacity={"runs": count})
-
-
-def state(harness: Harness, uid: str = G) -> KeyState | None:
-    """Run the due timers, and return the queue state of a key."""
-    harness.service.run_due_timers()
-    return harness.service.queue.state_of(uid)
-
-
-async def reasons(harness: Harness, uid: str = G) -> list[str]:
-    """Return the reasons that ListPending gives for a key."""
-    page = await harness.inspector.list_pending(ListQuery(page_size=100))
-    return [word for row in page.rows if row.uid == uid for word in row.reasons]
 
 
 async def test_members_that_are_missing_hold_the_others_without_an_attempt() -> None:
@@ -110,7 +83,7 @@ async def test_a_group_that_waits_holds_up_nobody() -> None:
     harness = await stage(pod_group(minimum=4), *gang(4), run("alone"), room(3))
     await harness.drive()
     assert set(harness.placements()) == {"ns/alone"}
-    assert state(harness) is KeyState.UNSCHEDULABLE
+    assert queue_state(harness) is KeyState.UNSCHEDULABLE
 
 
 @pytest.mark.costly
@@ -135,7 +108,7 @@ async def test_members_that_come_during_a_cycle_wait_for_its_end() -> None:
     await harness.service.reserve_group(ReserveGroupRequest(group, "driver", attempt_id=popped.attempt_id))
     harness.put(member_run("late"))
     harness.pump()
-    assert state(harness) is KeyState.IN_FLIGHT
+    assert queue_state(harness) is KeyState.IN_FLIGHT
     await harness.service.bind_group(BindGroupRequest(group, "driver", popped.attempt_id))
     await harness.service.done(popped.attempt_id)
     assert len(harness.placements()) == 2
@@ -151,5 +124,5 @@ async def test_a_group_that_is_gone_leaves_its_members_held() -> None:
     harness.put(room(9, "p2"))
     harness.pump()
     await harness.drive()
-    assert state(harness) is None
+    assert queue_state(harness) is None
     assert harness.placements() == {}

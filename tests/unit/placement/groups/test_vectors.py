@@ -8,8 +8,8 @@ import pytest
 
 from testkit.builders import Json
 from testkit.group_objects import RACK, composite, pod_group, stage
+from testkit.groups.progress import conditions, quiet
 from testkit.members import KINDS, Members
-from tests.unit.placement.status.test_group_reporter import conditions, quiet
 
 ZONE = "example.com/zone"
 Place = tuple[str, int, dict[str, str]]

@@ -5,18 +5,10 @@ import pytest
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.pending import PendingQueue
 from testkit.builders import ago, node, run, runtime_pod
-from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
+from testkit.group_objects import RACK, composite, gang, member_pod, pod_group, room, stage
+from testkit.groups.progress import LEAF, after, conditions, reasons
 from testkit.harness import Harness
 from testkit.pods import condition_of, node_json, node_of, unsubmitted_claim
-from tests.unit.placement.groups.test_queue import gang, reasons, room
-from tests.unit.placement.status.test_group_reporter import LEAF, conditions
-
-
-async def after(harness: Harness, seconds: float) -> int:
-    """Deliver watch events, advance the clock and run the driver. Return the number of attempts."""
-    harness.pump()
-    await harness.advance(seconds)
-    return await harness.drive()
 
 
 async def alike_gangs(count: int) -> Harness:

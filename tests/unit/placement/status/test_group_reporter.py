@@ -15,20 +15,13 @@ from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND
 from berth_server.state.trial import Trial
 from testkit.builders import Json, runtime_pod
 from testkit.group_objects import composite, member_pod, member_run, pod_group, stage
+from testkit.groups.progress import LEAF, conditions, quiet
 from testkit.harness import Harness
 from testkit.pods import node_json, pod_json
 from testkit.preempting import Preempting
 
 POD = runtime_pod("p1", capacity={"runs": 1})
-LEAF = "PodGroupInitiallyScheduled"
 TOO_FEW = "scheduling policy's minimum threshold (2) cannot be satisfied: 1 scheduled, 1 unschedulable, 0 not-evaluated"
-
-
-async def quiet(harness: Harness, seconds: float = 1.0) -> None:
-    """Advance the clock, finish the pending writes, and deliver their watch events."""
-    await harness.advance(seconds)
-    await harness.service.drain()
-    harness.pump()
 
 
 async def attempt(harness: Harness, name: str = "g", kind: str = "PodGroup") -> None:
@@ -41,12 +34,6 @@ async def attempt(harness: Harness, name: str = "g", kind: str = "PodGroup") -> 
     engines = service.reader.engines_of("")
     outcome = await evaluate(PlacementContext(service.state, engines, service.kinds, Trial(service.state)), whole.tree)
     harness.service.status.group_reporter.decided(whole, outcome)
-
-
-def conditions(harness: Harness, name: str = "g", kind: str = "PodGroup") -> dict[str, tuple[str, str, str]]:
-    """Return the status, reason and message of each condition in the API, by type."""
-    status = harness.api.get(harness.ref(kind, name)).get("status") or {}
-    return {each["type"]: (each["status"], each["reason"], each["message"]) for each in status.get("conditions") or []}
 
 
 def events_of(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str, str]]:
