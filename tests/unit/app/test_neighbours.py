@@ -17,7 +17,7 @@ from testkit.devices import allocated, device_claim
 from testkit.paths import ROOT
 from testkit.pods import node_json, pod_json
 from testkit.preempting import Preempting
-from tests.unit.placement.preemption.test_right_victim import owned
+from testkit.victims.builders import owned
 
 OURS, THEIRS = pod_json("ours", on="n1"), pod_json("theirs", on="n1", scheduler="default-scheduler")
 ELSEWHERE = pod_json("elsewhere", on="n2", scheduler="default-scheduler")

@@ -18,7 +18,7 @@ from berth_server.placement.preemption.search.result import NoPreemption
 from berth_server.rpc.codec.responses import encoded
 from testkit.pods import node_json, pod_json
 from testkit.preempting import Preempting
-from tests.unit.placement.preemption.test_neighbours import N1, N2, URGENT, lose_place, ours, rival, started, theirs
+from testkit.victims.other_schedulers import N1, N2, URGENT, lose_place, ours, rival, started, theirs
 
 FORBIDDEN = RefusedError("no", code=403, reason="Forbidden")
 

@@ -10,21 +10,7 @@ from testkit.builders import ago, run, runtime_pod
 from testkit.group_objects import composite, member_pod, member_run, pod_group
 from testkit.pods import SCHEDULING, budget_json, named, node_json, node_of, pod_json
 from testkit.preempting import ALL, Preempting
-
-
-def full(*priorities):
-    """Build Nodes n0, n1, ..., each filled by a Pod v0, v1, ... of that priority."""
-    nodes = [node_json(f"n{i}") for i in range(len(priorities))]
-    return [*nodes, *(pod_json(f"v{i}", cpu="2", on=f"n{i}", priority=each) for i, each in enumerate(priorities))]
-
-
-def high(name="high", priority=100, **more):
-    return pod_json(name, cpu="2", priority=priority, **more)
-
-
-def gang(name="g", size=2, minimum=2, priority=100, **more):
-    members = [member_pod(f"{name}{i}", name, cpu="2", priority=priority) for i in range(size)]
-    return [pod_group(name, minimum, priority=priority, **more), *members]
+from testkit.victims.builders import full, gang, high
 
 
 async def test_a_pod_evicts_the_cheapest_victim_and_is_bound_when_it_has_gone():

@@ -5,7 +5,7 @@ import pytest
 from berth_server.api.ports import RefusedError
 from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND
 from testkit.pods import node_json, pod_json
-from tests.unit.placement.preemption.test_neighbours import N1, N2, URGENT, ours, started, taints, theirs
+from testkit.victims.other_schedulers import N1, N2, URGENT, ours, started, taints, theirs
 
 
 async def run_beside_slow_writes(harness, seconds):

@@ -6,7 +6,6 @@ from unittest.mock import Mock
 import pytest
 
 from berth_server.api.ports import RefusedError
-from berth_server.app.extender import extender_of
 from berth_server.kinds.pod.model.taints import PREEMPTING
 from berth_server.placement.cycle import rivals
 from berth_server.placement.cycle.rivals import HEAD_START_SECONDS, MAX_CYCLES, MAX_YIELD_SECONDS
@@ -17,49 +16,22 @@ from testkit.devices import allocated, device_claim, device_class, device_slice,
 from testkit.group_objects import pod_group
 from testkit.pods import node_json, node_of, pod_json
 from testkit.preempting import GRACE_SECONDS, Preempting
-from tests.unit.placement.preemption.test_right_victim import owned
+from testkit.victims.builders import owned
+from testkit.victims.other_schedulers import N1, N2, URGENT, lose_place, ours, rival, started, taints, theirs
 
-N1, N2 = node_json("n1"), node_json("n2")
 SMALL = node_json("small", cpu="1")
-URGENT = pod_json("urgent", cpu="2", priority=100)
 GANG = [
     pod_group("g", 2, priority=100),
     *(pod_json(name, priority=100, schedulingGroup={"podGroupName": "g"}) for name in ("urgent", "second")),
 ]
-REJECTED = {"conditions": [{"type": "PodScheduled", "status": "False", "message": "0/1 nodes are available"}]}
 TAINT = {"key": PREEMPTING, "value": "berth", "effect": "NoSchedule"}
 UNREACHABLE = {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute", "timeAdded": "2026-01-01T00:00:00Z"}
 EVERYTHING = [{"operator": "Exists"}]
 PREEMPTORS = pytest.mark.parametrize("preemptor", [[URGENT], GANG], ids=["Pod", "gang"])
 
 
-def theirs(name, cpu="2", scheduler="default-scheduler", **more):
-    return pod_json(name, cpu=cpu, scheduler=scheduler, **more)
-
-
 def replica(name="web", on="n1", **more):
     return owned(theirs(name, on=on, **more), "ReplicaSet")
-
-
-def ours(name="low", on="n1", **more):
-    return pod_json(name, cpu="2", on=on, **more)
-
-
-def rival(name="rival", **more):
-    return theirs(name, status=REJECTED, **more)
-
-
-def taints(harness, node="n1"):
-    return harness.api.get(harness.ref("Node", node, ""))["spec"].get("taints") or []
-
-
-async def started(*objects, guard="", **settings):
-    harness = await Preempting(*objects, taint_nodes=guard == "taint", **settings).start()
-    if guard == "extender":
-        extender_of(harness.service)
-    harness.service.preemption.tainter.resume()
-    await harness.run_for(1)
-    return harness
 
 
 @pytest.mark.one_in(3)
@@ -133,15 +105,6 @@ async def test_pods_that_cannot_take_the_place_do_not_stop_a_preemption(spec, is
     harness.put(URGENT)
     await harness.run_for(1)
     assert harness.evicted == ["low"]
-
-
-async def lose_place(preemptor, *takers, elsewhere=()):
-    harness = await started(N1, ours(), *elsewhere, *preemptor, repeat_pause=100)
-    for taker in takers:
-        harness.put(taker)
-    await harness.terminate("low")
-    await harness.run_for(RECHECK_SECONDS)
-    return harness
 
 
 @PREEMPTORS

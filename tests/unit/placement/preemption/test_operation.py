@@ -23,7 +23,7 @@ from testkit.paths import QUICKSTART
 from testkit.pods import node_json, pod_json
 from testkit.preempting import KINDS, Preempting
 from testkit.replays import check_replay, dump_of
-from tests.unit.placement.preemption.test_actuation import full, gang, high
+from testkit.victims.builders import full, gang, high
 
 
 def test_the_settings():

@@ -5,19 +5,18 @@ import pytest
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.related import FORBIDDEN, Related
-from berth_server.placement.groups.trees import Trees
-from berth_server.placement.preemption.search.result import NoPreemption, Obstacle
+from berth_server.placement.preemption.search.result import Obstacle
 from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules
 from berth_server.state.trial import Trial
 from testkit.builders import ago, run, runtime_pod
 from testkit.group_objects import member_pod, member_run, pod_group, stage
 from testkit.pods import budget_json, node_json, pod_json
 from testkit.preempting import ALL, Preempting
+from testkit.victims.plans import HARD, JOB, outcome, plan
 
-JOB = pod_json("job", cpu="2", priority=9)
 LOW = pod_json("low", cpu="2", on="n1", labels={"app": "low"})
 HIGHER = [node_json("n2"), pod_json("higher", cpu="2", on="n2", priority=5)]
-HARD, OLD_ONLY = PreemptionConfig(hard_budgets=True), PreemptionConfig(min_run_time=30)
+OLD_ONLY = PreemptionConfig(min_run_time=30)
 
 
 def low(**changes):
@@ -32,18 +31,6 @@ def static():
     mirror = low()
     mirror["metadata"]["ownerReferences"] = [{"kind": "Node", "name": "n1", "uid": "node/n1", "controller": True}]
     return mirror
-
-
-async def plan(harness, **attributes):
-    planner, state = harness.service.preemption.planner, harness.service.state
-    vars(planner).update(attributes)
-    if group := state.groups.named("PodGroup", "ns", "job"):
-        return await planner.for_tree(Trees(harness.service.reader).assembled(group))
-    return await planner.for_item(state.items["ns/job"])
-
-
-def outcome(found):
-    return found.reason if isinstance(found, NoPreemption) else sorted(item.name for item in found.items)
 
 
 NEVER = {"preemptionPolicy": "Never"}

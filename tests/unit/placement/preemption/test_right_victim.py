@@ -8,9 +8,9 @@ from testkit.devices import allocated, device_claim, device_class, device_slice,
 from testkit.group_objects import stage
 from testkit.pods import budget_json, claim_json, node_json, node_of, pod_json, storage_json
 from testkit.preempting import Preempting
+from testkit.victims.builders import full, gang, high, owned
+from testkit.victims.plans import HARD, JOB, outcome, plan
 from testkit.volumes import free_volume, mounts
-from tests.unit.placement.preemption.test_actuation import full, gang, high
-from tests.unit.placement.preemption.test_planner import HARD, JOB, outcome, plan
 
 DAY = 86_400
 NODES = [node_json("n1"), node_json("n2")]
@@ -23,11 +23,6 @@ def running(name, on, priority=0, grace=30, **more):
 def leaving(seconds, priority=0, on="n1"):
     pod = running("leaving", on, priority, DAY)
     pod["metadata"]["deletionTimestamp"] = ago(-seconds)
-    return pod
-
-
-def owned(pod, kind):
-    pod["metadata"]["ownerReferences"] = [{"kind": kind, "name": "owner", "uid": kind, "controller": True}]
     return pod
 
 

@@ -1,0 +1,21 @@
+"""Asks the planner which victims the Pod or gang `job` would get, without evicting any."""
+
+from berth_server.config.preemption import PreemptionConfig
+from berth_server.placement.groups.trees import Trees
+from berth_server.placement.preemption.search.result import NoPreemption
+from testkit.pods import pod_json
+
+JOB = pod_json("job", cpu="2", priority=9)
+HARD = PreemptionConfig(hard_budgets=True)
+
+
+async def plan(harness, **attributes):
+    planner, state = harness.service.preemption.planner, harness.service.state
+    vars(planner).update(attributes)
+    if group := state.groups.named("PodGroup", "ns", "job"):
+        return await planner.for_tree(Trees(harness.service.reader).assembled(group))
+    return await planner.for_item(state.items["ns/job"])
+
+
+def outcome(found):
+    return found.reason if isinstance(found, NoPreemption) else sorted(item.name for item in found.items)
