@@ -1,8 +1,8 @@
 """Builders of common test objects. By default they are ready, have fresh heartbeats and have no constraints.
 
-`run`, `pod`, `workspace` and `node` return Kubernetes JSON. `item` and `candidate` return the internal values that
-Berth derives from it, and `state_of` puts those into a state. The UID of a namespaced object is `namespace/name` unless
-the test passes another.
+`run`, `runtime_pod`, `workspace` and `node_for_runs` return Kubernetes JSON. `item` and `candidate` return the internal
+values that Berth derives from that JSON, and `state_of` puts these values into a state. The UID of a namespaced object
+is `namespace/name` unless the test passes another.
 """
 
 import json
@@ -151,8 +151,8 @@ def workspace(
     return {"kind": "PersistentWorkspace", "metadata": meta, "spec": {"runtime": runtime}, "status": status}
 
 
-def node(name: str = "n1", *, version: int = 1, labels: Mapping[str, str] | None = None) -> Json:
-    """Build a Node."""
+def node_for_runs(name: str = "n1", *, version: int = 1, labels: Mapping[str, str] | None = None) -> Json:
+    """Build a Node with only labels, which is all that a Run reads. For Pods, use `testkit.pods.node_json`."""
     return {"kind": "Node", "metadata": metadata(name, "", f"node {name}", version, labels=labels)}
 
 

@@ -100,7 +100,7 @@ def largest_pod(namespace: str, name: str) -> Json:
     ]
     rules = [{"key": f"{name}-{number}", "operator": "DoesNotExist"} for number in range(points // REQUIREMENT)]
 
-    def pod(count: int) -> Json:
+    def avoiding_nodes(count: int) -> Json:
         avoided = {"key": HOST, "operator": "NotIn", "values": [f"{name}-{number}" for number in range(count)]}
         affinity = {
             "nodeAffinity": {_REQUIRED: {"nodeSelectorTerms": [{"matchExpressions": [*rules, avoided]}]}},
@@ -109,7 +109,7 @@ def largest_pod(namespace: str, name: str) -> Json:
         spec: Json = {"tolerations": tolerations, "topologySpreadConstraints": spreads}
         return plain_pod(namespace, name, affinity=affinity, **spec)
 
-    return filled(pod)
+    return filled(avoiding_nodes)
 
 
 def filled(build: Callable[[int], Json]) -> Json:

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from testkit.builders import Json, node, runtime_pod
+from testkit.builders import Json, node_for_runs, runtime_pod
 from testkit.group_objects import member_pod, member_run
 from testkit.harness import Harness
 from testkit.pods import node_json, node_of
@@ -40,7 +40,7 @@ class Runs:
     def place(self, name: str, room: int, **labels: str) -> list[Json]:
         """See Members."""
         return [
-            node(f"node-{name}", labels=_keys(labels)),
+            node_for_runs(f"node-{name}", labels=_keys(labels)),
             runtime_pod(name, capacity={"runs": room}, node=f"node-{name}"),
         ]
 

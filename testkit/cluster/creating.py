@@ -1,47 +1,38 @@
 """Creates plain Pods and Nodes on a real API server.
 
 `create_pod` and `create_node` use the async client. `add_pod` and `add_node` are for tests without an event loop.
+Admission gives each new Node the not-ready taint, and no kubelet runs, so both functions for Nodes remove that taint.
 """
 
 from testkit.cluster.api import JSON, Api
 from testkit.cluster.configs import SCHEDULER
+from testkit.manifests import node_manifest, pod_manifest
 
 DEFAULT_PODS = "/api/v1/namespaces/default/pods"
 
 
+async def create_pod(api: Api, namespace: str, name: str, cpu: str, scheduler: str = SCHEDULER) -> JSON:
+    """Create a Pod; return it as stored."""
+    return await api.create(pod_manifest(name, cpu, namespace=namespace, schedulerName=scheduler))
+
+
+async def create_node(api: Api, name: str, cpu: str, *, pods: str = "10") -> None:
+    """Create a Node that is ready for Pods. The capacity comes last, so the taint alone never rejects a Pod."""
+    node = node_manifest(name, cpu, memory="8Gi", pods=pods)
+    status = node.pop("status")
+    await api.create(node)
+    await api.patch("Node", "", name, {"spec": {"taints": None}}, status=False)
+    await api.patch("Node", "", name, {"status": status})
+
+
 def add_pod(cluster, name, scheduler, cpu):
-    container = {"name": "main", "image": "main", "resources": {"requests": {"cpu": cpu}}}
-    cluster.call(
-        "POST",
-        DEFAULT_PODS,
-        {"metadata": {"name": name}, "spec": {"schedulerName": scheduler, "containers": [container]}},
-    )
+    """Create a Pod in the namespace `default`."""
+    cluster.call("POST", DEFAULT_PODS, pod_manifest(name, cpu, schedulerName=scheduler))
 
 
 def add_node(cluster, name, cpu, labels=None, taints=()):
-    status = {"allocatable": {"cpu": cpu, "pods": "110"}, "conditions": [{"type": "Ready", "status": "True"}]}
-    node = cluster.call("POST", "/api/v1/nodes", {"metadata": {"name": name, "labels": labels}, "status": status})
-    cluster.call("PUT", f"/api/v1/nodes/{name}", node | {"spec": {"taints": taints}})
-
-
-async def create_node(api: Api, name: str, cpu: str) -> None:
-    """Create a Node that is ready for Pods."""
-    made = await api.create({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}})
-    # Remove the not-ready taint that the API server puts on a new Node.
-    await api.update({**made, "spec": {}})
-    room = {"cpu": cpu, "memory": "8Gi", "pods": "10"}
-    await api.patch("Node", "", name, {"status": {"allocatable": room, "capacity": room}})
-
-
-async def create_pod(api: Api, namespace: str, name: str, cpu: str, scheduler: str = SCHEDULER) -> JSON:
-    """Create a Pod; return it as stored."""
-    main = {"name": "main", "image": "main:1", "resources": {"requests": {"cpu": cpu}}}
-    metadata = {"name": name, "namespace": namespace}
-    spec = {"schedulerName": scheduler, "containers": [main]}
-    return await api.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
-
-
-async def create_only_node(api, cpu):
-    await api.create({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}})
-    await api.patch("Node", "", "n", {"spec": {"taints": None}}, status=False)
-    await api.patch("Node", "", "n", {"status": {"allocatable": {"cpu": str(cpu), "pods": "110"}}})
+    """Create a Ready Node that has only the given taints."""
+    node = node_manifest(name, cpu, labels, memory="")
+    node["status"]["conditions"] = [{"type": "Ready", "status": "True"}]
+    stored = cluster.call("POST", "/api/v1/nodes", node)
+    cluster.call("PUT", f"/api/v1/nodes/{name}", stored | {"spec": {"taints": taints}})

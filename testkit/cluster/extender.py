@@ -3,7 +3,7 @@
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 import berth
@@ -11,6 +11,7 @@ from berth.v1.inspection_service_pb2 import GroupSummary
 from berth_server.placement.extender.guard import RESERVED
 from testkit.cluster.api import JSON, Api
 from testkit.cluster.berth import PATIENCE
+from testkit.manifests import node_manifest, pod_manifest
 
 GROUPS: Final = {"kinds": {"pod": {"mode": "schedule"}}, "groups": {"podGroup": "v1beta1"}}
 """The configuration with which a caller can reserve capacity for a gang."""
@@ -24,18 +25,9 @@ _THEIRS: Final = f"{_PATHS['Pod']}?fieldSelector=spec.schedulerName=default-sche
 HOLD_SECONDS: Final = 120
 
 
-def node(name: str, cpu: int, labels: Mapping[str, str] | None = None) -> JSON:
-    """Return a Node."""
-    capacity = {"cpu": str(cpu), "memory": "64Gi", "pods": "110"}
-    status = {"allocatable": capacity, "capacity": capacity}
-    return {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels}, "status": status}
-
-
-def pod(name: str, cpu: int = 1, **spec: Any) -> JSON:
+def deletable_pod(name: str, cpu: int = 1, **spec: Any) -> JSON:
     """Return a Pod that can be deleted without a kubelet."""
-    containers = [{"name": "main", "image": "main:1", "resources": {"requests": {"cpu": str(cpu)}}}]
-    spec |= {"containers": containers, "terminationGracePeriodSeconds": 0}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
+    return pod_manifest(name, cpu, terminationGracePeriodSeconds=0, **spec)
 
 
 async def create(api: Api, objects: Iterable[JSON]) -> None:
@@ -54,7 +46,7 @@ async def reserve_gang(api: Api, client: berth.Client, name: str, size: int, *, 
     spec = {"schedulingPolicy": {"gang": {"minCount": size}}}
     group = {"apiVersion": "scheduling.k8s.io/v1beta1", "kind": "PodGroup", "metadata": {"name": name}, "spec": spec}
     link = {"schedulerName": "berth", "schedulingGroup": {"podGroupName": name}}
-    await create(api, [group, *(pod(f"{name}-{number}", cpu, **link) for number in range(size))])
+    await create(api, [group, *(deletable_pod(f"{name}-{number}", cpu, **link) for number in range(size))])
     async with asyncio.timeout(PATIENCE):
         while True:
             for found in (await client.list_groups(namespace="default")).groups:
@@ -75,10 +67,10 @@ async def flood(api: Api, address: str) -> float:
         assert max(bound.values(), default=0) <= 4, "reserved capacity was taken"
         return bound.total() == 200 and sum(RESERVED in message(each) for each in pods) == 300
 
-    await create(api, [node(f"n{number}", 10) for number in range(50)])
+    await create(api, [node_manifest(f"n{number}", 10) for number in range(50)])
     async with berth.Client(address, deadline=PATIENCE) as client:
         group = await reserve_gang(api, client, "gang", 50, cpu=6)
-        await create(api, [pod(f"p{number}") for number in range(500)])
+        await create(api, [deletable_pod(f"p{number}") for number in range(500)])
         async with asyncio.timeout(4 * PATIENCE):
             while not is_full(await all_pods(api)):
                 assert (await client.reserve_group(group, hold=HOLD_SECONDS)).held == 50  # renews the hold

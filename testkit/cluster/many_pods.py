@@ -3,7 +3,9 @@
 from collections import Counter
 
 from testkit.cluster.api import JSON, Api
+from testkit.cluster.creating import create_pod
 from testkit.cluster.kruntimes import in_parallel
+from testkit.manifests import node_manifest
 
 NODES, PODS = 1000, 2000
 ROOM = {"cpu": "4", "memory": "8Gi", "pods": "10"}
@@ -17,8 +19,7 @@ async def create_nodes(api: Api) -> None:
     async def create(number: int) -> None:
         name = f"rate-{number}"
         labels = {"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": f"zone-{number % 10}"}
-        node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels}}
-        made = await api.create({**node, "status": {"allocatable": ROOM, "capacity": ROOM}})
+        made = await api.create(node_manifest(name, labels=labels, **ROOM))
         if made["spec"].get("taints"):
             # The API server gives new Nodes the not-ready taint.
             await api.update({**made, "spec": {}})
@@ -28,19 +29,7 @@ async def create_nodes(api: Api) -> None:
 
 async def create_pods(api: Api, namespace: str, count: int, scheduler: str) -> list[JSON]:
     """Create Pods of 1 cpu each; return them as stored."""
-    containers = [{"name": "main", "image": "main:1", "resources": {"requests": {"cpu": "1"}}}]
-    spec: JSON = {"schedulerName": scheduler, "containers": containers}
-    return await in_parallel(
-        api.create(
-            {
-                "apiVersion": "v1",
-                "kind": "Pod",
-                "metadata": {"name": f"p{n}", "namespace": namespace},
-                "spec": spec,
-            }
-        )
-        for n in range(count)
-    )
+    return await in_parallel(create_pod(api, namespace, f"p{number}", "1", scheduler) for number in range(count))
 
 
 async def check_bound(api: Api, namespace: str) -> None:

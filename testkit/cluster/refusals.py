@@ -3,6 +3,8 @@
 from random import Random
 from typing import Any, Final
 
+from testkit.manifests import pod_manifest
+
 JSON = dict[str, Any]
 GPU: Final = "example.com/gpu"
 _AMOUNTS: Final = {
@@ -106,10 +108,10 @@ def policies(rng: Random, namespace: str) -> list[JSON]:
     return [{"kind": "ResourceQuota", "metadata": metadata, "spec": spec, "status": status}, *ranges]
 
 
-def pod(namespace: str, **spec: Any) -> JSON:
-    """Return a Pod with one container, unless `spec` has others."""
-    spec = {"containers": [{"name": "c", "image": "i"}], **spec}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "m", "namespace": namespace}, "spec": spec}
+def probe_pod(namespace: str, **spec: Any) -> JSON:
+    """Return the Pod `m` for a dry run. The Pod has one container without requests, unless `spec` has others."""
+    spec.setdefault("containers", [{"name": "c", "image": "i"}])
+    return pod_manifest("m", namespace=namespace, **spec)
 
 
 def manifest(rng: Random, namespace: str) -> JSON:
@@ -136,7 +138,7 @@ def manifest(rng: Random, namespace: str) -> JSON:
         fields["initContainers"] = [{"name": "i", "image": "i", "resources": _resources(rng), **sidecar}]
     if rng.random() < 0.25:
         fields["resources"] = _resources(rng)
-    return pod(
+    return probe_pod(
         namespace, **fields, **rng.choice(({}, {}, {"runtimeClassName": "heavy"}, {"activeDeadlineSeconds": 60}))
     )
 

@@ -18,6 +18,7 @@ from berth_server.kinds.run.objects import Run
 from berth_server.objects.decode import version_of
 from berth_server.objects.resources import BasePod, Resource
 from testkit.listing import listed
+from testkit.manifests import pod_manifest
 
 JSON = dict[str, Any]
 PATIENCE = 10.0
@@ -54,11 +55,10 @@ class Subject:
         spec = {"runtime": "python", **spec}
         return {"apiVersion": "kruntimes.io/v1alpha1", "kind": "Run", "metadata": metadata, "spec": spec}
 
-    def pod(self, name: str) -> JSON:
+    def runtime_pod(self, name: str) -> JSON:
         """Return the manifest of a Pod with fields that Berth does not read."""
-        metadata = {"name": name, "namespace": self.namespace, "labels": {"runtime": "python"}}
-        spec = {"containers": [{"name": "runtimed", "image": "runtimed:1"}]}
-        return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+        containers = [{"name": "runtimed", "image": "runtimed:1"}]
+        return pod_manifest(name, namespace=self.namespace, labels={"runtime": "python"}, containers=containers)
 
 
 def ref_of(raw: JSON) -> ObjectRef:
@@ -289,7 +289,7 @@ class StoreContract:
 
     async def test_what_berth_does_not_know_survives(self, subject: Subject) -> None:
         """Fields that Berth's structs do not declare survive a status patch and an update."""
-        pod = await subject.store.create(subject.pod("p"))
+        pod = await subject.store.create(subject.runtime_pod("p"))
         condition = {"type": "Ready", "status": "True", "message": "all containers are up"}
         patched = await subject.store.patch_status(
             ref_of(pod), {"phase": "Running", "hostIP": "10.0.0.1", "conditions": [condition]}, version=version(pod)
@@ -318,7 +318,7 @@ class StoreContract:
         async with following(subject.store, "Run", listing.version) as follower:
             assert told(await follower.take(1)) == [("ADDED", "a")]
             await subject.store.patch_status(ref_of(run), {"phase": "Pending"}, version=version(run))
-            await subject.store.create(subject.pod("of-another-kind"))
+            await subject.store.create(subject.runtime_pod("of-another-kind"))
             await subject.store.delete(ref_of(run))
             events = await follower.take(2)
         assert told(events) == [("MODIFIED", "a"), ("DELETED", "a")]

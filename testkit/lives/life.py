@@ -13,6 +13,7 @@ from testkit.cluster.api import JSON, Api
 from testkit.cluster.realistic.objects import Objects
 from testkit.declared_gangs import LABEL, SOURCES
 from testkit.lives.checker import PLACED_BY, RUN, Checker, has_ended, is_bound, is_callers, is_live
+from testkit.manifests import node_manifest
 from testkit.pods import pod_json
 from testkit.volumes import CLAIM, COMPLETED, mounts, provisioned, waiting_claim
 
@@ -114,8 +115,8 @@ class Life:
 
     def _nodes(self, cpu: int) -> list[JSON]:
         if not self.shares_claim:
-            return [node(self.name, cpu)]
-        return [node(self.name, cpu - cpu // 2), node(f"{self.name}.b", cpu // 2)]
+            return [node_of_life(self.name, cpu)]
+        return [node_of_life(self.name, cpu - cpu // 2), node_of_life(f"{self.name}.b", cpu // 2)]
 
     async def provision(self) -> None:
         """Give the claim a volume that all Nodes reach, once the scheduler asks for it."""
@@ -312,8 +313,6 @@ class Life:
         return {"kind": kind, "metadata": {"name": name, "namespace": self.name}, "spec": spec}
 
 
-def node(name: str, cpu: int) -> JSON:
+def node_of_life(name: str, cpu: int) -> JSON:
     """Build the Node that the Pods with the node selector `life: NAME` go to. NAME ends at a dot."""
-    amounts = {"cpu": str(cpu), "pods": "110"}
-    status = {"capacity": amounts, "allocatable": amounts}
-    return {"kind": "Node", "metadata": {"name": name, "labels": {"life": name.partition(".")[0]}}, "status": status}
+    return node_manifest(name, cpu, {"life": name.partition(".")[0]}, memory="")

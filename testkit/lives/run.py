@@ -27,7 +27,7 @@ from testkit.cluster.processes import Cluster, Process, free_port, running
 from testkit.cluster.realistic.objects import Objects, eventually
 from testkit.declared_gangs import COSCHEDULING, VOLCANO, crd_of
 from testkit.e2e.process import COMMAND
-from testkit.lives.life import Life, node
+from testkit.lives.life import Life, node_of_life
 from testkit.lives.operated import life_of
 from testkit.pods import class_json, pod_json
 from testkit.volumes import CLAIM
@@ -111,7 +111,7 @@ class _Rounds:
         async def is_bound() -> bool:
             return self._probed == probe
 
-        await self._objects.create(node(probe, 1))
+        await self._objects.create(node_of_life(probe, 1))
         spec = pod_json(nodeSelector={"life": probe})["spec"]
         await self._objects.create({"kind": "Pod", "metadata": {"name": probe, "namespace": "default"}, "spec": spec})
         await eventually("Berth to bind a Pod without a gang", is_bound)

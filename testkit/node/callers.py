@@ -1,4 +1,4 @@
-"""The example controller and the sidecar example, as Pods on the test node."""
+"""The example controller and the sidecar example as Pods on the test node, and Pods for the controller to place."""
 
 from typing import Final
 
@@ -7,6 +7,7 @@ import yaml
 from testkit.cluster.api import JSON
 from testkit.node.commands import sh
 from testkit.node.launch import VERSION
+from testkit.node.release import idle_pod
 from testkit.paths import ROOT
 
 TEAM: Final = "team-a"
@@ -83,3 +84,12 @@ async def start_sidecar_example(uid: str) -> None:
 
 async def _apply(*manifests: JSON) -> None:
     await sh(f"kubectl apply -f - <<'END'\n{yaml.safe_dump_all(manifests)}END")
+
+
+def pod_with_port(name: str, port: int = 0, gang: str = "", **spec: object) -> JSON:
+    """Return an idle Pod for Berth that needs a host port. With `gang`, the Pod is one of that gang's two members."""
+    made = idle_pod(TEAM, name, schedulerName="berth", **spec)
+    made["spec"]["containers"][0]["ports"] = [{"containerPort": 80, "hostPort": port}]
+    if gang:
+        made["metadata"] |= {"labels": {"berth.dev/pod-group-name": gang}, "annotations": {"berth.dev/min-count": "2"}}
+    return made

@@ -12,6 +12,7 @@ from testkit.cluster.api import JSON, Api, admin, path_of
 from testkit.cluster.kruntimes import beating, now, run_manifest
 from testkit.cluster.observer import Observer, observing
 from testkit.cluster.processes import Cluster
+from testkit.manifests import pod_manifest
 from testkit.node.audit import AuditLog, Handover, handovers, is_one_bind
 from testkit.node.commands import PATIENCE, eventually, sh
 from testkit.node.daemons import AUDIT_LOG, PAUSE_IMAGE
@@ -124,7 +125,7 @@ def container_id(pod: JSON) -> str:
 def idle_pod(namespace: str, name: str, **spec: object) -> JSON:
     """Return a Pod whose container only waits."""
     spec |= {"containers": [{"name": "main", "image": PAUSE_IMAGE}], "automountServiceAccountToken": False}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": namespace, "name": name}, "spec": spec}
+    return pod_manifest(name, namespace=namespace, **spec)
 
 
 @asynccontextmanager

@@ -17,7 +17,7 @@ def ago(seconds: float) -> str:
     return (AS_OF - timedelta(seconds=seconds)).isoformat(timespec="microseconds").replace("+00:00", "Z")
 
 
-def pod(
+def runtime_pod(
     name: str, *, namespace: str = "x", runtime: str = "py", uid: str = "", stamp: Any = "", **capacity: str
 ) -> Json:
     """Build a Runtime Pod; further arguments are the capacity that its annotations advertise."""

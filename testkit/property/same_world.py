@@ -26,7 +26,7 @@ from testkit.builders import (
     broken,
     decoded,
     joins,
-    node,
+    node_for_runs,
     run,
     runtime_pod,
     term,
@@ -223,7 +223,7 @@ class ChangingCluster:
 
     def node_step(self) -> None:
         """Write a Node. Nothing in this cluster depends on it."""
-        self._write(("Node", "", "n1"), node(labels={"zone": self.rng.choice("xy")}), "node changed")
+        self._write(("Node", "", "n1"), node_for_runs(labels={"zone": self.rng.choice("xy")}), "node changed")
 
     def mend(self) -> None:
         """Rewrite every undecodable object until it is decodable."""

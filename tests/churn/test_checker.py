@@ -24,13 +24,13 @@ def thing(kind, name, namespace="ns", metadata=None, **fields):
     return manifest(kind, name, namespace, {"uid": name} | (metadata or {}), **fields)
 
 
-def node(name, **spec):
+def node_in_rack(name, **spec):
     """A Node of 2 cpu. The first letter of its name is its rack."""
     labels = {"labels": {HOST: name, "rack": name[0]}}
     return thing("Node", name, "", labels, spec=spec, status={"allocatable": {"cpu": "2", "pods": "9"}})
 
 
-def pod(name, cpu="1", container=None, **spec):
+def pending_pod(name, cpu="1", container=None, **spec):
     main = {"name": "main", "resources": {"requests": {"cpu": cpu}}} | (container or {})
     return thing("Pod", name, spec={"containers": [main], **spec}, status={"phase": "Pending"})
 
@@ -62,7 +62,7 @@ def gang(minimum):
 
 
 def member(name, cpu="2", **spec):
-    return pod(name, cpu, schedulingGroup={"podGroupName": "g"}, **spec)
+    return pending_pod(name, cpu, schedulingGroup={"podGroupName": "g"}, **spec)
 
 
 def volume(name, node_name, claim=""):
@@ -80,7 +80,7 @@ def volume_claim(name, volume_name="", storage_class="local", selected=""):
 
 def with_volume(name):
     """A Pod whose ephemeral volume has the claim NAME-data."""
-    return pod(name, volumes=[{"name": "data", "ephemeral": {}}])
+    return pending_pod(name, volumes=[{"name": "data", "ephemeral": {}}])
 
 
 def device_claim(name, pool="", *, reserved=True):
@@ -105,7 +105,7 @@ def evicted(victim):
 
 
 def with_device(name):
-    return pod(name, resourceClaims=[{"name": "gpu", "resourceClaimName": name}])
+    return pending_pod(name, resourceClaims=[{"name": "gpu", "resourceClaimName": name}])
 
 
 def preempted(victim, preemptor):
@@ -114,7 +114,7 @@ def preempted(victim, preemptor):
 
 
 SITE = [
-    *map(node, ("a1", "a2", "b1")),
+    *map(node_in_rack, ("a1", "a2", "b1")),
     thing("CSINode", "a1", "", spec={"drivers": [{"name": "disk", "allocatable": {"count": 1}}]}),
     thing("StorageClass", "local", "", provisioner=NO_PROVISIONER),
     thing("StorageClass", "dynamic", "", provisioner="disk"),
@@ -125,17 +125,17 @@ SITE = [
         spec={"driver": "gpu", "nodeName": "a1", "pool": {"name": "a1"}, "devices": [{"name": "0"}]},
     ),
 ]
-BIG, SMALL = on("a1", pod("big", "2")), pod("small")
+BIG, SMALL = on("a1", pending_pod("big", "2")), pending_pod("small")
 M1, M2 = member("m1"), member("m2")
-LOW, HIGH = on("a1", pod("low", priority=1)), pod("high", priority=5)
+LOW, HIGH = on("a1", pending_pod("low", priority=1)), pending_pod("high", priority=5)
 RESERVED = {"type": "PodScheduled", "status": "False", "reason": "Reserved"}
 NOMINATED = with_status(HIGH, nominatedNodeName="a1")
 ATTACHED = [volume("v", "a1"), volume_claim("p-data", "v"), *bound("a1", with_volume("p"))]
-FULL = [on(name, pod(f"filler-{name}", "2")) for name in ("a1", "a2", "b1")]
+FULL = [on(name, pending_pod(f"filler-{name}", "2")) for name in ("a1", "a2", "b1")]
 ODD = b"\xff".decode(errors="surrogateescape")
-ROUTED = on("a1", pod("routed", nodeSelector={SPARE: ""}))
+ROUTED = on("a1", pending_pod("routed", nodeSelector={SPARE: ""}))
 PLACEHOLDER = thing("Pod", "spare", "kube-system", spec=ROUTED["spec"] | {"nodeName": ""}, status={})
-GUARDED = node("a1", taints=[{"key": GUARD_TAINT, "effect": "NoSchedule"}])
+GUARDED = node_in_rack("a1", taints=[{"key": GUARD_TAINT, "effect": "NoSchedule"}])
 
 
 def replay(history, deleted_by_berth=()):
@@ -151,12 +151,16 @@ def replay(history, deleted_by_berth=()):
 VIOLATIONS = {
     "over-commit": ([BIG, *bound("a1", SMALL)], "capacity", "over-commits cpu on a1"),
     "beside a terminating Pod": ([terminating(BIG), *bound("a1", SMALL)], "capacity", "over-commits cpu"),
-    "selector": (bound("a1", pod("p", nodeSelector={"rack": "b"})), "filters", "NodeAffinity"),
-    "taint": ([node("t", taints=[TAINT]), *bound("t", SMALL)], "filters", "UntoleratedTaint"),
-    "port": ([on("a1", pod("p", "1", PORT)), *bound("a1", pod("q", "1", PORT))], "filters", "PortsTaken"),
-    "anti-affinity": ([BIG, *bound("a2", pod("p", affinity=ANTI_AFFINITY))], "filters", "PodAntiAffinity"),
+    "selector": (bound("a1", pending_pod("p", nodeSelector={"rack": "b"})), "filters", "NodeAffinity"),
+    "taint": ([node_in_rack("t", taints=[TAINT]), *bound("t", SMALL)], "filters", "UntoleratedTaint"),
+    "port": (
+        [on("a1", pending_pod("p", "1", PORT)), *bound("a1", pending_pod("q", "1", PORT))],
+        "filters",
+        "PortsTaken",
+    ),
+    "anti-affinity": ([BIG, *bound("a2", pending_pod("p", affinity=ANTI_AFFINITY))], "filters", "PodAntiAffinity"),
     "anti-affinity of a running Pod": (
-        [on("a1", pod("p", affinity=ANTI_AFFINITY)), *bound("a2", SMALL)],
+        [on("a1", pending_pod("p", affinity=ANTI_AFFINITY)), *bound("a2", SMALL)],
         "filters",
         "ExistingPodAntiAffinity",
     ),
@@ -193,12 +197,20 @@ VIOLATIONS = {
     "too few members": ([gang(2), *bound("a1", M1)], "gang minimum", "1 of 2 members"),
     "rack too small": ([gang(2), M1, M2, on("b1", M1)], "gang minimum", "never had capacity for 2"),
     "rack full before the gang was whole": (
-        [gang(2), M1, *bound("a1", pod("p", "2")), M2, on("a2", M1)],
+        [gang(2), M1, *bound("a1", pending_pod("p", "2")), M2, on("a2", M1)],
         "gang minimum",
         "never had capacity for 2",
     ),
-    "victim of equal priority": ([HIGH, pod("p", priority=5), preempted("p", "high")], "victim priority", "priority 5"),
-    "victim above a gang": ([gang(2), pod("p", priority=6), preempted("p", "g")], "victim priority", "priority 6"),
+    "victim of equal priority": (
+        [HIGH, pending_pod("p", priority=5), preempted("p", "high")],
+        "victim priority",
+        "priority 5",
+    ),
+    "victim above a gang": (
+        [gang(2), pending_pod("p", priority=6), preempted("p", "g")],
+        "victim priority",
+        "priority 6",
+    ),
     "no nomination": ([LOW, HIGH, with_status(LOW, **VICTIM)], "victim nomination", "ns/low became a victim"),
     "only a caller's record": (
         [LOW, with_status(NOMINATED, conditions=[RESERVED]), with_status(LOW, **VICTIM)],
@@ -206,7 +218,7 @@ VIOLATIONS = {
         "ns/low became a victim",
     ),
     "nomination of equal priority": (
-        [LOW, with_status(pod("p", priority=1), nominatedNodeName="a1"), with_status(LOW, **VICTIM)],
+        [LOW, with_status(pending_pod("p", priority=1), nominatedNodeName="a1"), with_status(LOW, **VICTIM)],
         "victim nomination",
         "ns/low became a victim",
     ),
@@ -228,7 +240,10 @@ def test_every_invariant_has_a_violation_above():
 ALLOWED = {
     "place of a deleted Pod": [BIG, gone(BIG), *bound("a1", SMALL)],
     "place of a succeeded Pod": [BIG, with_status(BIG, phase="Succeeded"), *bound("a1", SMALL)],
-    "tolerated taint": [node("t", taints=[TAINT]), *bound("t", pod("p", tolerations=[{"operator": "Exists"}]))],
+    "tolerated taint": [
+        node_in_rack("t", taints=[TAINT]),
+        *bound("t", pending_pod("p", tolerations=[{"operator": "Exists"}])),
+    ],
     "Berth's own taint": [GUARDED, *bound("a1", SMALL)],
     "odd byte passed on": [with_parameters(device_claim("p", "a1"), ODD)],
     "odd byte replaced as Go does": [with_parameters(device_claim("p", "a1"), ODD, "\ufffd")],
@@ -243,7 +258,7 @@ ALLOWED = {
     "whole gang": [gang(2), M1, M2, on("a1", M1), on("a2", M2)],
     "member deleted during the bind": [gang(2), M1, M2, gone(M2), on("a1", M1)],
     "group deleted during the bind": [gang(2), M1, M2, gone(gang(2)), on("a1", M1)],
-    "place of a member taken during the bind": [gang(2), M1, M2, *bound("a2", pod("p", "2")), on("a1", M1)],
+    "place of a member taken during the bind": [gang(2), M1, M2, *bound("a2", pending_pod("p", "2")), on("a1", M1)],
     "gang moves while its old member leaves": [gang(1), *bound("a1", M1), terminating(on("a1", M1)), *bound("b1", M2)],
     "victim of lower priority": [LOW, NOMINATED, with_status(LOW, **VICTIM), preempted("low", "high")],
     "Event without a preemptor": [LOW, preempted("low", "") | {"message": "Preempted with the other members"}],
@@ -260,10 +275,10 @@ def test_no_false_alarm(history):
 
 
 WAITING = {
-    "free Node": ([BIG, pod("p", "2")], "ns/p waits, but fits on a2"),
+    "free Node": ([BIG, pending_pod("p", "2")], "ns/p waits, but fits on a2"),
     "full cluster": ([*FULL, SMALL], ""),
     "terminating Pod": ([terminating(SMALL)], ""),
-    "selector": ([pod("p", nodeSelector={"rack": "b"})], "ns/p waits, but fits on b1"),
+    "selector": ([pending_pod("p", nodeSelector={"rack": "b"})], "ns/p waits, but fits on b1"),
     "missing claim": ([with_volume("p")], ""),
     "static volume": ([volume("v", "b1"), volume_claim("p-data"), with_volume("p")], "ns/p waits, but fits on b1"),
     "static volume of another claim": ([volume("v", "b1", "c"), volume_claim("p-data"), with_volume("p")], ""),
@@ -344,7 +359,9 @@ def test_the_milestones_of_a_run_with_routing(history, want):
     assert (+replay(history).counts).keys() & ROUTED_MILESTONES == want
 
 
-@pytest.mark.parametrize(("history", "want"), [([GUARDED], {"a1"}), ([GUARDED, node("a1")], set())], ids=["on", "off"])
+@pytest.mark.parametrize(
+    ("history", "want"), [([GUARDED], {"a1"}), ([GUARDED, node_in_rack("a1")], set())], ids=["on", "off"]
+)
 def test_the_nodes_with_the_taint_of_a_preemption_are_known(history, want):
     assert replay(history).state.guarded_nodes == want
 
@@ -380,18 +397,18 @@ def test_a_gang_must_complete_its_start(in_time, later, want_late):
     ],
 )
 def test_who_displaces_a_preemptor(cpu, priority, want):
-    victim = on("a1", pod("victim", "2", priority=0, schedulerName="berth"))
-    preemptor = pod("preemptor", priority=5, schedulerName="berth")
+    victim = on("a1", pending_pod("victim", "2", priority=0, schedulerName="berth"))
+    preemptor = pending_pod("preemptor", priority=5, schedulerName="berth")
     marked = with_status(victim, **VICTIM)
     history = [
-        node("a1"),
+        node_in_rack("a1"),
         victim,
         preemptor,
         with_status(preemptor, nominatedNodeName="a1"),
         marked,
         terminating(marked),
     ]
-    history += [*bound("a1", pod("other", cpu, priority=priority, schedulerName="berth")), preemptor]
+    history += [*bound("a1", pending_pod("other", cpu, priority=priority, schedulerName="berth")), preemptor]
     state, outcomes = State(), Outcomes()
     for revision, raw in enumerate(history):
         change = Change(raw["kind"], state.get(raw["kind"], *key_of(raw)), raw)
@@ -402,9 +419,9 @@ def test_who_displaces_a_preemptor(cpu, priority, want):
 
 @pytest.mark.parametrize(("priority", "want"), [(9, []), (0, ["victim priority"])], ids=["higher", "equal"])
 def test_an_event_names_a_labelled_gang_by_the_uid_of_its_run(priority, want):
-    member = pod("member", priority=priority)
+    member = pending_pod("member", priority=priority)
     member["metadata"]["labels"] = {"berth.dev/pod-group-name": "g"}
     member["metadata"]["annotations"] = {"berth.dev/min-count": "1", "berth.dev/topology-key": "rack"}
     event = preempted("victim", "of-the-run") | {"related": {"kind": "PodGroup", "namespace": "ns", "name": "g"}}
-    violations = replay([pod("victim", priority=0), member, event]).violations
+    violations = replay([pending_pod("victim", priority=0), member, event]).violations
     assert [invariant for _, invariant, _ in violations] == want

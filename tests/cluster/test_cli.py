@@ -19,6 +19,7 @@ from testkit.cluster.listing_users import grant, kubeconfig_of
 from testkit.cluster.processes import CRDS, running
 from testkit.cluster.proxy import passing, proxying
 from testkit.e2e.terminal import on_terminal
+from testkit.manifests import pod_manifest
 from testkit.paths import ROOT
 
 pytestmark = pytest.mark.cluster
@@ -33,11 +34,6 @@ BUDGETS = ["poddisruptionbudgets"]
 SPREAD = ["jobs", "services", "replicationcontrollers", "replicasets", "statefulsets", "daemonsets"]
 
 
-def pod(name, cpu, **spec):
-    main = {"name": "main", "image": "main:1", "resources": {"requests": {"cpu": cpu}}}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {"containers": [main], **spec}}
-
-
 def populate(cluster):
     """Pod shop/web does not fit, because a Pod of another namespace uses most of the only Node."""
     for name in ("shop", "other"):
@@ -45,8 +41,8 @@ def populate(cluster):
     status = {"allocatable": {"cpu": "4", "memory": "8Gi", "pods": "10"}}
     node = cluster.call("POST", "/api/v1/nodes", {"metadata": {"name": "n1"}, "status": status})
     cluster.call("PUT", "/api/v1/nodes/n1", {**node, "spec": {}})  # admission taints a new Node
-    cluster.call("POST", PODS.format("other"), pod("big", "3", nodeName="n1"))
-    cluster.call("POST", PODS.format("shop"), pod("web", "2"))
+    cluster.call("POST", PODS.format("other"), pod_manifest("big", "3", nodeName="n1"))
+    cluster.call("POST", PODS.format("shop"), pod_manifest("web", "2"))
 
 
 def ask(line, kubeconfig):
@@ -123,9 +119,9 @@ def full(binaries, tmp_path_factory):
         group = {"metadata": {"name": "g"}, "spec": {"schedulingPolicy": {"gang": {"minCount": 2}}}}
         cluster.call("POST", "/apis/scheduling.k8s.io/v1alpha3/namespaces/shop/podgroups", group)
         for name in ("g-1", "g-2"):
-            member = pod(name, "1", schedulerName="berth", schedulingGroup={"podGroupName": "g"})
+            member = pod_manifest(name, "1", schedulerName="berth", schedulingGroup={"podGroupName": "g"})
             cluster.call("POST", PODS.format("shop"), member)
-        cluster.call("POST", PODS.format("shop"), pod("ours", "1", schedulerName="berth"))
+        cluster.call("POST", PODS.format("shop"), pod_manifest("ours", "1", schedulerName="berth"))
 
         async def add_runs():
             async with admin(cluster) as api:
@@ -237,7 +233,7 @@ TENANT = {
 @pytest.mark.parametrize(("spec", "reported", "want"), TENANT.values(), ids=TENANT)
 def test_one_namespace_is_enough_for_what_it_shows(cluster, everywhere, spec, reported, want):
     path = f"{PODS.format('shop')}/own"
-    stored = cluster.call("POST", PODS.format("shop"), pod("own", "1", **spec))
+    stored = cluster.call("POST", PODS.format("shop"), pod_manifest("own", "1", **spec))
     try:
         if reported:
             condition = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": reported}

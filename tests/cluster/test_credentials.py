@@ -194,7 +194,7 @@ class Pod:
 
 
 @pytest.fixture
-def pod(shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Pod:
+def inside_pod(shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Pod:
     """Set up in-cluster configuration with an invalid token and no kubeconfig."""
     given = Pod(tmp_path / "token", tmp_path / "ca.crt")
     given.token.write_text("old")
@@ -207,34 +207,34 @@ def pod(shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     return given
 
 
-async def test_the_token_of_a_pod_is_read_again(shared_cluster: Cluster, pod: Pod) -> None:
+async def test_the_token_of_a_pod_is_read_again(shared_cluster: Cluster, inside_pod: Pod) -> None:
     """The kubelet rotates the token, and the API server eventually rejects the old one."""
     async with Connection(Source(), "berth-tests") as connection:
-        pod.token.write_text(shared_cluster.tokens["admin"])
+        inside_pod.token.write_text(shared_cluster.tokens["admin"])
         assert await user_of(connection) == "admin"
 
 
 @pytest.mark.usefixtures("at_once")
 async def test_the_token_of_a_pod_is_read_every_minute(
-    shared_cluster: Cluster, pod: Pod, monkeypatch: pytest.MonkeyPatch
+    shared_cluster: Cluster, inside_pod: Pod, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The API server accepts old tokens for a long time but counts them as stale, so Berth reloads early."""
     monkeypatch.setattr(credentials, "FILES_AGE", timedelta(0))
     async with Connection(Source(), "berth-tests") as connection:
         for user in ("admin", "nobody"):
-            pod.token.write_text(shared_cluster.tokens[user])
+            inside_pod.token.write_text(shared_cluster.tokens[user])
             assert await user_of(connection) == user
 
 
 @pytest.mark.usefixtures("at_once")
-async def test_the_authority_of_a_pod_is_read_again(shared_cluster: Cluster, pod: Pod) -> None:
+async def test_the_authority_of_a_pod_is_read_again(shared_cluster: Cluster, inside_pod: Pod) -> None:
     """The cluster's CA may be rotated while Berth runs."""
-    pod.token.write_text(shared_cluster.tokens["admin"])
-    pod.authority.write_bytes(trustme.CA().cert_pem.bytes())
+    inside_pod.token.write_text(shared_cluster.tokens["admin"])
+    inside_pod.authority.write_bytes(trustme.CA().cert_pem.bytes())
     async with Connection(Source(), "berth-tests") as connection:
         with pytest.raises(RefusedError, match="is not trusted by the Pod that this runs in: self-signed certif"):
             await user_of(connection)
-        pod.authority.write_bytes(shared_cluster.certificate.read_bytes())
+        inside_pod.authority.write_bytes(shared_cluster.certificate.read_bytes())
         assert await user_of(connection) == "admin"
 
 

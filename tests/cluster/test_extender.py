@@ -11,11 +11,12 @@ import yaml
 
 import berth
 from testkit.cluster.api import admin
-from testkit.cluster.extender import GROUPS, all_pods, create, flood, message, node, pod, reserve_gang, until_pods
+from testkit.cluster.extender import GROUPS, all_pods, create, deletable_pod, flood, message, reserve_gang, until_pods
 from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.kube_scheduler import scheduling
 from testkit.cluster.processes import free_port, running
 from testkit.e2e.process import ANY_PORT, COMMAND, process
+from testkit.manifests import node_manifest
 from testkit.plugins.installing import install_example
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
@@ -69,10 +70,10 @@ async def extended(binaries, cluster, folder, flags, **changes):
 @pytest.mark.parametrize("by_name", [pytest.param(True, id="names"), pytest.param(False, id="whole Nodes")])
 async def test_the_example_plugin_keeps_pods_off_a_node(binaries, cluster, api, flags, tmp_path, monkeypatch, by_name):
     monkeypatch.setenv("PYTHONPATH", ":".join(map(str, install_example(tmp_path))))
-    await create(api, [node("closed", 8, {"example.com/maintenance": "true"}), node("open", 2)])
+    await create(api, [node_manifest("closed", 8, {"example.com/maintenance": "true"}), node_manifest("open", 2)])
     given = flags({"profiles": [{"name": "default", "plugins": {"Maintenance": {}}}]})
     async with extended(binaries, cluster, tmp_path, given, nodeCacheCapable=by_name):
-        await create(api, [pod(f"p{number}") for number in range(3)])
+        await create(api, [deletable_pod(f"p{number}") for number in range(3)])
 
         def decided(pods):
             bound = [each for each in pods if "nodeName" in each["spec"]]
@@ -95,12 +96,15 @@ async def test_preemption_spares_the_node_whose_capacity_is_reserved(binaries, c
         {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": name}, "value": value}
         for name, value in (("middle", 10), ("high", 20))
     ]
-    await create(api, [*classes, node("reserved", 4), node("other", 4)])
-    low, middle = pod("low", 2, nodeName="reserved"), pod("middle", 4, nodeName="other", priorityClassName="middle")
+    await create(api, [*classes, node_manifest("reserved", 4), node_manifest("other", 4)])
+    low, middle = (
+        deletable_pod("low", 2, nodeName="reserved"),
+        deletable_pod("middle", 4, nodeName="other", priorityClassName="middle"),
+    )
     await create(api, [low, middle])
     async with extended(binaries, cluster, tmp_path, flags(GROUPS)) as address, berth.Client(address) as client:
         await reserve_gang(api, client, "one", 1, cpu=2)
-        await create(api, [pod("high", 4, priorityClassName="high")])
+        await create(api, [deletable_pod("high", 4, priorityClassName="high")])
         pods = await until_pods(api, lambda pods: any("nodeName" in each["spec"] for each in named(pods, "high")))
         assert {each["metadata"]["name"]: each["spec"]["nodeName"] for each in pods} == {
             "low": "reserved",
@@ -121,7 +125,7 @@ async def test_a_standby_redirects_to_the_leader_with_certificates_and_rbac(bina
     config = {"certificateUsers": {"system:kube-scheduler": {"user": "scheduler"}}}
     tls = (f"--tls-cert-file={own}", f"--tls-key-file={own}", f"--extender-client-ca-file={ca}")
     side = (f"--scheduler-ca-file={ca}", f"--scheduler-cert-file={theirs}", f"--scheduler-key-file={theirs}")
-    await create(api, [node("n1", 2), pod("p")])
+    await create(api, [node_manifest("n1", 2), deletable_pod("p")])
     standby_flags = flags(config, *tls)
     with process(*flags(config, *tls)) as leader:
         extenders = await asyncio.to_thread(printed, *standby_flags, *side, "--server-name=berth.example")

@@ -11,7 +11,7 @@ from testkit.cluster.berth import serving, until
 from testkit.cluster.binaries import RELEASE
 from testkit.cluster.configs import WITH_POD_GROUPS
 from testkit.cluster.controllers import controlling
-from testkit.cluster.creating import create_only_node
+from testkit.cluster.creating import create_node
 from testkit.cluster.gangs import create_group
 from testkit.cluster.gates import workload_flags
 from testkit.cluster.polling import bound, eventually
@@ -39,7 +39,7 @@ async def test_a_job_completes_despite_a_failure_a_restart_and_garbage_collectio
                 await api.patch("Pod", namespace, name, {"status": {"phase": phase}})
             return names
 
-        await create_only_node(api, 2)
+        await create_node(api, "n", "2", pods="110")
         await create_group(api, namespace, "g", 2, "")
         spec = {"completions": 3, "parallelism": 2, "template": {"spec": pod_spec("g")}}
         await api.send("POST", jobs, {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "j"}, "spec": spec})
@@ -68,7 +68,7 @@ async def test_two_restarting_gangs_do_not_each_get_a_part(bare_cluster_of):
             metadata, spec = {"name": name, "namespace": namespace}, pod_spec(name[0]) | more
             await api.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
 
-        await create_only_node(api, 10)
+        await create_node(api, "n", "10", pods="110")
         for group in "gh":
             await create_group(api, namespace, group, 3, "")
             for name in (f"{group}-old{number}" for number in range(3)):
@@ -98,7 +98,7 @@ async def test_a_gang_gets_a_standing_reservation_that_survives_a_restart(bare_c
             metadata, spec = {"name": name, "namespace": namespace}, pod_spec("g") | more
             await api.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
 
-        await create_only_node(api, 4)
+        await create_node(api, "n", "4", pods="110")
         await create_group(api, namespace, "g", 4, "")
         for number in range(4):
             await create(f"old{number}", nodeName="n", schedulingGroup=None)

@@ -10,10 +10,11 @@ import yaml
 from berth_server.kinds.pod.model.taints import PREEMPTING
 from testkit.cluster.api import admin
 from testkit.cluster.binaries import RELEASE
-from testkit.cluster.extender import create, node, pod
+from testkit.cluster.extender import create, deletable_pod
 from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.polling import eventually
 from testkit.e2e.process import ANY_PORT, COMMAND, environment, process
+from testkit.manifests import node_manifest
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 
@@ -21,7 +22,7 @@ NODE, PODS = "/api/v1/nodes/n", "/api/v1/namespaces/default/pods"
 OTHER = {"key": "example.com/other", "effect": "NoExecute", "timeAdded": "2026-01-01T00:00:00Z"}
 TAINTED = [OTHER, {"key": PREEMPTING, "value": "berth", "effect": "NoSchedule"}]
 TOLERANT = {"tolerations": [{"key": OTHER["key"], "operator": "Exists"}]}
-URGENT = pod("urgent", 2, schedulerName="berth", priorityClassName="high", **TOLERANT)
+URGENT = deletable_pod("urgent", 2, schedulerName="berth", priorityClassName="high", **TOLERANT)
 
 
 async def run(*words):
@@ -38,10 +39,10 @@ async def test_no_taint_outlasts_a_stop_a_crash_or_an_uninstall(bare_cluster_of,
         async def until_taints(want):
             await eventually(api, NODE, lambda stored: stored["spec"]["taints"] == want)
 
-        victim = pod("victim", 2, nodeName="n", **TOLERANT)
+        victim = deletable_pod("victim", 2, nodeName="n", **TOLERANT)
         victim["spec"]["terminationGracePeriodSeconds"] = 250
         await create(api, [{"kind": "PriorityClass", "metadata": {"name": "high"}, "value": 9}])
-        await create(api, [node("n", 2) | {"spec": {"taints": [OTHER]}}, victim])
+        await create(api, [node_manifest("n", 2) | {"spec": {"taints": [OTHER]}}, victim])
         for taints in (False, True):
             preemption = {"enabled": True, "taintNodes": taints}
             config.write_text(yaml.safe_dump({"kinds": {"pod": {"mode": "schedule"}}, "preemption": preemption}))

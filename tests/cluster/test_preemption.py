@@ -11,9 +11,10 @@ from testkit.cluster.api import admin, path_of
 from testkit.cluster.berth import serving
 from testkit.cluster.binaries import RELEASE
 from testkit.cluster.configs import WITH_POD_GROUPS
-from testkit.cluster.creating import create_only_node
+from testkit.cluster.creating import create_node
 from testkit.cluster.gates import workload_flags
 from testkit.cluster.polling import bound, eventually
+from testkit.manifests import pod_manifest
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -21,13 +22,10 @@ PREEMPTS = replace(WITH_POD_GROUPS, preemption=PreemptionConfig(enabled=True))
 HIGH = {"priorityClassName": "high"}
 
 
-def pod(namespace, name, group="", **spec):
-    main = {"name": "main", "image": "main", "resources": {"requests": {"cpu": "1"}}}
-    spec |= {"schedulerName": "berth", "containers": [main]} | (
-        {"schedulingGroup": {"podGroupName": group}} if group else {}
-    )
-    metadata = {"namespace": namespace, "name": name, "labels": {"app": name}}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+def one_cpu_pod(namespace, name, group="", **spec):
+    if group:
+        spec["schedulingGroup"] = {"podGroupName": group}
+    return pod_manifest(name, 1, namespace=namespace, labels={"app": name}, schedulerName="berth", **spec)
 
 
 async def create_gang(api, namespace, name, **spec):
@@ -48,7 +46,7 @@ async def test_a_gang_evicts_a_unit_spares_a_budget_and_is_bound_after_a_restart
     async with admin(cluster) as api:
         namespace = await api.new_namespace()
         pods = path_of("Pod", namespace)
-        await create_only_node(api, 4)
+        await create_node(api, "n", "4", pods="110")
         await api.send("POST", "/apis/scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "high"}, "value": 9})
         selector = {"matchExpressions": [{"key": "app", "operator": "In", "values": ["kept-0", "kept-1"]}]}
         budget = {"metadata": {"name": "b"}, "spec": {"maxUnavailable": 0, "selector": selector}}
@@ -56,12 +54,12 @@ async def test_a_gang_evicts_a_unit_spares_a_budget_and_is_bound_after_a_restart
         await create_gang(api, namespace, "unit", disruptionMode={"all": {}})
         await create_gang(api, namespace, "urgent", **HIGH)
         for number in range(2):
-            await api.create(pod(namespace, f"unit-{number}", "unit", nodeName="n"))
-            await api.create(pod(namespace, f"kept-{number}", nodeName="n"))
+            await api.create(one_cpu_pod(namespace, f"unit-{number}", "unit", nodeName="n"))
+            await api.create(one_cpu_pod(namespace, f"kept-{number}", nodeName="n"))
             # A budget protects only healthy Pods, as in the Eviction API.
             healthy = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
             await api.patch("Pod", namespace, f"kept-{number}", {"status": healthy})
-            await api.create(pod(namespace, f"urgent-{number}", "urgent", **HIGH))
+            await api.create(one_cpu_pod(namespace, f"urgent-{number}", "urgent", **HIGH))
         await api.patch("Pod", namespace, "unit-0", {"status": {"conditions": [{"type": "Ready", "status": "True"}]}})
 
         async with serving(cluster.kubeconfig(), config=WITH_POD_GROUPS):
@@ -87,7 +85,7 @@ async def test_a_gang_evicts_a_unit_spares_a_budget_and_is_bound_after_a_restart
 
         async with serving(cluster.kubeconfig(), config=PREEMPTS) as berth:
             await api.delete(ObjectRef("Pod", namespace, "unit-0"))
-            await api.create(pod(namespace, "late"))
+            await api.create(one_cpu_pod(namespace, "late"))
             await eventually(api, f"{pods}/late", lambda found: "PodScheduled" in conditions(found))
             await api.delete(ObjectRef("Pod", namespace, "unit-1"))
             found = await eventually(api, pods, lambda found: len(bound(found)) == 2)

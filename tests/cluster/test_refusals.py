@@ -32,7 +32,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600 + M
 async def test_refusals_agree_with_dry_runs(binaries, tmp_path_factory):
     rng, folder = Random(base_seed()), tmp_path_factory.mktemp("refusals")
     policies = [policy for namespace in NAMESPACES for policy in refusals.policies(rng, namespace)]
-    manifests = [refusals.pod("default", **fields) for fields in refusals.SCHEDULING_FIELDS]
+    manifests = [refusals.probe_pod("default", **fields) for fields in refusals.SCHEDULING_FIELDS]
     manifests += [refusals.manifest(rng, rng.choice(NAMESPACES)) for _ in range(MANIFESTS)]
     with running(binaries, folder, folder / "none", flags=admission_flags()) as cluster:
         async with admin(cluster) as api:
@@ -45,7 +45,7 @@ async def test_refusals_agree_with_dry_runs(binaries, tmp_path_factory):
             for raw in (*policies, PROBE | {"status": FULL}):
                 if "status" in raw:
                     await objects.patch(raw, {"status": raw["status"]}, "/status")
-            await eventually("the cache of quotas", lambda: _refusal(api, objects, refusals.pod("probe")))
+            await eventually("the cache of quotas", lambda: _refusal(api, objects, refusals.probe_pod("probe")))
             things = await objects.listed("Namespace", "LimitRange", "ResourceQuota", "PriorityClass", "RuntimeClass")
             real = [await _refusal(api, objects, manifest) for manifest in manifests]
     harness, different = await stage(node_json(), *things), []
@@ -70,7 +70,7 @@ async def _refusal(api, objects, manifest):
 
 async def _predicted(harness, manifest):
     is_pod = manifest["kind"] == "Pod"
-    request = pb.SimulateRequest(steps=[whatif.step(manifest if is_pod else refusals.pod("default"))])
+    request = pb.SimulateRequest(steps=[whatif.step(manifest if is_pod else refusals.probe_pod("default"))])
     if not is_pod:
         request.objects.add().update(manifest)
     verdict = (await harness.inspector.simulate(await simulate_question(request, no_pause(), deadline=None))).verdict

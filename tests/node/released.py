@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from testkit.node.callers import TEAM, marked, start_controller
+from testkit.node.callers import TEAM, marked, pod_with_port, start_controller
 from testkit.node.commands import PATIENCE, WAIT, sh, until_prints
 from testkit.node.fixtures import node, release
 from testkit.node.launch import VERSION
@@ -27,14 +27,6 @@ VALUES = "--set kinds.pod.mode=schedule"
 CONTROLLER_LOG = f"kubectl -n {TEAM} logs controller"
 
 
-def pod(name, port, gang=""):
-    made = idle_pod(TEAM, name, schedulerName="berth")
-    made["spec"]["containers"][0]["ports"] = [{"containerPort": 80, "hostPort": port}]
-    if gang:
-        made["metadata"] |= {"labels": {"berth.dev/pod-group-name": gang}, "annotations": {"berth.dev/min-count": "2"}}
-    return made
-
-
 async def until_running(*names):
     await sh(f"kubectl -n {TEAM} wait --for condition=Ready --timeout {PATIENCE}s pod {' '.join(names)}")
 
@@ -45,10 +37,10 @@ async def hold_during(release, change, port):
     await start_controller()
     held = [f"slow-{port + number}" for number in range(3)]
     for number, name in enumerate(held):
-        await release.api.create(marked(pod(name, port + number, gang=f"slow-{port}" if number else "")))
+        await release.api.create(marked(pod_with_port(name, port + number, gang=f"slow-{port}" if number else "")))
     for number, name in enumerate(held):
         await until_prints(CONTROLLER_LOG, f"{name}: preparing")
-        await release.api.create(pod(f"rival-{port + number}", port + number))
+        await release.api.create(pod_with_port(f"rival-{port + number}", port + number))
     await change()
     controller = await release.api.get("Pod", TEAM, "controller")
     await sh(f"ctr tasks kill --signal USR1 {container_id(controller)}")

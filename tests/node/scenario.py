@@ -22,7 +22,7 @@ from testkit.cluster.processes import CRDS
 from testkit.declared_gangs import COSCHEDULING, VOLCANO, crd_of
 from testkit.e2e.usage import usage_of
 from testkit.node.audit import Handover
-from testkit.node.callers import TEAM, marked, start_controller, start_sidecar_example
+from testkit.node.callers import TEAM, marked, pod_with_port, start_controller, start_sidecar_example
 from testkit.node.commands import PATIENCE, WAIT, eventually, sh, until_prints
 from testkit.node.daemons import Node
 from testkit.node.fixtures import node, release
@@ -363,22 +363,21 @@ async def test_callers_keep_their_reservations_through_an_upgrade(release: Relea
     """The example controller holds places while both replicas are replaced, and goes on placing other items."""
     api, log = release.api, f"kubectl -n {TEAM} logs controller"
 
-    def pod(name: str, port: int = 0, **spec: object) -> JSON:
-        made = idle_pod(TEAM, name, schedulerName="berth", **spec)
-        made["spec"]["containers"][0]["ports"] = [{"containerPort": 80, "hostPort": port}]
-        return made
-
     await start_controller()
     gang = {"metadata": {"name": "slow-gang"}, "spec": {"schedulingPolicy": {"gang": {"minCount": 2}}}}
     await api.send("POST", f"/apis/scheduling.k8s.io/v1beta1/namespaces/{TEAM}/podgroups", gang)
     member = {"schedulingGroup": {"podGroupName": "slow-gang"}}
-    slow = [pod("slow-pod", 9000), pod("slow-0", 9001, **member), pod("slow-1", 9002, **member)]
+    slow = [
+        pod_with_port("slow-pod", 9000),
+        pod_with_port("slow-0", 9001, **member),
+        pod_with_port("slow-1", 9002, **member),
+    ]
     held = [(await api.create(marked(each)))["metadata"]["name"] for each in (*slow, run_manifest(TEAM, "slow-run"))]
     for name in held:
         await until_prints(log, f"{name}: preparing")
     # The driver would give a port to its rival at once, if a reservation lapsed for a moment.
     for port in (9000, 9001, 9002):
-        await api.create(pod(f"rival-{port}", port))
+        await api.create(pod_with_port(f"rival-{port}", port))
 
     old, quick, upgraded = await release.replicas(), list[str](), asyncio.Event()
 
@@ -387,7 +386,7 @@ async def test_callers_keep_their_reservations_through_an_upgrade(release: Relea
             number = len(quick)
             quick.append(name := f"quick-{number}")
             is_pod = number % 4 == 0 and number < 60  # the Node takes 110 Pods
-            await api.create(marked(pod(name) if is_pod else run_manifest(TEAM, name)))
+            await api.create(marked(pod_with_port(name) if is_pod else run_manifest(TEAM, name)))
             await asyncio.sleep(1)
 
     async with asyncio.TaskGroup() as tasks:

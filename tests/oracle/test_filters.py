@@ -12,10 +12,10 @@ from testkit.oracle.build import (
     avoids,
     decide,
     joins,
-    pod,
     reasons,
     reservation,
     run,
+    runtime_pod,
     term,
     workspace,
 )
@@ -26,19 +26,19 @@ OTHER_UID = "another"
 
 def spoiled(**changes: Any) -> Json:
     """Build the Pod p1 with parts of metadata or status replaced."""
-    spoilt = pod("p1")
+    spoilt = runtime_pod("p1")
     for name, value in changes.items():
         spoilt["status" if name in spoilt["status"] else "metadata"][name] = value
     return spoilt
 
 
-READY, HEARTBEAT = pod("p1")["status"]["conditions"]
+READY, HEARTBEAT = runtime_pod("p1")["status"]["conditions"]
 
 
 @pytest.mark.parametrize(
     ("candidate", "want_reason"),
     [
-        pytest.param(pod("p1"), None, id="ready"),
+        pytest.param(runtime_pod("p1"), None, id="ready"),
         pytest.param(spoiled(deletionTimestamp=ago(-30)), "RuntimePodTerminating", id="terminating"),
         pytest.param(spoiled(deletionTimestamp=ago(1), phase="Failed"), "RuntimePodTerminating", id="both"),
         pytest.param(spoiled(phase="Pending"), "RuntimePodNotReady", id="phase"),
@@ -48,19 +48,19 @@ READY, HEARTBEAT = pod("p1")["status"]["conditions"]
             spoiled(conditions=[READY | {"status": "Unknown"}, HEARTBEAT]), "RuntimePodNotReady", id="Ready unknown"
         ),
         pytest.param(spoiled(conditions=None), "RuntimePodNotReady", id="no conditions"),
-        pytest.param(pod("p1", stamp=ago(15)), None, id="15 s old"),
-        pytest.param(pod("p1", stamp=ago(15.000001)), "StaleHeartbeat", id="older than 15 s"),
-        pytest.param(pod("p1", stamp=ago(31)), "StaleHeartbeat", id="older than the skew allows"),
-        pytest.param(pod("p1", stamp=ago(-30)), None, id="30 s ahead"),
-        pytest.param(pod("p1", stamp=ago(-30.000001)), "SkewedClock", id="further ahead"),
-        pytest.param(pod("p1", stamp=None), "StaleHeartbeat", id="no stamp"),
-        pytest.param(pod("p1", stamp="now"), "StaleHeartbeat", id="unparsable stamp"),
-        pytest.param(pod("p1", runs="1", gpu="x"), "InvalidCapacity", id="unparsable capacity"),
-        pytest.param(pod("p1", gpu="-1"), "InvalidCapacity", id="negative capacity"),
-        pytest.param(pod("p1", runs="999m"), "InsufficientCapacity", id="fractional capacity rounds down"),
-        pytest.param(pod("p1", runs="1000m"), None, id="whole in milli"),
-        pytest.param(pod("p1", runs="0"), "InsufficientCapacity", id="drained"),
-        pytest.param(pod("p1", runs="", stamp=ago(60)), "StaleHeartbeat", id="stale before invalid"),
+        pytest.param(runtime_pod("p1", stamp=ago(15)), None, id="15 s old"),
+        pytest.param(runtime_pod("p1", stamp=ago(15.000001)), "StaleHeartbeat", id="older than 15 s"),
+        pytest.param(runtime_pod("p1", stamp=ago(31)), "StaleHeartbeat", id="older than the skew allows"),
+        pytest.param(runtime_pod("p1", stamp=ago(-30)), None, id="30 s ahead"),
+        pytest.param(runtime_pod("p1", stamp=ago(-30.000001)), "SkewedClock", id="further ahead"),
+        pytest.param(runtime_pod("p1", stamp=None), "StaleHeartbeat", id="no stamp"),
+        pytest.param(runtime_pod("p1", stamp="now"), "StaleHeartbeat", id="unparsable stamp"),
+        pytest.param(runtime_pod("p1", runs="1", gpu="x"), "InvalidCapacity", id="unparsable capacity"),
+        pytest.param(runtime_pod("p1", gpu="-1"), "InvalidCapacity", id="negative capacity"),
+        pytest.param(runtime_pod("p1", runs="999m"), "InsufficientCapacity", id="fractional capacity rounds down"),
+        pytest.param(runtime_pod("p1", runs="1000m"), None, id="whole in milli"),
+        pytest.param(runtime_pod("p1", runs="0"), "InsufficientCapacity", id="drained"),
+        pytest.param(runtime_pod("p1", runs="", stamp=ago(60)), "StaleHeartbeat", id="stale before invalid"),
     ],
 )
 def test_availability(candidate: Json, want_reason: str | None) -> None:
@@ -94,13 +94,13 @@ def test_availability(candidate: Json, want_reason: str | None) -> None:
 )
 def test_room(capacity: Json, requests: Json, others: list[Json], want_reason: str | None) -> None:
     """What is requested must fit into min(capacity, 2^62) - min(use, 2^62)."""
-    p1 = pod("p1", **{name: str(text) for name, text in capacity.items()})
+    p1 = runtime_pod("p1", **{name: str(text) for name, text in capacity.items()})
     holders = [active(f"other-{i}", p1, resources={"requests": use}) for i, use in enumerate(others)]
     verdict = decide(run(resources={"requests": requests}), p1, *holders)
     assert reasons(verdict).get("p1") == want_reason
 
 
-FULL = pod("p1", runs="1")
+FULL = runtime_pod("p1", runs="1")
 
 
 @pytest.mark.parametrize(
@@ -131,7 +131,7 @@ def test_who_holds_capacity(*, holder: Json, want_full: bool) -> None:
 
 def test_reservation_counts_once_beside_its_assignment() -> None:
     """A Run that is both assigned to and reserved on the same Pod is counted there once."""
-    p1, p2 = pod("p1"), pod("p2", runs="1")
+    p1, p2 = runtime_pod("p1"), runtime_pod("p2", runs="1")
     holder = active("b", p1)
     verdict = decide(run(), p1, p2, holder, reserved=[reservation(holder, p1), reservation(holder, p2)])
     assert reasons(verdict) == {"p2": "InsufficientCapacity"}
@@ -144,7 +144,7 @@ def test_own_reservation_is_left_out() -> None:
     assert reasons(decide(judged, FULL, other, reserved=[reservation(other, FULL)])) == {"p1": "InsufficientCapacity"}
 
 
-P1, P2, NODE = pod("p1"), pod("p2"), pod("n1", runtime="node")
+P1, P2, NODE = runtime_pod("p1"), runtime_pod("p2"), runtime_pod("n1", runtime="node")
 
 
 @pytest.mark.parametrize(
@@ -213,7 +213,7 @@ P1, P2, NODE = pod("p1"), pod("p2"), pod("n1", runtime="node")
 )
 def test_workspace(found: Json | None, unbound: str, want_reasons: dict[str, str]) -> None:
     """A bound workspace pins its Run. A missing or unbound one rejects Pods only with `unbound: wait`."""
-    others = [P1, P2, NODE, pod("p3", namespace="y"), *([found] if found else [])]
+    others = [P1, P2, NODE, runtime_pod("p3", namespace="y"), *([found] if found else [])]
     verdict = decide(run(workspace={"name": "w"}), *others, unbound=unbound)
     assert reasons(verdict) == want_reasons
 
@@ -240,7 +240,9 @@ WEB = {"app": "web"}
             dict.fromkeys(("p1", "p2"), "UnsatisfiedRunAffinity"),
             id="another pool forbids seeding",
         ),
-        pytest.param([active("b", pod("p1", namespace="y"), labels=WEB)], WEB, {}, id="another namespace does not"),
+        pytest.param(
+            [active("b", runtime_pod("p1", namespace="y"), labels=WEB)], WEB, {}, id="another namespace does not"
+        ),
         pytest.param(
             [run("b", labels=WEB, status={"phase": "Running", "assignedPodUID": OTHER_UID})],
             WEB,
@@ -266,7 +268,7 @@ def test_terms_are_seeded_one_by_one() -> None:
 
 def test_reserved_run_is_a_target_and_joins_a_full_pod_never() -> None:
     """A reserved Run is an affinity target. If the target's Pod is full, the Run does not go to another Pod."""
-    assumed, full = run("b", labels=WEB), pod("p2", runs="1")
+    assumed, full = run("b", labels=WEB), runtime_pod("p2", runs="1")
     judged = run(labels=WEB, affinity=joins(term(**WEB)))
     want_reasons = {"p1": "UnsatisfiedRunAffinity", "p2": "InsufficientCapacity"}
     assert reasons(decide(judged, P1, full, assumed, reserved=[reservation(assumed, full)])) == want_reasons
@@ -281,7 +283,7 @@ def test_own_assignment_is_no_target() -> None:
 def test_anti_affinity_comes_after_affinity() -> None:
     """A required anti-affinity term rejects the Pods of its targets, once affinity is satisfied."""
     judged = run(affinity=joins(term(app="web")) | avoids(term(app="db")))
-    wide = pod("p2", runs="9")
+    wide = runtime_pod("p2", runs="9")
     others = [active("b", wide, labels={"app": "web"}), active("c", wide, labels={"app": "db"})]
     want_reasons = {"p1": "UnsatisfiedRunAffinity", "p2": "UnsatisfiedRunAntiAffinity"}
     assert reasons(decide(judged, P1, wide, *others)) == want_reasons
@@ -314,7 +316,7 @@ def test_existing_anti_affinity(terms: list[Json], phase: str, want_reason: str 
 def test_existing_anti_affinity_of_a_reserved_run_and_of_another_namespace() -> None:
     """A reserved Run's anti-affinity applies like an active Run's. It never applies across namespaces."""
     assumed = run("b", affinity=avoids(term(**WEB)))
-    elsewhere = active("b", pod("p1", namespace="y"), affinity=avoids(term(**WEB)))
+    elsewhere = active("b", runtime_pod("p1", namespace="y"), affinity=avoids(term(**WEB)))
     verdict = decide(run(labels=WEB), P1, assumed, elsewhere, reserved=[reservation(assumed, P1)])
     assert reasons(verdict) == {"p1": "ExistingRunAntiAffinity"}
     assert reasons(decide(run(labels=WEB), P1, elsewhere)) == {}
@@ -341,7 +343,7 @@ def line(operator: str, *values: str) -> Json:
 )
 def test_selectors(selector: Json | None, want_matches: list[str]) -> None:
     """Selectors follow Kubernetes, also for null, empty and missing keys."""
-    pods = {name: pod(name) for name in ("web", "db", "none")}
+    pods = {name: runtime_pod(name) for name in ("web", "db", "none")}
     targets = [
         active(f"on-{name}", candidate, labels={} if name == "none" else {"app": name})
         for name, candidate in pods.items()

@@ -5,11 +5,11 @@ from typing import Any
 import pytest
 
 from testkit.oracle.ask import PREFERRED, REQUIRED, TOPOLOGY_KEY
-from testkit.oracle.build import AS_OF, active, ago, asks, avoids, decide, joins, pod, run, term
+from testkit.oracle.build import AS_OF, active, ago, asks, avoids, decide, joins, run, runtime_pod, term
 from testkit.oracle.fields import Json
 from testkit.oracle.rules import judge, waiting_message
 
-P1 = pod("p1")
+P1 = runtime_pod("p1")
 FAILED_ONCE = {"type": "Running", "status": "False"}
 
 
@@ -156,7 +156,7 @@ LATER_LINE = line(operator="Gt", values=["1"])
 )
 def test_spec(spec: Json, want_eligibility: str) -> None:
     """A value that breaks a known rule is invalid, and an unknown one is unsupported. Unsupported takes precedence."""
-    verdict = decide(run(**spec), pod("p1", gpu="1", cpu="1"))
+    verdict = decide(run(**spec), runtime_pod("p1", gpu="1", cpu="1"))
     assert verdict.eligibility == want_eligibility
     assert verdict.considered == (1 if want_eligibility == "Eligible" else 0)
 
@@ -187,7 +187,7 @@ def test_waiting_message(rejected: list[str], want_message: str) -> None:
 
 def test_pool_is_one_runtime_of_one_namespace() -> None:
     """Pods of other runtimes and other namespaces are not considered, whatever their name."""
-    others = [pod("p1", namespace="y"), pod("n1", runtime="node"), pod("p2")]
+    others = [runtime_pod("p1", namespace="y"), runtime_pod("n1", runtime="node"), runtime_pod("p2")]
     verdict = decide(run(), P1, *others)
     assert (verdict.considered, verdict.feasible, verdict.message) == (2, 2, "")
     assert decide(run(), *others[:2]).message == "0/0 runtime pods: NoRuntimePods"
@@ -195,7 +195,7 @@ def test_pool_is_one_runtime_of_one_namespace() -> None:
 
 def test_hypothetical_run_stands_beside_the_world() -> None:
     """A hypothetical Run replaces an existing Run only if it has the same UID."""
-    full = pod("p1", runs="1")
+    full = runtime_pod("p1", runs="1")
     existing = active("a", full)
     twin = run("a")
     del twin["metadata"]["uid"]
@@ -205,7 +205,7 @@ def test_hypothetical_run_stands_beside_the_world() -> None:
 
 def test_names_of_kinds_are_apart() -> None:
     """A Pod and a Run may have the same name."""
-    assert judge([pod("a"), run("a")], AS_OF, ("x", "a")).chosen == "a"
+    assert judge([runtime_pod("a"), run("a")], AS_OF, ("x", "a")).chosen == "a"
 
 
 def test_unknown_run() -> None:

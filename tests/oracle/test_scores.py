@@ -4,7 +4,7 @@ from fractions import Fraction
 
 import pytest
 
-from testkit.oracle.build import active, asks, avoids, decide, joins, pod, run, term
+from testkit.oracle.build import active, asks, avoids, decide, joins, run, runtime_pod, term
 from testkit.oracle.rules import Verdict
 from testkit.oracle.scores import normalize_load, normalize_preference
 
@@ -48,7 +48,11 @@ def test_preference_is_scaled(wishes: list[int], want_scores: list[int]) -> None
 
 def test_load_looks_at_every_advertised_resource() -> None:
     """The load is the largest ratio of any resource, requested or not. The raw score is in millionths, rounded down."""
-    p1, p2, p3 = pod("p1", runs="3"), pod("p2", runs="10", gpu="4", tpu="0"), pod("p3", runs="10")
+    p1, p2, p3 = (
+        runtime_pod("p1", runs="3"),
+        runtime_pod("p2", runs="10", gpu="4", tpu="0"),
+        runtime_pod("p3", runs="10"),
+    )
     holders = [active("b", p2, resources=asks(gpu="3")), active("c", p3, resources=asks(runs="2"))]
     want_scores = {"p1": (333_333, 50, 50), "p2": (750_000, 0, 0), "p3": (300_000, 100, 100)}
     assert column(decide(run(), p1, p2, p3, *holders), "LeastLoaded") == want_scores
@@ -56,42 +60,42 @@ def test_load_looks_at_every_advertised_resource() -> None:
 
 def test_equal_largest_ratios_are_told_apart_by_their_sum() -> None:
     """The sum of ratios decides between Pods whose largest ratio is the same."""
-    p1, p2 = pod("p1", runs="2", gpu="4"), pod("p2", runs="2", gpu="4")
+    p1, p2 = runtime_pod("p1", runs="2", gpu="4"), runtime_pod("p2", runs="2", gpu="4")
     verdict = decide(run(), p1, p2, active("b", p1, resources=asks(gpu="1")), active("c", p2), active("d", p1))
     assert verdict.chosen == "p2"
     verdict = decide(run(), p1, p2, run("b", resources=asks(gpu="1"), status={"phase": "Ready", "assignedPod": "p1"}))
     assert column(verdict, "LeastLoaded") == {"p1": (1_000_000, 0, 0), "p2": (500_000, 100, 100)}
-    gpus = [pod("p1", runs="2", gpu="4"), pod("p2", runs="2", gpu="5")]
+    gpus = [runtime_pod("p1", runs="2", gpu="4"), runtime_pod("p2", runs="2", gpu="5")]
     verdict = decide(run(resources=asks(gpu="1")), *gpus)
     assert column(verdict, "LeastLoaded") == {"p1": (500_000, 0, 0), "p2": (500_000, 100, 100)}
 
 
 def test_load_is_exact_where_doubles_are_not() -> None:
     """Capacities of 2^53 and 2^53+1 differ, and the raw score of an overcommitted Pod saturates at the int64 limit."""
-    pods = [pod("p1", mem=str(2**53)), pod("p2", mem=str(2**53 + 1))]
+    pods = [runtime_pod("p1", mem=str(2**53)), runtime_pod("p2", mem=str(2**53 + 1))]
     assert decide(run(resources=asks(mem=str(2**53))), *pods).chosen == "p2"
-    tiny = pod("p1", mem="1")
+    tiny = runtime_pod("p1", mem="1")
     holder = active("b", tiny, resources=asks(mem=str(2**62)))
     assert column(decide(run(), tiny, holder), "LeastLoaded") == {"p1": (2**63 - 1, 100, 100)}
 
 
 def test_capacity_above_the_limit_counts_as_the_limit() -> None:
     """Pods that advertise 2^62 and 10E are equally loaded."""
-    pods = [pod("p1", mem=str(2**62)), pod("p2", mem="10E")]
+    pods = [runtime_pod("p1", mem=str(2**62)), runtime_pod("p2", mem="10E")]
     verdict = decide(run(resources=asks(mem=str(2**61))), *pods)
     assert column(verdict, "LeastLoaded") == dict.fromkeys(("p1", "p2"), (500_000, 100, 100))
 
 
 def test_ranks_are_taken_over_feasible_pods() -> None:
     """A rejected Pod does not count in the ranking."""
-    full = pod("p0", runs="1")
-    verdict = decide(run(), full, pod("p1", runs="4"), active("b", full))
+    full = runtime_pod("p0", runs="1")
+    verdict = decide(run(), full, runtime_pod("p1", runs="4"), active("b", full))
     assert column(verdict, "LeastLoaded") == {"p1": (250_000, 100, 100)}
 
 
 def test_preference_sums_the_weights_that_a_pod_satisfies() -> None:
     """A Pod satisfies a preferred affinity term if it has a target, and an anti-affinity term if it has none."""
-    p1, p2, p3 = (pod(name, runs="9") for name in ("p1", "p2", "p3"))
+    p1, p2, p3 = (runtime_pod(name, runs="9") for name in ("p1", "p2", "p3"))
     affinity = joins(preferred=[(10, term(app="web"))]) | avoids(preferred=[(30, term(app="db"))])
     others = [active("b", p1, labels={"app": "web"}), active("c", p2, labels={"app": "db"})]
     verdict = decide(run(affinity=affinity), p1, p2, p3, *others)
@@ -103,4 +107,4 @@ def test_preference_sums_the_weights_that_a_pod_satisfies() -> None:
 
 def test_tie_goes_to_the_smallest_name() -> None:
     """Ties are broken by name in string order, so p10 comes before p9."""
-    assert decide(run(), pod("p9"), pod("p10"), pod("p11", runs="1")).chosen == "p10"
+    assert decide(run(), runtime_pod("p9"), runtime_pod("p10"), runtime_pod("p11", runs="1")).chosen == "p10"

@@ -19,10 +19,6 @@ EPHEMERAL = [{"name": "v", "ephemeral": {"volumeClaimTemplate": {"spec": CLAIM}}
 MEMBER = {"schedulingGroup": {"podGroupName": "g"}}
 
 
-def node(name, cpu="8", **labels):
-    return node_json(name, cpu=cpu, labels={HOSTNAME: name, **labels})
-
-
 def controller(kind, replicas, pod, **spec):
     template = {"spec": pod_json(**pod)["spec"]}
     spec |= {"replicas": replicas, "template": template}
@@ -56,7 +52,9 @@ def simulated(cluster, line, *files):
 
 def two_attachments(folder, *more):
     drivers = [{"name": "disk", "nodeID": "n1", "allocatable": {"count": 2}}]
-    return Cluster(folder, node("n1"), class_json(), storage_json("CSINode", "n1", spec={"drivers": drivers}), *more)
+    return Cluster(
+        folder, node_json("n1", cpu="8"), class_json(), storage_json("CSINode", "n1", spec={"drivers": drivers}), *more
+    )
 
 
 @pytest.mark.one_in(3)
@@ -92,7 +90,9 @@ def test_copies_of_a_pod_share_the_attach_limit(tmp_path):
 )
 def test_a_stateful_set_gets_its_retained_claims(tmp_path, verb, spec, cpu, free, want):
     retained = (*bound("v-db-0", "n1"), *bound("v-db-1", "n1"))
-    cluster = Cluster(tmp_path, node("n1", cpu), node("n2"), class_json(provisioner=STATIC), *retained, *free)
+    cluster = Cluster(
+        tmp_path, node_json("n1", cpu=cpu), node_json("n2", cpu="8"), class_json(provisioner=STATIC), *retained, *free
+    )
     assert fits(cluster, verb, *[pod_group("g", 2)] * bool(spec), stateful_set(2, **spec)) is want
 
 
@@ -106,7 +106,9 @@ def test_a_stateful_set_gets_its_retained_claims(tmp_path, verb, spec, cpu, free
 )
 def test_more_replicas_do_not_take_the_claims_of_running_ones(tmp_path, change, free, want):
     running = (pod_json("db-0", on="n1", volumes=mounts("v-db-0")), *bound("v-db-0", "n1"))
-    cluster = Cluster(tmp_path, node("n1"), node("n2"), class_json(provisioner=STATIC), *running, *free)
+    cluster = Cluster(
+        tmp_path, node_json("n1", cpu="8"), node_json("n2", cpu="8"), class_json(provisioner=STATIC), *running, *free
+    )
     (result,) = simulated(cluster, f"--count max {change}", stateful_set(1))["results"]
     assert {each["candidate"]: each["count"] for each in result.get("placements", ())} == want
 
@@ -114,7 +116,7 @@ def test_more_replicas_do_not_take_the_claims_of_running_ones(tmp_path, change, 
 @pytest.mark.parametrize("verb", ["why", "simulate", "preempt --dry-run"])  # plan evaluates a member by itself
 @pytest.mark.parametrize("cpu", ["1", "2"], ids=["its-rack-is-full", "its-rack-has-room"])
 def test_a_single_member_fits_only_where_its_group_may_go(tmp_path, verb, cpu):
-    nodes = node("n1", cpu, **{RACK: "a"}), node("n2", **{RACK: "b"})
+    nodes = node_json("n1", cpu=cpu, labels={RACK: "a"}), node_json("n2", cpu="8", labels={RACK: "b"})
     cluster = Cluster(tmp_path, *nodes, pod_group("g", 2, key=RACK), member_pod("m0", on="n1"))
     assert fits(cluster, verb, member_pod("m1")) is (cpu == "2")
 
@@ -122,7 +124,7 @@ def test_a_single_member_fits_only_where_its_group_may_go(tmp_path, verb, cpu):
 @pytest.mark.parametrize("verb", ["why", "plan --dry-run"])
 @pytest.mark.parametrize(("own", "other"), [("1", "40"), ("40", "1")], ids=["small", "too-large"])
 def test_a_single_member_does_not_fit_because_another_does(tmp_path, verb, own, other):
-    cluster = Cluster(tmp_path, node("n1"), pod_group("g", 1), member_pod("m0", cpu=other))
+    cluster = Cluster(tmp_path, node_json("n1", cpu="8"), pod_group("g", 1), member_pod("m0", cpu=other))
     assert fits(cluster, verb, member_pod("m1", cpu=own)) is (own == "1")
 
 
@@ -132,7 +134,12 @@ def test_a_single_member_does_not_fit_because_another_does(tmp_path, verb, own, 
 def test_a_gang_does_not_take_the_claims_of_pods_outside_it(tmp_path, verb, free):
     running = (pod_json("db-0", on="n1", volumes=mounts("v-db-0")), *bound("v-db-0", "n1"))
     cluster = Cluster(
-        tmp_path, node("n1", "1" if free else "8"), node("n2"), class_json(provisioner=STATIC), *running, *free
+        tmp_path,
+        node_json("n1", cpu="1" if free else "8"),
+        node_json("n2", cpu="8"),
+        class_json(provisioner=STATIC),
+        *running,
+        *free,
     )
     assert fits(cluster, verb, pod_group("g", 1), stateful_set(1, **MEMBER)) is bool(free)
 
@@ -166,7 +173,7 @@ GANG = [pod_group(), member_pod("m0", cpu="2"), member_pod("m1", cpu="2")]
     ],
 )
 def test_what_the_api_server_would_refuse_does_not_fit(tmp_path, verb, stored, files, want):
-    assert fits(Cluster(tmp_path, node("n1"), *stored), verb, *files) is want
+    assert fits(Cluster(tmp_path, node_json("n1", cpu="8"), *stored), verb, *files) is want
 
 
 @pytest.mark.one_in(3)
@@ -181,19 +188,19 @@ def test_no_answer_is_printed_over_the_progress_line(tmp_path, monkeypatch, verb
         return result
 
     monkeypatch.setattr(Session, "call", record)
-    assert fits(Cluster(tmp_path, node("n1")), verb, *files)
+    assert fits(Cluster(tmp_path, node_json("n1", cpu="8")), verb, *files)
     assert set(printed) == {0}
 
 
 @pytest.mark.parametrize("verb", ["why", "plan --dry-run"])
 def test_an_assigned_pod_is_answered_although_it_cannot_be_simulated(tmp_path, verb):
-    assert fits(Cluster(tmp_path, node("n1")), verb, pod_json(on="n1"))
+    assert fits(Cluster(tmp_path, node_json("n1", cpu="8")), verb, pod_json(on="n1"))
 
 
 @pytest.mark.parametrize(("mode", "want"), [("single", 1), ("all", 2)])
 def test_a_drained_member_can_be_a_victim(tmp_path, mode, want):
     members = member_pod("m0", on="n1"), member_pod("m1", on="n2")
-    nodes = (node(name, "1") for name in ("n1", "n2", "n3"))
+    nodes = (node_json(name, cpu="1") for name in ("n1", "n2", "n3"))
     cluster = Cluster(tmp_path, *nodes, pod_group(disruptionMode={mode: {}}), *members)
     urgent = pod_json("urgent", priority=9, nodeSelector={HOSTNAME: "n3"})
     (result,) = simulated(cluster, "--drain node/n1 --preempt", urgent)["results"]
@@ -203,7 +210,9 @@ def test_a_drained_member_can_be_a_victim(tmp_path, mode, want):
 @pytest.mark.parametrize("name", ["pod/alone", "group/g", "pod/m1"])
 def test_a_drained_pod_is_placed_once_and_stays_in_its_group(tmp_path, name):
     pods = pod_json("alone", on="n1"), member_pod("m0", on="n1"), member_pod("m1")
-    cluster = Cluster(tmp_path, node("n1", "2"), node("n2", "2" if name == "pod/alone" else "3"), pod_group(), *pods)
+    cluster = Cluster(
+        tmp_path, node_json("n1", cpu="2"), node_json("n2", cpu="2" if name == "pod/alone" else "3"), pod_group(), *pods
+    )
     assert {workload["fits"] for workload in simulated(cluster, f"{name} --drain node/n1")["workloads"]} == {True}
 
 
@@ -213,7 +222,9 @@ def test_a_daemon_takes_its_devices_on_an_added_node(tmp_path, owner, want):
     pod["metadata"]["ownerReferences"] = [{"kind": owner, "name": "agent", "uid": "u", "controller": True}]
     claim = allocated(device_claim("held"), "n1", users=[pod])
     pod["status"]["resourceClaimStatuses"] = [{"name": from_template("t")[0]["name"], "resourceClaimName": "held"}]
-    cluster = Cluster(tmp_path, node("n1"), device_class(), device_slice("n1", 2), claim_template("t"), claim, pod)
+    cluster = Cluster(
+        tmp_path, node_json("n1", cpu="8"), device_class(), device_slice("n1", 2), claim_template("t"), claim, pod
+    )
     (result,) = simulated(cluster, "--add node/n1=1 --count max", pod_json(resourceClaims=from_template("t")))[
         "results"
     ]

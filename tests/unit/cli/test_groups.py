@@ -7,7 +7,7 @@ import pytest
 
 from berth.embedded import serving
 from berth_server.api.ports import RefusedError
-from testkit.builders import Json, node, runtime_pod
+from testkit.builders import Json, node_for_runs, runtime_pod
 from testkit.cli import Cluster, Terminal, berth
 from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
 from testkit.pods import node_json
@@ -29,7 +29,7 @@ TOO_SMALL = [
 def racks(**gpus: int) -> list[Json]:
     """Build racks of one Runtime Pod each."""
     pods = [runtime_pod(f"py-{name}", node=name, capacity={"runs": 99, "gpu": count}) for name, count in gpus.items()]
-    return [*(node(name, labels={RACK: name}) for name in gpus), *pods]
+    return [*(node_for_runs(name, labels={RACK: name}) for name in gpus), *pods]
 
 
 @pytest.mark.parametrize("what", ["group/train", "podgroup/train", "run/w00", "w15"])

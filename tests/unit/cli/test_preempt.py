@@ -8,6 +8,7 @@ from berth.cli import preemption_text
 from berth.testing import Cluster
 from berth.v1 import preemption_pb2 as pb
 from testkit.cli import berth
+from testkit.manifests import pod_manifest
 from testkit.paths import ROOT
 
 CONTAINER = {"name": "main", "image": "main", "resources": {"limits": {"nvidia.com/gpu": 2}}}
@@ -78,10 +79,8 @@ def test_simulate_preempts_only_on_request():
     assert preempting.stdout.endswith("(2 of 2 Pods), after 2 evictions\n")
 
 
-def pod(name, **spec):
-    metadata = {"name": name, "labels": {"app": "web"}}
-    spec = {"schedulerName": "berth", "containers": [CONTAINER], **spec}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+def gpu_pod(name, **spec):
+    return pod_manifest(name, labels={"app": "web"}, **{"schedulerName": "berth", "containers": [CONTAINER]} | spec)
 
 
 def scheduling(kind, name, version="v1", **more):
@@ -143,7 +142,7 @@ BUDGET = {
     ],
 )
 def test_a_handwritten_cluster_may_name_priority_classes(tmp_path, padding, running, waiting, more, want):
-    objects = pod("old", nodeName="n", **running) | {"padding": "x" * padding}, pod("new", **waiting), *more
+    objects = gpu_pod("old", nodeName="n", **running) | {"padding": "x" * padding}, gpu_pod("new", **waiting), *more
     assert want in berth("preempt", "pod/new", "--dry-run", "--cluster", cluster_file(tmp_path, *objects)).output
 
 
@@ -161,7 +160,9 @@ def test_a_handwritten_cluster_may_name_priority_classes(tmp_path, padding, runn
 def test_a_member_of_a_group_without_priority_is_protected_by_its_own(tmp_path, mode, of_group, own, is_evicted):
     spec = {"schedulingPolicy": {"gang": {"minCount": 1}}, "disruptionMode": {mode: {}}, **of_group}
     group = scheduling("PodGroup", "gang", "v1beta1", spec=spec)
-    path = cluster_file(tmp_path, group, pod("old", nodeName="n", priority=own, **MEMBER), pod("new", priority=50))
+    path = cluster_file(
+        tmp_path, group, gpu_pod("old", nodeName="n", priority=own, **MEMBER), gpu_pod("new", priority=50)
+    )
     answer = json.loads(berth("preempt", "pod/new", "--dry-run", "-o", "json", "--cluster", path).stdout)
     assert [each["name"] for each in answer["victims"]] == ["old"] * is_evicted
 
@@ -177,7 +178,7 @@ def test_a_member_of_a_group_without_priority_is_protected_by_its_own(tmp_path, 
     ],
 )
 def test_offline_previews_use_the_settings_of_config(tmp_path, source, settings, want):
-    path = cluster_file(tmp_path, BUDGET, pod("old", nodeName="n"), pod("new", priority=1))
+    path = cluster_file(tmp_path, BUDGET, gpu_pod("old", nodeName="n"), gpu_pod("new", priority=1))
     if source == "dump":
         berth("dump", dump := str(tmp_path / "dump.json"), "--no-redact", "--cluster", path)
         path = dump
@@ -187,17 +188,25 @@ def test_offline_previews_use_the_settings_of_config(tmp_path, source, settings,
 
 @pytest.mark.parametrize(("settings", "want_node"), [({}, None), ({"enabled": True}, "n")], ids=["default", "enabled"])
 def test_a_test_cluster_preempts_if_config_says_so(tmp_path, settings, want_node):
-    path = cluster_file(tmp_path, pod("old", nodeName="n"))
+    path = cluster_file(tmp_path, gpu_pod("old", nodeName="n"))
     with Cluster(path, driver=True, config={"preemption": settings}) as cluster:
-        assert cluster.create(pod("new", priority=1))["spec"].get("nodeName") == want_node
+        assert cluster.create(gpu_pod("new", priority=1))["spec"].get("nodeName") == want_node
 
 
 @pytest.mark.parametrize("policy", [{"gang": {"minCount": 1}}, {"basic": {}}], ids=["gang", "basic"])
 @pytest.mark.parametrize("hopeless", ["a", "z"], ids=["first", "last"])
 def test_a_hopeless_member_does_not_stop_the_others_under_a_hard_budget(tmp_path, policy, hopeless):
     group = scheduling("PodGroup", "gang", "v1beta1", spec={"schedulingPolicy": policy, "priority": 1})
-    members = pod(hopeless, nodeSelector={"no": "such"}, **MEMBER), pod("m-0", **MEMBER), pod("m-1", **MEMBER)
-    running = BUDGET | {"status": {"disruptionsAllowed": 1}}, pod("old-0", nodeName="n"), pod("old-1", nodeName="n")
+    members = (
+        gpu_pod(hopeless, nodeSelector={"no": "such"}, **MEMBER),
+        gpu_pod("m-0", **MEMBER),
+        gpu_pod("m-1", **MEMBER),
+    )
+    running = (
+        BUDGET | {"status": {"disruptionsAllowed": 1}},
+        gpu_pod("old-0", nodeName="n"),
+        gpu_pod("old-1", nodeName="n"),
+    )
     path = cluster_file(tmp_path, group, *members, *running, gpus=4)
     config = written(tmp_path, "config.json", {"preemption": {"hardBudgets": True}})
     done = berth("preempt", "group/gang", "--dry-run", "--cluster", path, "--config", config)
@@ -205,8 +214,8 @@ def test_a_hopeless_member_does_not_stop_the_others_under_a_hard_budget(tmp_path
 
 
 def test_a_budget_that_several_workloads_break_is_listed_once(tmp_path):
-    path = cluster_file(tmp_path, BUDGET, pod("old-0", nodeName="n"), pod("old-1", nodeName="n"), gpus=4)
-    text = "\n---\n".join(json.dumps(pod(name, priorityClassName="high")) for name in "ab")
+    path = cluster_file(tmp_path, BUDGET, gpu_pod("old-0", nodeName="n"), gpu_pod("old-1", nodeName="n"), gpus=4)
+    text = "\n---\n".join(json.dumps(gpu_pod(name, priorityClassName="high")) for name in "ab")
     answer = json.loads(berth("preempt", "-f", "-", "--dry-run", "-o", "json", "--cluster", path, text=text).stdout)
     assert answer["brokenBudgets"] == [{"namespace": "default", "name": "web", "evictions": 2}]
     assert (answer["brokenBudgetCount"], answer["budgetViolations"]) == (1, 2)

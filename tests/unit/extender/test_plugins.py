@@ -36,7 +36,7 @@ class Zero(Score):
         return 0
 
 
-def node(name, tier="gold", rating=0, **more):
+def rated_node(name, tier="gold", rating=0, **more):
     return node_json(name, labels={"tier": tier, "rating": str(rating)}, **more)
 
 
@@ -46,7 +46,7 @@ def gold():
 
 async def test_a_filter_applies_in_filter_preempt_and_bind():
     """The Pod is not in the view at first. A built-in filter would reject the cordoned Node."""
-    rig = Rig(await stage([SameTier], node("n1", "silver"), node("n2", unschedulable=True)))
+    rig = Rig(await stage([SameTier], rated_node("n1", "silver"), rated_node("n2", unschedulable=True)))
     rig.harness.put(gold())
     assert rig.filter("n2", "n1", "new") == {"n1": REJECTED, "new": UNKNOWN}
     assert rig.extender.preempt(rig.manifest(), {"n1": [], "n2": []}) == ["n2"]
@@ -57,24 +57,24 @@ async def test_a_filter_applies_in_filter_preempt_and_bind():
 
 @pytest.mark.parametrize("offered", [pytest.param("n1", id="relabelled"), pytest.param("new", id="added")])
 async def test_a_pod_is_woken_when_the_view_catches_up(offered):
-    rig = Rig(await stage([SameTier], node("n1", "silver"), gold()))
+    rig = Rig(await stage([SameTier], rated_node("n1", "silver"), gold()))
     async with rig.waking():
         assert rig.filter(offered)
         assert not await rig.is_woken()
         await rig.harness.label("Node", "n1", "", tier="gold")
-        rig.harness.put(node("new"))
+        rig.harness.put(rated_node("new"))
         assert await rig.is_woken()
 
 
 async def test_a_plugin_that_raises_is_named():
-    rig = Rig(await stage([SameTier], node("n1"), theirs()))
+    rig = Rig(await stage([SameTier], rated_node("n1"), theirs()))
     with pytest.raises(PlacementError, match="Pod ns/p cannot be evaluated: plugin SameTier"):
         rig.filter("n1")
 
 
 async def test_scores_are_weighted_as_in_berth():
     """kube-scheduler adds score * weight * 10, so a rating of 100 at weight 4 adds 8 * 5 * 10."""
-    nodes = node("n1", rating=100), node("n2", rating=20), node("n3")
+    nodes = rated_node("n1", rating=100), rated_node("n2", rating=20), rated_node("n3")
     rig = Rig(await stage([Rated, Zero], *nodes, theirs(), Rated={"weight": 4}))
     assert rig.extender.prioritize(rig.manifest(), ["n2", "new", "n1", "n3"]) == [2, 0, 8, 0]
     config = parse_config("profiles: [{name: default}, {name: own, plugins: {Rated: {weight: 4}, Zero: {}}}]")

@@ -4,14 +4,13 @@ from typing import Any
 
 import pytest
 
+from testkit.manifests import pod_manifest
 from testkit.workload.linting import findings, manifest
 from testkit.workload.objects import composite_template, leaf, pod_group, tree, workload
 
 
-def pod(group: str) -> dict[str, Any]:
-    """A Pod of a group."""
-    spec = {"schedulingGroup": {"podGroupName": group}}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": spec}
+def member_of(group: str) -> dict[str, Any]:
+    return pod_manifest("p", schedulingGroup={"podGroupName": group})
 
 
 def job(group: str | None, **spec: Any) -> dict[str, Any]:
@@ -58,14 +57,14 @@ def ref(workload_name: str, template: str, **spec: Any) -> dict[str, Any]:
         pytest.param([tree(composite_template("root", leaf("workers"))),
                       ref("training", "workers", parentCompositePodGroupName="root")],
                      ["warning spec.parentCompositePodGroupName"], id="no-parent"),
-        pytest.param([pod_group(), pod("workers-0")], [], id="pod"),
-        pytest.param([pod("workers-0")], ["warning spec.schedulingGroup.podGroupName"], id="no-group"),
+        pytest.param([pod_group(), member_of("workers-0")], [], id="pod"),
+        pytest.param([member_of("workers-0")], ["warning spec.schedulingGroup.podGroupName"], id="no-group"),
         pytest.param([pod_group(), job("workers-0", parallelism=4)], [], id="job"),
         pytest.param([pod_group(), job("workers-0", parallelism=3)], ["error spec.schedulingPolicy.gang.minCount"],
                      id="job-too-small"),
         pytest.param([pod_group(), job("workers-0", parallelism=9, completions=2)],
                      ["error spec.schedulingPolicy.gang.minCount"], id="job-that-completes-too-few"),
-        pytest.param([pod_group(), job("workers-0", parallelism=3), pod("workers-0")], [], id="together"),
+        pytest.param([pod_group(), job("workers-0", parallelism=3), member_of("workers-0")], [], id="together"),
         pytest.param([job(None, parallelism=2, scheduling={"schedulingPolicy": {"gang": {"minCount": 3}}})],
                      ["error spec.scheduling.schedulingPolicy.gang.minCount"], id="gang-of-a-job"),
         pytest.param([pod_group(), {"kind": "PodGroup", "spec": 7}, {**job(None), "spec": []}],

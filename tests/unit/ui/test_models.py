@@ -32,7 +32,7 @@ def test_fragmented(used, want):
     assert Domain("r", [unavailable, *(Tile("n", "", 8, each) for each in used)]).is_fragmented == want
 
 
-def node(name, used=0):
+def gpu_node_summary(name, used=0):
     use = {"gpu": pb.ResourceUse(capacity=8, used=used)}
     return pb.CandidateSummary(candidate={"name": name, "uid": name}, node=name, available=True, resources=use)
 
@@ -45,14 +45,14 @@ def test_reserved_capacity_is_counted_once(state, amount, want):
     held = resources_pb.Reservation(
         candidate={"uid": "n"}, requests={"gpu": amount}, state=f"RESERVATION_STATE_{state}"
     )
-    (tile,) = map_of(Inventory("Pod", [node("n", used=5)], [held])).whole.tiles
+    (tile,) = map_of(Inventory("Pod", [gpu_node_summary("n", used=5)], [held])).whole.tiles
     assert (tile.used, tile.reserved, tile.free) == want
 
 
 def test_pages_hold_every_domain_once():
     names = [f"n{number:04}" for number in range(cluster_map.MAX_DOMAINS + 1)]
     pages = map_of(
-        Inventory("Pod", list(map(node, names)), labels={each: {"k": each} for each in names}), by="k"
+        Inventory("Pod", list(map(gpu_node_summary, names)), labels={each: {"k": each} for each in names}), by="k"
     ).pages()
     assert [[domain.value for domain in page] for page in pages] == [names[:-1], names[-1:]]
 
@@ -135,11 +135,11 @@ async def test_labels_are_read_again_for_a_new_node_after_a_pause():
     ],
 )
 def test_a_tile_keeps_the_part_of_its_name_that_differs(pattern, want):
-    names = map_of(Inventory("Pod", [node(pattern.format(number)) for number in (1, 2)])).short_names()
+    names = map_of(Inventory("Pod", [gpu_node_summary(pattern.format(number)) for number in (1, 2)])).short_names()
     assert names[pattern.format(1)] == want
 
 
 def test_a_tile_has_the_taints_that_keep_pods_away():
-    tainted = node("n")
+    tainted = gpu_node_summary("n")
     tainted.taints.extend(["a=b:NoSchedule", "spot:PreferNoSchedule", "c:NoExecute"])
     assert map_of(Inventory("Pod", [tainted])).whole.tiles[0].taints == ["a=b:NoSchedule", "c:NoExecute"]

@@ -14,6 +14,7 @@ from aiohttp import BytesIOPayload
 from berth.errors import BerthError
 from berth.items import pod, pod_group
 from berth.ui.pages.what_if import link
+from testkit.manifests import node_manifest
 from testkit.paths import ROOT
 from testkit.ui import racks
 
@@ -114,14 +115,18 @@ async def test_a_dump_gives_the_same_map(serve, tmp_path):
 
 
 async def test_reserved_and_unavailable_nodes_are_marked(serve, tmp_path):
-    def node(name, *taints, **spec):
-        spec["taints"] = [{"key": key, "effect": "NoSchedule"} for key in taints]
-        status = {"allocatable": {"cpu": "4", "pods": "9"}}
-        return {"kind": "Node", "metadata": {"name": name}, "spec": spec, "status": status}
+    def tainted_node(name, *keys, **spec):
+        taints = [{"key": key, "effect": "NoSchedule"} for key in keys]
+        return node_manifest(name, 4, memory="", pods="9", taints=taints, **spec)
 
     container = {"name": "c", "resources": {"requests": {"cpu": "3"}}}
     objects = [
-        *(node("a"), node("b", unschedulable=True), node("c", "gpu", "node.kubernetes.io/not-ready"), node("d", "gpu")),
+        *(
+            tainted_node("a"),
+            tainted_node("b", unschedulable=True),
+            tainted_node("c", "gpu", "node.kubernetes.io/not-ready"),
+            tainted_node("d", "gpu"),
+        ),
         {
             "kind": "Pod",
             "metadata": {"name": "p", "uid": "p"},

@@ -30,7 +30,7 @@ def run(name: str, phase: str, *, lasts: str | None = None, pod: str = "p", atte
     return {"kind": "Run", "metadata": metadata, "spec": {"runtime": "python"}, "status": status}
 
 
-def pod(name: str, heartbeat: str | None, *, ready: str = "True") -> dict[str, Any]:
+def pod_with_heartbeat(name: str, heartbeat: str | None, *, ready: str = "True") -> dict[str, Any]:
     """Return a Runtime Pod with a heartbeat."""
     conditions = [FOREIGN, {"type": READY, "status": ready, "lastProbeTime": heartbeat, "message": "kept"}]
     return {"kind": "Pod", "metadata": {"name": name, "namespace": "n"}, "status": {"conditions": conditions}}
@@ -249,27 +249,27 @@ async def test_only_fresh_pods_have_heartbeats(
     playing: Playing, time: FakeClock, stamp: str | None, want: str | None
 ) -> None:
     """A heartbeat that was stale or invalid at the start is not updated."""
-    playing.load(pod("p", stamp))
+    playing.load(pod_with_heartbeat("p", stamp))
     await time.run_for(7)
     assert playing.heartbeat("p") == want
 
 
 async def test_a_heartbeat_every_5_s(playing: Playing, time: FakeClock) -> None:
     """The first is sent at once, so a 14 s old heartbeat does not go stale. Only the timestamp changes."""
-    playing.load(pod("p", "2025-12-31T23:59:46Z", ready="False"))
+    playing.load(pod_with_heartbeat("p", "2025-12-31T23:59:46Z", ready="False"))
     async with following(playing.store, "Pod", playing.store.version) as follower:
         await time.run_for(11)
         events = await follower.take(3)
     assert [event.type for event in events] == [EventType.MODIFIED] * 3
-    assert playing.status("p", "Pod") == pod("p", "2026-01-01T00:00:10Z", ready="False")["status"]
+    assert playing.status("p", "Pod") == pod_with_heartbeat("p", "2026-01-01T00:00:10Z", ready="False")["status"]
 
 
 async def test_a_pod_that_goes_takes_its_heartbeat_with_it(playing: Playing, time: FakeClock) -> None:
     """A recreated Pod with the same name gets no heartbeats, and the other Pods still do."""
-    playing.load(pod("p", "2026-01-01T00:00:00Z"), pod("q", "2026-01-01T00:00:00Z"))
+    playing.load(pod_with_heartbeat("p", "2026-01-01T00:00:00Z"), pod_with_heartbeat("q", "2026-01-01T00:00:00Z"))
     await time.run_for(1)
     await playing.store.delete(ObjectRef("Pod", "n", "p"))
-    playing.store.load([pod("p", "2026-01-01T00:00:00Z")])
+    playing.store.load([pod_with_heartbeat("p", "2026-01-01T00:00:00Z")])
     await time.run_for(4)
     assert (playing.heartbeat("p"), playing.heartbeat("q")) == ("2026-01-01T00:00:00Z", "2026-01-01T00:00:05Z")
 

@@ -62,7 +62,7 @@ def node_with(**allocatable: str) -> Json:
     return node_json() | {"status": {"allocatable": allocatable}}
 
 
-def node(change: Json) -> Callable[[Harness], Awaitable[None]]:
+def change_node(change: Json) -> Callable[[Harness], Awaitable[None]]:
     """Change the Node."""
     return lambda harness: harness.change("Node", "n1", change, "")
 
@@ -74,7 +74,7 @@ def room(**allocatable: str) -> Callable[[Harness], Awaitable[None]]:
 
 def labels(**values: str | None) -> Callable[[Harness], Awaitable[None]]:
     """Change the labels of the Node."""
-    return node({"metadata": {"labels": values}})
+    return change_node({"metadata": {"labels": values}})
 
 
 def gone(name: str = "there") -> Callable[[Harness], Awaitable[None]]:
@@ -121,9 +121,9 @@ def completed_after(new: Json) -> Callable[[Harness], Awaitable[None]]:
 
 
 CASES: Final = [
-    ("InvalidNode", [node_json(taints={})], {}, node({"spec": {"taints": None}})),
-    ("NodeUnschedulable", [node_json(unschedulable=True)], {}, node({"spec": {"unschedulable": None}})),
-    ("UntoleratedTaint", [node_json(taints=TAINTS)], {}, node({"spec": {"taints": None}})),
+    ("InvalidNode", [node_json(taints={})], {}, change_node({"spec": {"taints": None}})),
+    ("NodeUnschedulable", [node_json(unschedulable=True)], {}, change_node({"spec": {"unschedulable": None}})),
+    ("UntoleratedTaint", [node_json(taints=TAINTS)], {}, change_node({"spec": {"taints": None}})),
     ("NodeAffinity", [node_json()], {"nodeSelector": {"disk": "ssd"}}, labels(disk="ssd")),
     ("NodeAffinity", [node_json()], {"nodeSelector": {"disk": "ssd"}}, made(node_json("n2", labels={"disk": "ssd"}))),
     (

@@ -17,7 +17,7 @@ def config(current="c", **context):
 
 
 @pytest.fixture(autouse=True)
-def pod(tmp_path, monkeypatch):
+def inside_pod(tmp_path, monkeypatch):
     for name, text in {"token": "of-pod\n", "ca.crt": "", "namespace": "of-pod\n"}.items():
         (tmp_path / name).write_text(text)
     (tmp_path / ".kube").mkdir()

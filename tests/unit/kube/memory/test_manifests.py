@@ -40,7 +40,7 @@ def names(cluster: LoadedCluster) -> list[str]:
     return [raw["metadata"]["name"] for raw in whole(cluster).objects]
 
 
-def pod(
+def pod_with_heartbeat(
     name: str, *, heartbeat: str | None, created: str = "2026-01-01T00:00:00Z", condition: str = ""
 ) -> dict[str, Any]:
     """Return a Runtime Pod with one condition."""
@@ -166,28 +166,34 @@ def test_a_json_file_with_a_byte_order_mark(load: Load) -> None:
     ("pods", "as_of", "want", "want_origin"),
     [
         pytest.param(
-            [pod("a", heartbeat="2026-01-01T00:00:00Z"), pod("b", heartbeat="2026-01-01T02:00:00+01:00")],
+            [
+                pod_with_heartbeat("a", heartbeat="2026-01-01T00:00:00Z"),
+                pod_with_heartbeat("b", heartbeat="2026-01-01T02:00:00+01:00"),
+            ],
             "",
             LATER,
             "newest lastProbeTime, of Pod team/b",
             id="newest-heartbeat-as-an-instant",
         ),
         pytest.param(
-            [pod("a", heartbeat="2026-01-01T00:00:00Z", created="2026-01-01T01:00:00Z")],
+            [pod_with_heartbeat("a", heartbeat="2026-01-01T00:00:00Z", created="2026-01-01T01:00:00Z")],
             "",
             NEW_YEAR,
             "newest lastProbeTime, of Pod team/a",
             id="a-heartbeat-beats-a-later-creation",
         ),
         pytest.param(
-            [pod("a", heartbeat=None), pod("b", heartbeat="soon", created="2026-01-01T01:00:00Z")],
+            [
+                pod_with_heartbeat("a", heartbeat=None),
+                pod_with_heartbeat("b", heartbeat="soon", created="2026-01-01T01:00:00Z"),
+            ],
             "",
             LATER,
             "newest creationTimestamp, of Pod team/b",
             id="no-heartbeat-that-can-be-read",
         ),
         pytest.param(
-            [pod("a", heartbeat="2026-01-01T01:00:00Z", condition="Ready")],
+            [pod_with_heartbeat("a", heartbeat="2026-01-01T01:00:00Z", condition="Ready")],
             "",
             NEW_YEAR,
             "newest creationTimestamp, of Pod team/a",
@@ -201,7 +207,11 @@ def test_a_json_file_with_a_byte_order_mark(load: Load) -> None:
             id="a-deletion-never-counts",
         ),
         pytest.param(
-            [pod("a", heartbeat="2026-01-01T00:00:00Z")], "2026-01-01T01:00:00Z", LATER, "--as-of", id="given"
+            [pod_with_heartbeat("a", heartbeat="2026-01-01T00:00:00Z")],
+            "2026-01-01T01:00:00Z",
+            LATER,
+            "--as-of",
+            id="given",
         ),
     ],
 )
@@ -213,13 +223,13 @@ def test_the_moment_it_shows(load: Load, pods: list[Any], as_of: str, want: date
 
 def test_as_of_now_is_live(load: Load) -> None:
     """With `--as-of now`, time follows the wall clock."""
-    cluster = load(json.dumps(pod("a", heartbeat="2026-01-01T00:00:00Z")), "c.json", as_of="now")
+    cluster = load(json.dumps(pod_with_heartbeat("a", heartbeat="2026-01-01T00:00:00Z")), "c.json", as_of="now")
     assert (cluster.as_of, cluster.as_of_origin, cluster.live) == (NOW, "--as-of now", True)
 
 
 def test_a_missing_creation_is_the_moment_it_shows(load: Load) -> None:
     """A missing creationTimestamp defaults to the as-of time, not to the local wall clock."""
-    cluster = load(f"{RUN}---\n{json.dumps(pod('p', heartbeat='2026-01-01T01:00:00Z'))}")
+    cluster = load(f"{RUN}---\n{json.dumps(pod_with_heartbeat('p', heartbeat='2026-01-01T01:00:00Z'))}")
     assert cluster.objects[0]["metadata"]["creationTimestamp"] == "2026-01-01T01:00:00Z"
 
 

@@ -15,7 +15,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.context import ingest as ingesting
 from berth_server.placement.context.ingest import RESTORED_LISTS, Ingest, Update
 from berth_server.state.cluster import ClusterState
-from testkit.builders import KINDS, MONOTONIC, NOW, Json, decoded, node, run, runtime_pod, workspace
+from testkit.builders import KINDS, MONOTONIC, NOW, Json, decoded, node_for_runs, run, runtime_pod, workspace
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.fakes.store import DeafStore
@@ -173,7 +173,7 @@ def test_synced_once_every_kind_was_listed() -> None:
 def test_the_order_of_kinds_does_not_matter(kinds: tuple[str, ...]) -> None:
     """Runs that are listed before their Pods still count as usage."""
     feed = Feed()
-    things = [node(), P1, workspace(), run("a", on=P1), run("b", on=P1, status={"assignedPodUID": None})]
+    things = [node_for_runs(), P1, workspace(), run("a", on=P1), run("b", on=P1, status={"assignedPodUID": None})]
     for kind in kinds:
         feed.lists(*[thing for thing in things if thing["kind"] == kind], kind=kind)
     assert use(feed) == {"ns/p1": 2}
@@ -240,7 +240,7 @@ def test_a_recreated_object_in_a_list() -> None:
 def test_deletions() -> None:
     """Runs, Pods, workspaces and Nodes are removed. Deleting an unknown object is a no-op."""
     feed = Feed()
-    for thing in (run(on=P1), P1, workspace(), node()):
+    for thing in (run(on=P1), P1, workspace(), node_for_runs()):
         feed.sees(thing, ADDED)
         feed.sees(thing, DELETED)
         feed.sees(thing, DELETED)

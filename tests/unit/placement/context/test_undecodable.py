@@ -10,7 +10,7 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.objects.decode import DecodeError, Undecodable
 from berth_server.placement.context.ingest import Ingest, Update
 from berth_server.state.cluster import ClusterState
-from testkit.builders import KINDS, NOW, Json, broken, decoded, node, run, runtime_pod, undecodable, workspace
+from testkit.builders import KINDS, NOW, Json, broken, decoded, node_for_runs, run, runtime_pod, undecodable, workspace
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.fakes.store import DeafStore
@@ -162,7 +162,7 @@ def test_a_list(observations: Sequence[Observation], want: tuple[str, int] | Non
 
 def test_deletions_of_the_others_are_concluded_from_a_list() -> None:
     """For every kind, one undecodable object in a list does not keep deleted objects in the view."""
-    for thing in (run, runtime_pod, workspace, node):
+    for thing in (run, runtime_pod, workspace, node_for_runs):
         kind = thing()["kind"]
         told = Told(Listing(kind, 2, [decoded(thing(name)) for name in ("gone", "odd", "same")]))
         told.take(Listing(kind, 9, [decoded(thing("same"))], [undecodable(broken(thing("odd", version=7)))]))

@@ -11,7 +11,7 @@ from berth_server.api.requests import ExistingItem, GroupRef, PlanGroupRequest
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.steps import STEP_SECONDS, ShortSteps
-from testkit.builders import NOW, Json, node, runtime_pod
+from testkit.builders import NOW, Json, node_for_runs, runtime_pod
 from testkit.fakes.clock import FakeClock
 from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
 from testkit.groups.calls import GROUP, asked, goes
@@ -34,7 +34,7 @@ def pods_world(*more: Json) -> list[Json]:
 
 def runs_world(*more: Json) -> list[Json]:
     """Build two racks of Runtime Pods, labelled through their Nodes, and a PodGroup that needs two Runs in one rack."""
-    nodes = [node(name, labels={RACK: rack}) for name, rack in (("m1", "r1"), ("m2", "r2"))]
+    nodes = [node_for_runs(name, labels={RACK: rack}) for name, rack in (("m1", "r1"), ("m2", "r2"))]
     pods = [runtime_pod(name, node=on, capacity={"runs": 1}) for name, on in (("n1", "m1"), ("n2", "m2"), ("n3", "m2"))]
     return [*nodes, *pods, pod_group("g", 2, key=RACK), *more]
 

@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.pending import PendingQueue
-from testkit.builders import ago, node, run, runtime_pod
+from testkit.builders import ago, node_for_runs, run, runtime_pod
 from testkit.group_objects import RACK, composite, gang, member_pod, pod_group, room, stage
 from testkit.groups.progress import LEAF, after, conditions, reasons
 from testkit.harness import Harness
@@ -82,7 +82,7 @@ async def test_each_retry_delay_wakes_the_group(soonest: int) -> None:
 
 async def test_a_runtime_pod_that_gets_its_node_joins_that_domain() -> None:
     """Runtime Pods are first seen before they are scheduled, when they are in no domain."""
-    rack = node("n", labels={RACK: "r1"})
+    rack = node_for_runs("n", labels={RACK: "r1"})
     harness = await stage(pod_group(key=RACK), *gang(2), rack, runtime_pod("p1", capacity={"runs": 2}, node=""))
     await harness.drive()
     assert harness.placements() == {}

@@ -18,7 +18,7 @@ Json = dict[str, Any]
 MAIN = {"name": "main", "resources": {"requests": {"cpu": "1"}}}
 
 
-def pod(spec: Json | None = None, **metadata: Any) -> Json:
+def pod_template(spec: Json | None = None, **metadata: Any) -> Json:
     """Build a template."""
     return {"metadata": metadata, "spec": {"containers": [MAIN]} | (spec or {})}
 
@@ -38,14 +38,19 @@ def read(content: Json) -> Json:
     "content",
     [
         pytest.param(
-            {"kind": "Deployment", "apiVersion": "apps/v1", "spec": {"template": pod(labels={"a": "b"})}},
+            {"kind": "Deployment", "apiVersion": "apps/v1", "spec": {"template": pod_template(labels={"a": "b"})}},
             id="deployment",
         ),
-        pytest.param({"kind": "Job", "apiVersion": "batch/v1", "spec": {"template": pod(labels={"a": "b"})}}, id="job"),
         pytest.param(
-            {"kind": "CronJob", "spec": {"jobTemplate": {"spec": {"template": pod(labels={"a": "b"})}}}}, id="cron-job"
+            {"kind": "Job", "apiVersion": "batch/v1", "spec": {"template": pod_template(labels={"a": "b"})}}, id="job"
         ),
-        pytest.param({"kind": "PodTemplate", "apiVersion": "v1", "template": pod(labels={"a": "b"})}, id="template"),
+        pytest.param(
+            {"kind": "CronJob", "spec": {"jobTemplate": {"spec": {"template": pod_template(labels={"a": "b"})}}}},
+            id="cron-job",
+        ),
+        pytest.param(
+            {"kind": "PodTemplate", "apiVersion": "v1", "template": pod_template(labels={"a": "b"})}, id="template"
+        ),
     ],
 )
 def test_it_is_the_pod_of_the_template(content: Json) -> None:
@@ -74,7 +79,7 @@ def test_requests_come_from_limits() -> None:
 def test_pods_of_a_daemon_set_tolerate_more(host_network: bool, want: int) -> None:  # noqa: FBT001
     """The DaemonSet controller's tolerations are appended to those of the template."""
     own = {"key": "dedicated", "operator": "Exists"}
-    template = pod({"tolerations": [own], "hostNetwork": host_network})
+    template = pod_template({"tolerations": [own], "hostNetwork": host_network})
     found = read({"kind": "DaemonSet", "spec": {"template": template}})
     assert found["spec"]["tolerations"][0] == own
     assert len(found["spec"]["tolerations"]) == 1 + want
@@ -83,7 +88,7 @@ def test_pods_of_a_daemon_set_tolerate_more(host_network: bool, want: int) -> No
 def test_claims_that_would_be_made_have_no_name() -> None:
     """StatefulSet claim templates and ephemeral volumes stay templates. A named claim is kept."""
     named = {"name": "shared", "persistentVolumeClaim": {"claimName": "shared"}}
-    template = pod({"volumes": [named, {"name": "scratch", "ephemeral": {"volumeClaimTemplate": {}}}]})
+    template = pod_template({"volumes": [named, {"name": "scratch", "ephemeral": {"volumeClaimTemplate": {}}}]})
     claims = [{"metadata": {"name": "data"}}]
     found = read({"kind": "StatefulSet", "spec": {"template": template, "volumeClaimTemplates": claims}})
     assert found["spec"]["volumes"] == [
