@@ -18,6 +18,7 @@ import aiohttp
 import msgspec
 
 from testkit.cluster.processes import Cluster, unverified
+from testkit.cluster.tcp_proxy import BaseProxy, running_proxy
 
 _CHUNKED = b"Transfer-Encoding: chunked\r\n"
 _CHUNK_SIZE = re.compile(rb"([0-9a-f]+)\r\n")
@@ -170,17 +171,17 @@ class _Chosen:
     times: int
 
 
-class Proxy:
+class Proxy(BaseProxy):
     """Injects faults. `open` holds the exchanges in progress, and `seen` the requests that `on` matched."""
 
     def __init__(self, cluster: Cluster) -> None:
+        super().__init__()
         self.url = ""
         self.open: set[Exchange] = set()
         self.seen: list[Request] = []
         self._cluster = cluster
         self._chosen: list[_Chosen] = []
         self._standing: list[tuple[Callable[[Request], bool], Fault]] = []
-        self._tasks: set[asyncio.Task[None]] = set()
 
     def on(self, match: Callable[[Request], bool], fault: Fault, *, times: int = 1) -> None:
         """Inject `fault` into the next `times` matching requests. Faults with the same `match` apply in call order."""
@@ -194,35 +195,14 @@ class Proxy:
     def watches(self) -> list[Exchange]:
         return [each for each in self.open if each.request.is_watch]
 
-    async def serve(self, reader: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
-        """Handle one request."""
-        task = asyncio.current_task()
-        assert task is not None
-        self._tasks.add(task)
-        exchange = None
+    async def _carry(self, reader: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
+        exchange = Exchange(await _read(reader), client, self._cluster)
+        self.open.add(exchange)
         try:
-            exchange = Exchange(await _read(reader), client, self._cluster)
-            self.open.add(exchange)
             await self._fault_of(exchange.request)(exchange)
-        except (OSError, asyncio.IncompleteReadError, asyncio.CancelledError):
-            pass
-        except RuntimeError:
-            # uvloop raises this for a write to a closed connection.
-            if not client.is_closing():
-                raise
         finally:
-            if exchange is not None:
-                self.open.discard(exchange)
-                exchange.close()
-            client.close()
-            self._tasks.discard(task)
-
-    async def stop(self) -> None:
-        """Cancel all exchanges in progress."""
-        tasks = list(self._tasks)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+            self.open.discard(exchange)
+            exchange.close()
 
     def _fault_of(self, request: Request) -> Fault:
         for chosen in self._chosen:
@@ -288,13 +268,6 @@ async def _read(reader: asyncio.StreamReader) -> Request:
 @asynccontextmanager
 async def proxying(cluster: Cluster, *, tls: ssl.SSLContext | None = None) -> AsyncIterator[Proxy]:
     """Run a proxy; its `url` speaks plain HTTP unless there is `tls`."""
-    proxy = Proxy(cluster)
-    server = await asyncio.start_server(proxy.serve, "127.0.0.1", 0, ssl=tls)
-    proxy.url = f"{'https' if tls else 'http'}://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-    try:
+    async with running_proxy(Proxy(cluster), tls=tls) as proxy:
+        proxy.url = f"{'https' if tls else 'http'}://127.0.0.1:{proxy.port}"
         yield proxy
-    finally:
-        server.close()
-        await proxy.stop()
-        with suppress(TimeoutError):
-            await asyncio.wait_for(server.wait_closed(), 1)

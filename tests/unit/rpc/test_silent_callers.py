@@ -6,6 +6,7 @@ import grpc.aio
 import pytest
 
 from berth_server.rpc.server import OPTIONS
+from testkit.cluster.tcp_proxy import TcpProxy, running_proxy
 
 SPEED_UP = 100
 STATED_SECONDS = 80
@@ -23,8 +24,6 @@ def test_the_options_add_up_to_the_stated_time():
 async def test_a_call_that_has_been_open_for_long_ends_once_its_caller_is_silent():
     """A proxy stops passing bytes after several pings. With gRPC's own timeout, the call would last a minute more."""
     has_ended = asyncio.Event()
-    is_silent = asyncio.Event()
-    writers = []
 
     async def wait(_request, _context):
         try:
@@ -32,30 +31,20 @@ async def test_a_call_that_has_been_open_for_long_ends_once_its_caller_is_silent
         finally:
             has_ended.set()
 
-    async def pump(source, sink):
-        while (data := await source.read(65536)) and not is_silent.is_set():
-            sink.write(data)
-
-    async def relay(from_caller, to_caller):
-        from_server, to_server = await asyncio.open_connection("127.0.0.1", port)
-        writers.extend((to_caller, to_server))
-        await asyncio.gather(pump(from_caller, to_server), pump(from_server, to_caller), return_exceptions=True)
-
     handler = grpc.method_handlers_generic_handler("test", {"Wait": grpc.unary_unary_rpc_method_handler(wait)})
     server = grpc.aio.server(handlers=[handler], options=HASTY_OPTIONS)
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
-    proxy = await asyncio.start_server(relay, "127.0.0.1", 0)
     try:
-        async with grpc.aio.insecure_channel(f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}") as channel:
+        async with (
+            running_proxy(TcpProxy(lambda: port)) as proxy,
+            grpc.aio.insecure_channel(f"127.0.0.1:{proxy.port}") as channel,
+        ):
             call = channel.unary_unary("/test/Wait")(b"")
             await asyncio.sleep(3 * STATED_SECONDS / SPEED_UP)
-            is_silent.set()
+            proxy.cut()
             async with asyncio.timeout(20):
                 await has_ended.wait()
             call.cancel()
     finally:
-        for writer in writers:
-            writer.close()
-        proxy.close()
         await server.stop(0)
