@@ -21,6 +21,7 @@ VIEW = STATE.view(item_of(decoded_pod(pod_json())))
 
 
 def related(manifests):
+    """Decode the manifests of the kinds that the index reads, and skip the others."""
     known = [each for each in manifests if each["kind"] in DECODER]
     return [stored.device_related_of(DECODER.decode(each["kind"], json.dumps(each).encode())) for each in known]
 
@@ -33,6 +34,7 @@ def index_of(manifests):
 
 
 def site_of(index):
+    """Return the devices that the only Node can reach."""
     return index.layout(VIEW).site(0)
 
 

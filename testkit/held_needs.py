@@ -74,6 +74,7 @@ NEEDS = {
 
 
 async def nominate(harness: Harness) -> None:
+    """Begin a hold by nominating n1, as preemption does."""
     await harness.set_status("Pod", "owner", nominatedNodeName="n1")
     harness.pump()
 
@@ -84,12 +85,14 @@ async def retry(harness: Harness) -> None:
 
 
 async def wait_long(harness: Harness) -> None:
+    """Begin a hold as a standing reservation."""
     await harness.drive()
     await harness.service.standing.check(QueueConfig(reserve_after=1))
     assert len(harness.service.state.holds.standings) == 1
 
 
 async def waiting(need: Need, *, terminating: bool = False) -> Harness:
+    """Start a service on which the Pod `owner` waits for what `running` uses."""
     nodes = (node_json(name, cpu="4", labels={"zone": "a"}) for name in ("n1", "n2"))
     running = pod_json("running", on="n1", terminating=terminating, **need.running)
     return await stage(*nodes, *need.things, running, pod_json("owner", priority=5, **need.owner | ON_N1))

@@ -8,6 +8,7 @@ PATIENT_LEASE = ("--lease-duration", "300s", "--renew-deadline", "240s")
 
 
 def account_token(cluster, account, *audiences):
+    """Return a new token of a ServiceAccount in the release's namespace."""
     path = f"/api/v1/namespaces/{NAMESPACE}/serviceaccounts/{account}/token"
     return cluster.call("POST", path, {"spec": {"audiences": audiences}})["status"]["token"]
 

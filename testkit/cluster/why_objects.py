@@ -12,6 +12,7 @@ GPU_TAINT = {"key": GPU, "value": "present", "effect": "NoSchedule"}
 
 
 def worker(name="w1", cpu="4", *, has=None, condition=None, **spec):
+    """Build a Node that `has` further resources, and may have one condition."""
     whole = node_json(name, cpu=cpu, **spec)
     whole["status"]["allocatable"] |= has or {}
     whole["status"] |= {"conditions": [condition]} if condition else {}
@@ -19,6 +20,7 @@ def worker(name="w1", cpu="4", *, has=None, condition=None, **spec):
 
 
 def app_pod(name="p", cpu="1", *, needs=None, port=0, scheduler="default-scheduler", **spec):
+    """Build a Pod for kube-scheduler that `needs` further resources, and may use a host port."""
     whole = pod_json(name, cpu=cpu, scheduler=scheduler, **spec)
     main = whole["spec"]["containers"][0]
     main["resources"] |= {"limits": needs} if needs else {}

@@ -20,22 +20,27 @@ METRICS = new_metrics(KINDS, POD_PROFILE)
 
 
 async def inspector_of(*things, lookup=FileLookup):
+    """Return an Inspector that can look up the objects, in a cluster with the Node n1."""
     harness = await stage(node_json("n1"), *things)
     return Inspector(harness.service, Config(), None, RECORDS, lookup=lookup(harness.api))
 
 
 async def explained(*things, lookup=FileLookup):
+    """Explain the Pod `p`, with lookups of the objects that the server does not watch."""
     return await (await inspector_of(*things, lookup=lookup)).explain(ExplainRequest(named("p")))
 
 
 def started(objects):
+    """Start a service for Pods and groups alone."""
     return Harness(*objects, kinds=KINDS, engines=ENGINES, metrics=METRICS).start()
 
 
 async def why(*objects, name="p"):
+    """Explain a Pod in a cluster that also has a tainted control plane Node."""
     harness = await started([node_json("control", cpu="64", taints=[CONTROL_PLANE]), *objects])
     return await harness.inspector.explain(ExplainRequest(named(name)))
 
 
 async def explain(harness: Harness, name: str = "r", **more: Any) -> ExplainResult:
+    """Explain a Run."""
     return await harness.inspector.explain(ExplainRequest(ExistingItem("Run", "ns", name), **more))

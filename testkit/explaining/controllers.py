@@ -9,10 +9,12 @@ APP = {"app": "web"}
 
 
 def thing(kind, name="web", version="apps/v1", labels=None, **content):
+    """Build a stored object in the namespace `ns`, by default of the API group apps."""
     return {"apiVersion": version, "kind": kind, "metadata": metadata(name, "ns", "", 1, labels=labels), **content}
 
 
 def owned(pod, owner):
+    """Return the Pod with the object `owner` as its controller."""
     return with_metadata(pod, ownerReferences=[reference(owner) | {"controller": True}])
 
 
@@ -20,6 +22,7 @@ SET = thing("StatefulSet", spec={"selector": {"matchLabels": APP}}, status={"rep
 
 
 def replica(on="n1", owner=SET, **more):
+    """Build the running Pod `p` of a controller."""
     return owned(pod_json("p", on=on, **more), owner)
 
 
@@ -36,6 +39,7 @@ def controller(kind, spec, status, name="web", **labels):
 
 
 def owned_by_name(pod, kind, name="web"):
+    """Return the Pod with a reference to its controller that has no UID."""
     return with_metadata(
         pod, ownerReferences=[{"apiVersion": "apps/v1", "kind": kind, "name": name, "controller": True}]
     )

@@ -18,6 +18,7 @@ GATES = UNREADY | {"reason": "ReadinessGatesNotReady", "message": "example.com/l
 
 
 def running(*containers, inits=(), condition=UNREADY, **more):
+    """Build a running Pod with these statuses of its containers."""
     status = {"conditions": [condition], "containerStatuses": containers, "initContainerStatuses": inits}
     return replica(status=status, **more)
 
@@ -46,3 +47,4 @@ PODS = {
     "overdue": (with_metadata(running(HEALTHY), deletionTimestamp=ago(7200)), ["its deletion passed"]),
     "odd-name": (running(CRASHING | {"name": "$(id)"}), ["-c '$(id)' -n"]),
 }
+"""For each case: the Pod, and the parts of the text that `berth why` must print."""

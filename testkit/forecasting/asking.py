@@ -25,6 +25,7 @@ async def ask(*manifests, objects=(), cluster=(), **fields):
 
 
 def check(answer, result, want):
+    """Assert a forecast. `want` has the outcome, the reason, and a part of the fix."""
     forecast, (outcome, reason, fix) = result.forecast, want
     assert (pb.ForecastOutcome.Name(forecast.outcome), forecast.verdict.reason) == (
         f"FORECAST_OUTCOME_{outcome}",

@@ -10,6 +10,7 @@ def workload(kind="Deployment", container=None, **spec):
 
 
 def policy(kind, **content):
+    """Build an object named `p`, such as a LimitRange or a ResourceQuota."""
     return {"kind": kind, "metadata": {"name": "p"}, **content}
 
 

@@ -17,6 +17,7 @@ UNBOUND = [
         "spec": {"storageClassName": "p", "accessModes": ["ReadWriteOnce"]},
     },
 ]
+"""The claim `data`, which waits for its first consumer, with its class and its driver."""
 
 
 def template(cpu, image="new", **resources):
@@ -25,6 +26,7 @@ def template(cpu, image="new", **resources):
 
 
 def release(kind="Deployment", cpu="3", name="w", **spec):
+    """Build the new version of a workload with two replicas."""
     spec = {"replicas": 2, "selector": {"matchLabels": LABELS}, "template": template(cpu), **spec}
     return {"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": name, "namespace": "ns"}, "spec": spec}
 
@@ -39,6 +41,7 @@ def running(kind="Deployment", cpu="3", name="w", nodes=("n1", "n2")):
 
 
 def quota(limit, hard, used):
+    """Build a stored ResourceQuota with one limit."""
     stored = policy("ResourceQuota", spec={"hard": {limit: hard}}, status={"used": {limit: used}})
     return put(stored, ("metadata", "namespace"), "ns")
 
@@ -51,6 +54,7 @@ RAY = release() | {
 
 
 def changed(things, path, value):
+    """Return copies of the objects in which the field at a dotted path has the value."""
     return [put(thing, tuple(path.split(".")), value) for thing in things]
 
 
@@ -63,6 +67,7 @@ def job(hook=""):
 
 
 def stored_set(cpu, **spec):
+    """Build the ReplicaSet of the old version."""
     return release("ReplicaSet", name="w-old", template=template(cpu, "main:1"), **spec)
 
 
@@ -72,7 +77,9 @@ CRON = job() | {
     "spec": {"jobTemplate": {"spec": job()["spec"]}},
 }
 ONE = running(cpu="1", nodes=["n1"])
+"""The Pod that the old version runs on n1."""
 
 
 def claims(size, **spec):
+    """Build the volumeClaimTemplates of a StatefulSet."""
     return [{"metadata": {"name": "data"}, "spec": {"resources": {"requests": {"storage": size}}, **spec}}]

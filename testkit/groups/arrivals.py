@@ -8,6 +8,7 @@ from testkit.preempting import Preempting
 
 placed = Pods().placed
 FIRST = "cron-29000000"
+"""The name of a CronJob's first Job. `SECOND` is the name of the next Job."""
 SECOND = "cron-29000001"
 
 
@@ -24,11 +25,13 @@ async def add(harness, *things):
 
 
 async def state_of(harness):
+    """Return the state that ListGroups shows for the only group."""
     (row,) = (await harness.inspector.list_groups(ListQuery())).rows
     return row.state
 
 
 async def start(*things):
+    """Start a service that preempts, with a Node that has no cpu."""
     harness = await Preempting(node_json("full", cpu="0"), *things).start()
     await harness.drive()
     return harness

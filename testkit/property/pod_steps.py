@@ -8,6 +8,7 @@ from testkit.property.pod_weather import random_node, random_pod, related
 
 
 async def start_random_cluster(rng: Random) -> Harness:
+    """Start a service with two random Nodes and three random Pods."""
     nodes = [random_node(rng, f"n{number}", f"n{number}-0") for number in range(2)]
     pods = [random_pod(rng, f"p{number}", f"pod-0-{number}") for number in range(3)]
     return await stage(*nodes, *related(), *pods)

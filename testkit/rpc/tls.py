@@ -51,6 +51,7 @@ class TlsFolder:
 
 
 def issue_for_names(files, *names, of=None):
+    """Replace the server's certificate with one for these names, issued by `of` or by the usual authority."""
     issued = (of or files.servers).issue_cert(*names)
     files.put("tls.crt", b"".join(pem.bytes() for pem in issued.cert_chain_pems))
     files.put("tls.key", issued.private_key_pem.bytes())

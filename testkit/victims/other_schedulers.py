@@ -12,14 +12,17 @@ REJECTED = {"conditions": [{"type": "PodScheduled", "status": "False", "message"
 
 
 def theirs(name, cpu="2", scheduler="default-scheduler", **more):
+    """Build a Pod of the other scheduler."""
     return pod_json(name, cpu=cpu, scheduler=scheduler, **more)
 
 
 def ours(name="low", on="n1", **more):
+    """Build a running Pod of Berth that fills its Node."""
     return pod_json(name, cpu="2", on=on, **more)
 
 
 def rival(name="rival", **more):
+    """Build a Pod that the other scheduler has found no Node for."""
     return theirs(name, status=REJECTED, **more)
 
 
@@ -37,6 +40,7 @@ async def started(*objects, guard="", **settings):
 
 
 async def lose_place(preemptor, *takers, elsewhere=()):
+    """Let the preemptor evict the Pod `low`, and let the takers appear before that Pod is gone."""
     harness = await started(N1, ours(), *elsewhere, *preemptor, repeat_pause=100)
     for taker in takers:
         harness.put(taker)

@@ -10,6 +10,7 @@ HARD = PreemptionConfig(hard_budgets=True)
 
 
 async def plan(harness, **attributes):
+    """Plan a preemption for the gang or the Pod `job`. `attributes` replace attributes of the planner."""
     planner, state = harness.service.preemption.planner, harness.service.state
     vars(planner).update(attributes)
     if group := state.groups.named("PodGroup", "ns", "job"):
@@ -18,4 +19,5 @@ async def plan(harness, **attributes):
 
 
 def outcome(found):
+    """Return the sorted names of the victims, or the reason why there is no preemption."""
     return found.reason if isinstance(found, NoPreemption) else sorted(item.name for item in found.items)
