@@ -11,7 +11,7 @@ from testkit.preempting import Preempting
 ZONE = "example.com/zone"
 
 
-def node(name, cpu):
+def node_in_rack(name, cpu):
     """Build a Node whose name is its zone and its rack: a1 is in rack 1 of zone a."""
     return node_json(name, cpu=str(cpu), labels={ZONE: name[0], RACK: name[1]})
 
@@ -20,7 +20,7 @@ def nominee(name, group, to, **more):
     return member_pod(name, group, status={"nominatedNodeName": to}, **more)
 
 
-NODES = [node("a1", 2), node("a2", 5), node("b1", 8), node("b2", 20)]
+NODES = [node_in_rack("a1", 2), node_in_rack("a2", 5), node_in_rack("b1", 8), node_in_rack("b2", 20)]
 """Without nominations, a group takes zone a and rack 1, because they get fullest."""
 
 
@@ -75,7 +75,9 @@ async def test_a_nomination_that_takes_the_only_place_of_a_sibling_ends():
     """As under kube-scheduler, the first attempt fails and clears the nomination."""
     children = [pod_group(name, 1, parent="c", key=RACK) for name in "xy"]
     members = [nominee("x", "x", "a1"), member_pod("y", "y", cpu="2")]
-    harness = await Preempting(node("a1", 2), node("a2", 1), composite(key=ZONE), *children, *members).start()
+    harness = await Preempting(
+        node_in_rack("a1", 2), node_in_rack("a2", 1), composite(key=ZONE), *children, *members
+    ).start()
     await harness.run_for(2)
     assert (node_of(harness, "x"), node_of(harness, "y")) == ("a2", "a1")
 
@@ -102,7 +104,7 @@ incomplete_trees = pytest.mark.parametrize(
 
 @incomplete_trees
 async def test_a_nomination_waits_for_the_rest_of_the_tree(first, rest, reason):
-    harness = await Preempting(node("a1", 2), node("a2", 8), *first, nominee("m", "g", "a2")).start()
+    harness = await Preempting(node_in_rack("a1", 2), node_in_rack("a2", 8), *first, nominee("m", "g", "a2")).start()
     await harness.run_for(GROUP_WAIT_SECONDS - 5, step=5)
     assert (harness.nominated("m"), harness.condition("m")["reason"]) == ("a2", reason)
     for thing in rest:
@@ -115,7 +117,7 @@ async def test_a_nomination_waits_for_the_rest_of_the_tree(first, rest, reason):
 @pytest.mark.parametrize("is_late", [False, True], ids=["nominated from the start", "nominated while it waits"])
 async def test_a_nomination_ends_if_the_tree_stays_incomplete(first, rest, reason, is_late):
     """The Pod that it held back is then bound. New attempts meanwhile do not postpone that."""
-    harness = await Preempting(node("a1", 1), *first, nominee("m", "g", "" if is_late else "a1")).start()
+    harness = await Preempting(node_in_rack("a1", 1), *first, nominee("m", "g", "" if is_late else "a1")).start()
     if is_late:
         await harness.run_for(100, step=50)
         await harness.set_status("Pod", "m", nominatedNodeName="a1")
@@ -130,7 +132,7 @@ async def test_a_nomination_ends_if_the_tree_stays_incomplete(first, rest, reaso
 
 
 async def test_the_nomination_of_an_invalid_tree_does_not_wait():
-    harness = await Preempting(node("a1", 1), pod_group(minimum=0), nominee("m", "g", "a1")).start()
+    harness = await Preempting(node_in_rack("a1", 1), pod_group(minimum=0), nominee("m", "g", "a1")).start()
     await harness.run_for(2 * REPORT_SECONDS)
     assert harness.nominated("m") == ""
 
@@ -138,7 +140,7 @@ async def test_the_nomination_of_an_invalid_tree_does_not_wait():
 @pytest.mark.parametrize("is_terminating", [False, True], ids=["it preempts", "its victim is already terminating"])
 async def test_the_wait_for_a_group_does_not_end_the_nomination_of_a_preemptor(is_terminating):
     victim = pod_json("victim", on="a1", terminating=is_terminating)
-    harness = await Preempting(node("a1", 1), victim, nominee("m", "g", "a1", priority=100)).start()
+    harness = await Preempting(node_in_rack("a1", 1), victim, nominee("m", "g", "a1", priority=100)).start()
     await harness.run_for(GROUP_WAIT_SECONDS - 5, step=5)
     harness.put(pod_group("g", 1, priority=100))
     await harness.run_for(10)
