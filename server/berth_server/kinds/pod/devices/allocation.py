@@ -15,7 +15,7 @@ _TERMS: Final = "nodeSelectorTerms"
 
 
 def allocation_for(claim: Claim, picks: Sequence[Pick], node: str) -> Allocation:
-    """Return the allocation without its timestamp and configuration. Equal arguments give equal share IDs."""
+    """Return the claim's allocation on a Node, without timestamp and configuration, which `as_status` adds."""
     return Allocation(AllocatedDevices([_result(claim, pick) for pick in picks] or None), _node_selector(picks, node))
 
 
@@ -27,9 +27,10 @@ def chosen_options(claim: Claim, allocation: Allocation) -> list[Option]:
 
 
 def as_status(claim: Claim, allocation: Allocation, classes: Mapping[str, Class], timestamp: str) -> dict[str, Any]:
-    """Return the allocation as the API stores it.
+    """Return the allocation as the API stores it, with its timestamp and the configuration for the drivers.
 
-    An allocation is immutable, and kube-scheduler cannot add a consumer to one that has no timestamp.
+    The timestamp must be there from the start: an allocation is immutable, and kube-scheduler cannot add a consumer to
+    one that has no timestamp.
     """
     body: dict[str, Any] = {"devices": {}, **msgspec.to_builtins(allocation), "allocationTimestamp": timestamp}
     if config := _config(claim, chosen_options(claim, allocation), classes):
@@ -41,8 +42,9 @@ def _result(claim: Claim, pick: Pick) -> AllocatedDevice:
     device = pick.device
     option = pick.option
     consumed = {device.capacity[name].name: format_amount(amount) for name, amount in (pick.share or {}).items()}
-    share = f"{claim.uid}/{claim.namespace}/{claim.name}/{option.name}/{device.title}"
-    share_id = None if pick.share is None else str(uuid5(NAMESPACE_OID, share))
+    # The share ID is derived from names and is not random, because Reserve must give equal results for equal inputs.
+    share_name = f"{claim.uid}/{claim.namespace}/{claim.name}/{option.name}/{device.title}"
+    share_id = None if pick.share is None else str(uuid5(NAMESPACE_OID, share_name))
     skipped_operations = list(device.skipped_operations) or None
     return AllocatedDevice(
         option.name,
@@ -58,12 +60,15 @@ def _result(claim: Claim, pick: Pick) -> AllocatedDevice:
 
 
 def _node_selector(picks: Sequence[Pick], node: str) -> Any:
-    """Select the Node itself if a device is tied to it, or else the Nodes that reach all devices."""
+    """Return the allocation's `nodeSelector`, or None if every Node reaches the devices.
+
+    If a device is tied to one Node, the selector names `node`. Otherwise it joins the requirements of all devices.
+    """
     this_node = {_TERMS: [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]}
     merged: dict[str, list[Any]] = {}
     for device in (pick.device for pick in picks):
         terms = (device.reach.node_selector or {}).get(_TERMS, ())
-        # The API allows one term. A file may have more, and those cannot be merged.
+        # The API allows one term. A cluster from files may have more, and those cannot be merged.
         if device.reach.node_name or device.spec.binds_to_node or len(terms) > 1:
             return this_node
         for part in ("matchExpressions", "matchFields"):
@@ -83,6 +88,7 @@ def _config(claim: Claim, options: Sequence[Option], classes: Mapping[str, Class
         if not entry.get("requests") or any(option.is_in(entry["requests"]) for option in options):
             entries.append({**entry, "source": "FromClaim"})
     for entry in entries:
+        # An entry without `requests` applies to all requests, so a list of all of them is left out.
         if all(option.is_in(entry.get("requests")) for option in options):
             entry.pop("requests", None)
     return entries

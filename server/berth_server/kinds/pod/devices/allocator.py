@@ -1,9 +1,16 @@
 """Searches the devices of one Node for an allocation of a Pod's claims.
 
-The search is depth first, in kube-scheduler's order, and the first solution wins. It therefore picks the same devices
-and reaches the same selector errors. It only leaves out branches that have neither a solution nor an error: those of a
-device that is interchangeable with one that has already failed, and those that `counting` rules out. It limits the
-number of steps instead of the time, so that every replica and every replay gets the same result.
+The search is depth first. It takes the requests in order. For each request it tries the options (the entries of a
+prioritized list, or else the request itself), and for each option the devices. If a later request cannot be satisfied,
+the search puts the last device back and tries the next one. That is one backtracking *step*.
+
+This is kube-scheduler's order, and the first solution wins. The search therefore picks the same devices and reaches the
+same selector errors. It leaves out only branches that have neither a solution nor an error:
+
+- A device is skipped if an interchangeable one has already failed. With eight equal GPUs, trying one is enough.
+- A branch is skipped if `counting` proves that too few devices are left.
+
+The search limits its steps instead of its time, so that every replica and every replay gets the same result.
 """
 
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
@@ -21,7 +28,7 @@ from berth_server.kinds.pod.devices.uses import Share, Uses
 from berth_server.objects.frozen import Frozen
 
 _PLAIN_STEPS: Final = 8
-"""Counting starts after this many steps. Most searches end sooner, and counting looks at every device."""
+"""`counting` is used only after this many steps. Most searches end sooner, and counting looks at every device."""
 _LOOKS_PER_STEP: Final = 50
 """Counting looks at this many devices in about the time of one step."""
 _SHORT: Final = "short of shared counters"
@@ -30,7 +37,8 @@ _SHORT: Final = "short of shared counters"
 class CounterLedger:
     """What is left, during one search, of the counters that devices share, such as the memory of a partitioned GPU.
 
-    A pool is added up when it is first needed.
+    The ledger subtracts the devices that were allocated before the search, and the search's own picks. It computes the
+    balance of a pool when that is first needed.
     """
 
     def __init__(self, pools: Sequence[DevicePool], uses: Uses) -> None:
@@ -40,6 +48,7 @@ class CounterLedger:
         self._blocked: dict[PoolId, str] = {}
         """Why no further device of a pool can get counters."""
         self._picks: dict[Device, int] = {}
+        """How often the search has picked each device."""
 
     def left(self, device: Device) -> Counters:
         """Return what is left of the counters of the device's pool."""
@@ -58,7 +67,7 @@ class CounterLedger:
         return self._blocked.get(device.id[:2], "")
 
     def take(self, device: Device) -> None:
-        """Charge a pick."""
+        """Subtract the counters of a device that the search has picked."""
         if not self._is_charged(device):
             _charge(self.left(device), device.counters, 1)
         self._picks[device] = self._picks.get(device, 0) + 1
@@ -70,10 +79,14 @@ class CounterLedger:
             _charge(self.left(device), device.counters, -1)
 
     def _is_charged(self, device: Device) -> bool:
-        """A shareable device consumes its counters once, however many shares it has."""
+        """Whether the device's counters are subtracted already.
+
+        A shareable device consumes them once for all shares.
+        """
         return device.id in self._uses or bool(self._picks.get(device))
 
     def _add_up(self, pool: DevicePool) -> None:
+        """Compute what the pool's allocated devices leave of its counters, and whether the pool is blocked."""
         left = self._left[pool.id] = dict(pool.counters)
         for device in sorted(self._uses.in_pool(pool.id)):
             consumed = pool.consumption.get(device)
@@ -82,11 +95,13 @@ class CounterLedger:
                 self._blocked[pool.id] = f"in a pool that no longer has the counters of its allocated {device[2]}"
             else:
                 _charge(left, consumed, 1)
+        # A counter is overcommitted. As in kube-scheduler, that also blocks the devices that use other counters.
         if min(left.values()) < 0:
-            self._blocked[pool.id] = _SHORT  # as in kube-scheduler, also for the devices that use other counters
+            self._blocked[pool.id] = _SHORT
 
 
 def _charge(left: Counters, consumed: Counters, times: int) -> None:
+    """Subtract `consumed` from `left` if `times` is 1, or give it back if `times` is -1."""
     for counter, amount in consumed.items():
         left[counter] -= times * amount
 
@@ -98,20 +113,25 @@ class Site:
     pools: tuple[DevicePool, ...]
     devices: tuple[Device, ...]
     skips_operations: bool = False
-    """Whether the kubelet can do without a driver's plugin. It is False where no device asks for that."""
+    """Whether the kubelet supports devices with `skipNodeOperations`. False if the Site has no such device."""
 
 
 class Pick(Frozen):
     """One device that the search chose."""
 
     claim: int
+    """The claim's index among the claims of the search."""
     option: Option
     device: Device
     share: Share | None
+    """What the pick consumes of a shareable device. None for an exclusive device, and for admin access."""
 
 
 class AllocationError(Exception):
-    """The claim at index `claim` is at fault. kube-scheduler then fails the Pod on all Nodes."""
+    """A request or selector of the claim at index `claim` has an error.
+
+    As in kube-scheduler, this rejects all Nodes.
+    """
 
     def __init__(self, claim: int, message: str) -> None:
         super().__init__(message)
@@ -127,7 +147,11 @@ class SearchLimitError(Exception):
 
 
 class DeviceSearch:
-    """One search on one Site. It may backtrack `steps` times, and spend as much again on counting."""
+    """One search on one Site. It may backtrack `steps` times, and spend as much again on counting.
+
+    In the methods, `claim` is an index into `claims`, and `request` is an index into the requests of all claims. `uses`
+    has the allocations from before the search, and is only read. The search's own choices are a stack of picks.
+    """
 
     def __init__(
         self, claims: Sequence[Requests], classes: Mapping[str, Class], site: Site, uses: Uses, steps: int
@@ -137,13 +161,18 @@ class DeviceSearch:
         self._site = site
         self._uses = uses
         self._requests = [(index, options) for index, claim in enumerate(claims) for options in claim.options]
+        """For each request of each claim: the claim's index, and the request's options."""
         self._all: dict[Option, list[Device]] = {}
         """The devices of each option with `allocationMode: All`."""
         self._traits: dict[Device, Hashable] = {}
+        """The cache of `_traits_of`."""
         self._counters = CounterLedger(site.pools, uses)
         self._picks: list[Pick] = []
         self._picked: dict[Device, list[Pick]] = {}
-        self._backtracks = self._looks = 0
+        """The entries of `_picks`, by device."""
+        self._backtracks = 0
+        self._looks = 0
+        """How many devices have been examined for `counting`."""
         self.steps = steps
 
     @property
@@ -169,7 +198,7 @@ class DeviceSearch:
             raise SearchLimitError from None
 
     def selects(self, option: Option, device: Device) -> bool | str:
-        """Return whether the selectors of the class and the request accept a device, or the first error."""
+        """Return whether the selectors of the class and the request accept a device, or the message of an error."""
         of_class = self._classes[option.device_class].selectors
         objection = first_objection(of_class + option.selectors, device.properties)
         if isinstance(objection, bool):
@@ -196,7 +225,7 @@ class DeviceSearch:
     # --- the search -----------------------------------------------------------------------------------------------
 
     def _satisfy(self, request: int) -> bool:
-        """Find devices for the request with this index, and for all later requests."""
+        """Find devices for this request and all later ones. On failure, return False and leave the picks unchanged."""
         if request == len(self._requests):
             return True
         claim, options = self._requests[request]
@@ -210,18 +239,22 @@ class DeviceSearch:
         return False
 
     def _pick_some(self, request: int, option: Option, picked: int = 0, start: int = 0) -> bool:
-        """Pick the option's remaining devices from `start` on, because their order makes no difference."""
+        """Pick the remaining devices of an option with a count, and then satisfy the later requests.
+
+        The option has `picked` devices so far. Only the devices from position `start` on are tried, because picking a
+        and then b is the same as picking b and then a.
+        """
         if picked == option.count:
             return self._satisfy(request + 1)
         claim = self._requests[request][0]
         devices = self._site.devices
-        failed: set[Hashable] = set()
+        failed_traits: set[Hashable] = set()
         for position in range(start, len(devices)):
             device = devices[position]
-            # These come before the selectors: kube-scheduler does not see an error on a device that is taken.
+            # Check this before the selectors: kube-scheduler does not see a selector's error on a device that is taken.
             if (not option.admin and self._is_taken(device)) or self._is_in_claim(claim, device):
                 continue
-            if failed and self._traits_of(device) in failed:
+            if failed_traits and self._traits_of(device) in failed_traits:
                 continue
             if not self._matches(claim, option, device) or not self._can_take(claim, option, device):
                 continue
@@ -231,10 +264,11 @@ class DeviceSearch:
             if self._pick_some(request, option, picked + 1, position + 1):
                 return True
             self._put_back(1)
-            failed.add(self._traits_of(device))
+            failed_traits.add(self._traits_of(device))
         return False
 
     def _pick_all(self, request: int, option: Option) -> bool:
+        """Pick every matching device for an option with `allocationMode: All`, and then satisfy the later requests."""
         claim = self._requests[request][0]
         before = len(self._picks)
         for device in self._all[option]:
@@ -259,6 +293,7 @@ class DeviceSearch:
             self._counters.take(device)
 
     def _put_back(self, count: int) -> None:
+        """Undo the last `count` picks, as one backtracking step. Raises SearchLimitError if no step is left."""
         self._backtracks += 1
         if self._backtracks > self.steps:
             raise SearchLimitError
@@ -274,6 +309,7 @@ class DeviceSearch:
         return option.count or len(self._all[option])
 
     def _every_match(self, claim: int, option: Option) -> list[Device]:
+        """Find and remember the devices that an option with `allocationMode: All` asks for, whether free or not."""
         for pool in self._site.pools:
             # Nobody knows what "all" means until every pool is complete, whatever its driver is.
             if pool.problem:
@@ -287,6 +323,7 @@ class DeviceSearch:
         return self._all[option]
 
     def _matches(self, claim: int, option: Option, device: Device) -> bool:
+        """Like `selects`, but raise AllocationError if a selector fails."""
         verdict = self.selects(option, device)
         if isinstance(verdict, str):
             raise AllocationError(claim, verdict)
@@ -296,7 +333,10 @@ class DeviceSearch:
         return self._meets_constraints(claim, option, device) and not self.obstacle(option, device)
 
     def _is_taken(self, device: Device) -> bool:
-        """Whether a device is allocated exclusively. As in kube-scheduler, admin access counts within one search."""
+        """Whether a device is allocated exclusively, before or during this search.
+
+        As in kube-scheduler, a pick with admin access also takes the device for the rest of this search.
+        """
         if None in self._uses.get(device.id, ()):
             return True
         return bool(self._picked.get(device)) and not device.properties.shareable
@@ -307,16 +347,17 @@ class DeviceSearch:
         return bool(picks) and not device.properties.shareable and any(pick.claim == claim for pick in picks or ())
 
     def _shares(self, device: Device) -> list[Share]:
+        """Return the shares of a device that earlier allocations and this search's picks have."""
         shares = (*self._uses.get(device.id, ()), *(pick.share for pick in self._picked.get(device, ())))
         return [share for share in shares if share is not None]
 
     def _share(self, option: Option, device: Device, others: Sequence[Share]) -> Share | None:
-        """Return what the option would consume of each capacity, or None if that does not fit beside `others`."""
+        """Return what the option would consume of each capacity, or None if that does not fit beside the `others`."""
         wanted = {qualified(name, device.id[0]): amount for name, amount in option.capacity}
         if any(name not in device.capacity or device.capacity[name].total < least for name, least in wanted.items()):
             return None
         if not device.properties.shareable or option.admin:
-            return {}  # the request is only a minimum
+            return {}  # nothing is consumed: the requested capacity only rules out devices that are too small
         share: dict[str, Amount] = {}
         # A share consumes some of every capacity, also of those that the request does not name.
         for name, capacity in device.capacity.items():
@@ -331,16 +372,20 @@ class DeviceSearch:
         return (constraint for constraint in constraints if constraint.attribute and option.is_in(constraint.requests))
 
     def _meets_constraints(self, claim: int, option: Option, device: Device) -> bool:
-        """An attribute is a set of values. Matching devices all share one of them, and distinct devices share none."""
+        """Whether the device, with the claim's earlier picks, satisfies `matchAttribute` and `distinctAttribute`.
+
+        An attribute is treated as a set of values. To match, all devices must have one value in common. To be distinct,
+        no two may have a value in common. A device without the attribute satisfies neither constraint.
+        """
         for constraint in self._constraints(claim, option):
-            own = device.properties.values(constraint.attribute)
+            values = device.properties.values(constraint.attribute)
             others = [
                 pick.device.properties.values(constraint.attribute)
                 for pick in self._picks
                 if pick.claim == claim and pick.option.is_in(constraint.requests)
             ]
-            is_met = own.intersection(*others) if constraint.match_attribute else all(map(own.isdisjoint, others))
-            if not own or not is_met:
+            is_met = values.intersection(*others) if constraint.match_attribute else all(map(values.isdisjoint, others))
+            if not values or not is_met:
                 return False
         return True
 
@@ -349,45 +394,50 @@ class DeviceSearch:
     def _traits_of(self, device: Device) -> Hashable:
         """Return a value that is equal for devices that this search cannot tell apart."""
         if device.properties.shareable or self._picked.get(device):
-            return device  # what is left of it changes during the search
+            return device  # equal to no other device, because what is left of it changes during the search
         if device not in self._traits:
             options = [option for _, options in self._requests for option in options]
             constraints = [constraint for claim in self._claims for constraint in claim.spec.constraints or ()]
             verdicts = [self.selects(option, device) for option in options]
             # The text of an error names its device, so it would tell equal devices apart.
             selected = tuple(verdict if isinstance(verdict, bool) else None for verdict in verdicts)
-            unshared = tuple(self._share(option, device, ()) is None for option in options)
+            too_small = tuple(self._share(option, device, ()) is None for option in options)
             attributes = tuple(device.properties.values(constraint.attribute) for constraint in constraints)
             counters = (device.id[:2], *device.counters.items()) if device.counters else None
             others = (device.taints, device.unsupported, device.skipped_operations, device.id in self._uses)
-            self._traits[device] = (selected, unshared, attributes, counters, others)
+            self._traits[device] = (selected, too_small, attributes, counters, others)
         return self._traits[device]
 
     def _is_ruled_out(self, request: int, option: Option, count: int, start: int) -> bool:
-        """Whether too few devices are left for `count` more of the option from `start` on, and the later requests.
+        """Whether counting proves that this branch has no solution. False if it cannot tell, or is not worth its cost.
 
-        A pick never makes another device available, so what is too few now stays too few.
+        The option needs `count` more devices from position `start` on, and the later requests need theirs. A pick never
+        makes another device available, so what is too few now stays too few.
         """
         if self._backtracks < _PLAIN_STEPS or self._looks > self.steps * _LOOKS_PER_STEP or not self._is_countable:
             return False
-        own = self._need(self._requests[request][0], option, count, self._site.devices[start:])
+        current = self._need(self._requests[request][0], option, count, self._site.devices[start:])
         # Admin access consumes nothing, so it competes with no other request.
-        needs = [] if option.admin else [own]
+        needs = [] if option.admin else [current]
         for claim, options in self._requests[request + 1 :]:
-            wanted = [self._need(claim, other, self._count(other), self._site.devices) for other in options]
+            wanted = [self._need(claim, later, self._count(later), self._site.devices) for later in options]
             possible = [need for need in wanted if 0 < need.count <= len(need.devices)]
             if not possible:
                 return True
             if not options[0].admin:
                 needs.append(Need.of_any(possible))
-        return len(own.devices) < count or Stock(self._capacity_left, self._counters.left).lacks(needs)
+        return len(current.devices) < count or Stock(self._capacity_left, self._counters.left).lacks(needs)
 
     @cached_property
     def _is_countable(self) -> bool:
-        """Whether the search can meet no error, which it would have to report even in a branch without a solution."""
+        """Whether branches may be skipped by counting, which requires that the search can meet no error.
+
+        kube-scheduler reports an error even from a branch without a solution, so such a branch must be searched.
+        """
         free = [device for device in self._site.devices if None not in self._uses.get(device.id, ())]
         for claim, options in self._requests:
             for option in options:
+                # A request for all devices is an error if one of them breaks a constraint.
                 if not option.count and any(self._constraints(claim, option)):
                     return False
                 reachable = self._site.devices if option.admin else free
@@ -396,6 +446,7 @@ class DeviceSearch:
         return True
 
     def _need(self, claim: int, option: Option, count: int, devices: Iterable[Device]) -> Need:
+        """Describe an option for `counting`: it needs `count` of those `devices` that it can take now."""
         shares: dict[Device, Share] = {}
         for device in devices:
             self._looks += 1

@@ -1,4 +1,7 @@
-"""The exact amounts of device capacities and counters, and the names of attributes and capacities."""
+"""Parses and formats the amounts of device capacities and counters, and completes the names of attributes.
+
+Amounts are exact: 500m is the fraction 1/2, so adding up the shares of a device causes no rounding error.
+"""
 
 from fractions import Fraction
 from math import ceil
@@ -28,5 +31,9 @@ def format_amount(amount: Amount) -> str:
 
 
 def qualified(name: str, driver: str) -> str:
-    """Return the full name of an attribute or capacity. A name without a domain is in the driver's domain."""
+    """Return the full name of an attribute or capacity.
+
+    A name without a domain is in the driver's domain: `memory` of the driver gpu.example.com is
+    `gpu.example.com/memory`.
+    """
     return name if "/" in name else f"{driver}/{name}"

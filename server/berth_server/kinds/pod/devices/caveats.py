@@ -1,4 +1,8 @@
-"""Finds what keeps Berth from evaluating or allocating the devices of a Pod."""
+"""Finds what keeps Berth from evaluating or allocating the devices of a Pod, and words it as caveats.
+
+A *blocker* keeps Berth from binding the Pod, as when Berth may not list ResourceSlices. Any other caveat only warns
+that Berth may reject a Node that kube-scheduler would accept. `kinds.pod.caveats` collects both.
+"""
 
 from collections.abc import Iterable, Iterator
 from typing import Final
@@ -26,20 +30,20 @@ def unevaluable(index: DeviceIndex, claims: Iterable[Claim]) -> dict[Claim, str]
     if is_oversized(selectors_of(pending, index.classes)):
         return {}  # the filter rejects the Pod, without compiling a selector
     reasons = {claim: _of_claim(index, claim) for claim in pending}
-    return {claim: why for claim, why in reasons.items() if why}
+    return {claim: reason for claim, reason in reasons.items() if reason}
 
 
 def device_blockers(item: Item, view: View) -> Iterator[str]:
     """Yield the caveat that keeps a Pod with resource claims from being bound, if there is one."""
-    why = f"cannot list {missing}" if (missing := unlisted(view)) else ""
-    claims = [] if why else pod_claims(item, view)
+    reason = f"cannot list {missing}" if (missing := unlisted(view)) else ""
+    claims = [] if reason else pod_claims(item, view)
     if not isinstance(claims, DeviceRefusal):
         reasons = unevaluable(view.index(DeviceIndex), (claim.claim for claim in claims))
-        why = why or next(iter(reasons.values()), "")
-    if claims and not why:
-        why = _cannot_allocate(item, view)
-    if why:
-        yield f"{DYNAMIC_RESOURCES} ({why})"
+        reason = reason or next(iter(reasons.values()), "")
+    if claims and not reason:
+        reason = _cannot_allocate(item, view)
+    if reason:
+        yield f"{DYNAMIC_RESOURCES} ({reason})"
 
 
 def device_caveats(item: Item, view: View) -> Iterator[str]:
@@ -57,34 +61,41 @@ def device_caveats(item: Item, view: View) -> Iterator[str]:
 
 
 def _of_claim(index: DeviceIndex, claim: Claim) -> str:
+    """Return why Berth cannot evaluate a claim, or ""."""
     if claim.requests.alpha:
         return _NOT_GA
     for option in (option for options in claim.requests.options for option in options):
-        if why := _unevaluable(index.classes.get(option.device_class), option.selectors):
-            return why
+        if reason := _unevaluable(index.classes.get(option.device_class), option.selectors):
+            return reason
     return ""
 
 
 def _of_extended(item: Item, view: View) -> Iterator[str]:
+    """Yield the reasons why Berth cannot serve the Pod's extended resources with devices."""
     if view.is_forbidden(DeviceClass.kind):
         if any(extended.lacking(view, request.resource).any() for request in needs_of(item).extended):
             yield "cannot list deviceclasses"
         return
-    for owner in extended.backed(item, view).values():
-        why = f"cannot list {missing}" if (missing := unlisted(view)) else _unevaluable(owner, ())
-        if why := why or extended.unavailable(view) or _cannot_allocate(item, view):
-            yield why
+    for device_class in extended.backed(item, view).values():
+        reason = f"cannot list {missing}" if (missing := unlisted(view)) else _unevaluable(device_class, ())
+        if reason := reason or extended.unavailable(view) or _cannot_allocate(item, view):
+            yield reason
 
 
 def _cannot_allocate(item: Item, view: View) -> str:
+    """Return why this server may not write the allocation of the Pod's claims, or ""."""
     routing = routing_of(item)
     if not routing.allocates:
         return _OFF
-    # Another scheduler can write the version that the cluster serves.
+    # An old API version is no obstacle for another scheduler's Pod: that scheduler can write the served version.
     return unwritable(view) if routing.holds_devices else ""
 
 
-def _unevaluable(owner: Class | None, selectors: tuple[str, ...]) -> str:
-    if owner is None:
+def _unevaluable(device_class: Class | None, selectors: tuple[str, ...]) -> str:
+    """Return why Berth cannot evaluate a class with a request's selectors, or "".
+
+    The filter reports a missing class.
+    """
+    if device_class is None:
         return ""
-    return _NOT_GA if owner.alpha else first_limitation(owner.selectors + selectors)
+    return _NOT_GA if device_class.alpha else first_limitation(device_class.selectors + selectors)

@@ -2,7 +2,8 @@
 
 The module adds Kubernetes' functions for quantities, versions, lists and regular expressions. The library accepts only
 protobuf messages as custom types, and cannot tell two message types apart in overloads. Quantities and versions
-therefore share one message with two strings: the type, and the value in a canonical form that makes `==` work.
+therefore share one message, called a *box*. It is protobuf's `Mixin`, used only for its two string fields: `root` holds
+the type, and `name` the value in a canonical form that makes `==` work.
 """
 
 import json
@@ -23,6 +24,7 @@ from berth_server.kinds.pod.devices.semver import Version, parse_version
 from berth_server.objects.quantity import parse_quantity
 
 _EXTENSIONS: Final = ("bindings", "optional", "strings", "lists", "sets", "regex")
+# These patterns read the library's error messages.
 _STATUS: Final = re.compile(r"^[A-Z_]+: (ERROR: <input>:)?| \[[A-Z_]+\]$")
 _MISSING_KEY: Final = re.compile(r'Key not found in map : "?(.*?)"?$')
 _PROBLEM: Final = re.compile(r"ERROR: <input>:(.*)")
@@ -31,7 +33,7 @@ _ONLY_UNCHECKED: Final = re.compile(
     r"overload for '_[<>]=?_' applied to '\((u?int|double), (u?int|double)\)"
     r"|overload for '(indexOf|lastIndexOf)' applied to '\((list|dyn)"
 )
-"""What the checker refuses although it runs: the order of numbers of different types, and a search in a list."""
+"""The type checker's errors for what runs correctly: comparing numbers of different types, and searching a list."""
 _TIMES: Final = re.compile(r"\b(duration|timestamp)\s*\(")
 _RETURNS_ITEMS: Final = re.compile(r"\b(sum|min|max|transformMap|transformMapEntry)\s*\(")
 _INSERT: Final = "cel.@mapInsert"
@@ -42,9 +44,9 @@ _QUANTITY = "quantity"
 _VERSION = "version"
 _START_STEPS = 200
 _ENTRY_STEPS = 10
-"""The steps that it takes to pass a device to the library: once, and for each entry of its maps."""
+"""Passing a device to the library takes _START_STEPS, and this many steps for each entry of the device's maps."""
 _MAX_MESSAGE: Final = 400
-"""A message may quote a long string, and one is cached for each device."""
+"""Error messages are cut to this length, because one may quote a long string and is cached for each device."""
 
 
 class UnsupportedError(Exception):
@@ -59,11 +61,12 @@ class Program:
     """
 
     def __init__(self, expression: str) -> None:
-        """Raises ValueError, UnsupportedError or TooExpensiveError."""
+        """Compile an expression. Raises ValueError for a mistake in it, UnsupportedError or TooExpensiveError."""
         try:
             # Type checking can take exponential time, so it comes after a first estimate.
             self._tree = tree_of(_parsed(expression))
-            self._known = Extent(), steps_of(self._tree, Extent())
+            self._estimated_for = Extent()
+            self._estimate = steps_of(self._tree, self._estimated_for)
         except RecursionError:
             raise TooExpensiveError from None
         except RuntimeError as error:
@@ -75,16 +78,17 @@ class Program:
             raise UnsupportedError(_message(error)) from None
 
     def steps(self, extent: Extent) -> float:
-        """Return the most steps of `evaluate`, or infinity if the expression is above the limit."""
-        if self._known[0] != extent:
+        """Return the most work of `evaluate` on a device of this size, or infinity if that is above the limit."""
+        if self._estimated_for != extent:
             try:
-                self._known = extent, steps_of(self._tree, extent)
+                self._estimate = steps_of(self._tree, extent)
             except TooExpensiveError:
                 return inf
-        return self._known[1] + _START_STEPS + _ENTRY_STEPS * (extent.names + extent.items)
+            self._estimated_for = extent
+        return self._estimate + _START_STEPS + _ENTRY_STEPS * (extent.names + extent.items)
 
     def evaluate(self, device: Properties) -> bool | str:
-        """Return the device's verdict, or an error message."""
+        """Return whether the expression selects the device, or an error message."""
         try:
             result = self._program.eval(data={"device": _variable(device)})
         except RuntimeError as error:
@@ -97,6 +101,7 @@ class Program:
 
 
 def _parsed(expression: str) -> bytes:
+    """Parse an expression without checking its types, and return the serialized tree."""
     return bytes(_compiler().compile(expression, disable_check=True).serialize())
 
 
@@ -117,6 +122,7 @@ def _check(expression: str) -> None:
 
 
 def _message(error: object) -> str:
+    """Reword an error of the library for users: one line, without status codes, and with a fix where one is known."""
     text = _STATUS.sub("", str(error).partition("\n")[0][:_MAX_MESSAGE])
     if missing := _MISSING_KEY.match(text):
         return f"no such key: {missing[1]}; guard it with has(), or use .? and orValue()"
@@ -127,6 +133,7 @@ def _message(error: object) -> str:
 
 
 def _variable(device: Properties) -> dict[str, Any]:
+    """Return the value of the CEL variable `device`."""
     return {
         "driver": device.driver,
         "allowMultipleAllocations": device.shareable,
@@ -142,6 +149,7 @@ def _attribute(value: AttributeValue) -> Any:
 
 
 def _by_domain(values: Iterable[tuple[str, Any]]) -> dict[str, dict[str, Any]]:
+    """Group values by the domain of their full names: `a.com/model` becomes `{"a.com": {"model": ...}}`."""
     domains: dict[str, dict[str, Any]] = {}
     for name, value in values:
         domain, _, short = name.partition("/")
@@ -175,6 +183,7 @@ def _semver(text: str, normalize: bool = False) -> _Boxed:  # noqa: FBT001, FBT0
 
 
 def _compare(one: Any, other: Any) -> int:
+    """Return -1, 0 or 1 if `one` is less than, equal to or greater than `other`."""
     if isinstance(one, _Boxed):
         root = one.root
         one = _unbox(one, root)
@@ -190,6 +199,8 @@ def _integer(value: _Boxed) -> int:
 
 
 def _succeeds(function: Callable[..., object]) -> Callable[..., bool]:
+    """Return a predicate for whether `function` accepts its arguments, as `isQuantity` is for `quantity`."""
+
     def check(*arguments: Any) -> bool:
         try:
             function(*arguments)
@@ -201,6 +212,7 @@ def _succeeds(function: Callable[..., object]) -> Callable[..., bool]:
 
 
 def _plus(sign: int) -> Callable[[_Boxed, _Boxed | int], _Boxed]:
+    """Return the implementation of a quantity's `add` if `sign` is 1, or of its `sub` if `sign` is -1."""
     return lambda one, other: _box_quantity(
         _unbox(one, _QUANTITY) + sign * (other if isinstance(other, int) else _unbox(other, _QUANTITY))
     )
@@ -227,6 +239,7 @@ def _extractor() -> cel.Expression:
 
 
 def _positions(items: list[Any], wanted: Any) -> Iterator[int]:
+    """Yield the indexes of the items that are equal to `wanted`."""
     # In CEL, numbers of different types can be equal, but true is not 1.
     is_bool = isinstance(wanted, bool)
     return (index for index, item in enumerate(items) if item == wanted and isinstance(item, bool) == is_bool)
@@ -244,6 +257,7 @@ def _merged(entries: dict[Any, Any], more: dict[Any, Any]) -> dict[Any, Any]:
 
 
 def _overloads() -> Iterator[_Overload]:
+    """Yield Kubernetes' functions that the library lacks, for both the type checker and the runtime."""
     box = _BOX
     items = cel.Type.List(cel.Type.DYN)
     text = cel.Type.STRING
@@ -296,12 +310,14 @@ def _runtime_overloads() -> Iterator[_Overload]:
 
 @cache
 def _compiler() -> cel.Env:
+    """Return the environment that parses expressions and checks their types."""
     includes: _Overload = ".includes", [cel.Type.DYN, cel.Type.DYN], cel.Type.BOOL, _includes
     return _environment((*_EXTENSIONS, "two-var-comprehensions"), [*_overloads(), includes])
 
 
 @cache
 def _runtime() -> cel.Env:
+    """Return the environment that evaluates selectors."""
     return _environment(_EXTENSIONS, [*_overloads(), *_runtime_overloads()])
 
 

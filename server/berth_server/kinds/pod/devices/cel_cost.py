@@ -1,8 +1,12 @@
 """Computes the most work that one evaluation of a CEL expression can take, without evaluating it.
 
 The library has no cost limit, and an evaluation cannot be interrupted. As the API server does, this module therefore
-follows the largest size that each value can have. The result is in steps. A step takes about 0.1 microseconds and
-allocates a few dozen bytes at most, so a limit on steps bounds both time and memory.
+walks the syntax tree and follows the largest size that each value can have. Each operation is charged by the sizes of
+its arguments, and the body of a loop once for each round. In `[1, 2, 3].all(x, [1, 2, 3].all(y, x != y))`, the
+comparison is charged nine times.
+
+The result is in steps. A step takes about 0.1 microseconds and allocates a few dozen bytes at most, so a limit on steps
+bounds both time and memory.
 """
 
 import re
@@ -24,7 +28,9 @@ _MAX_NODES: Final = 2_000
 _MAX_COMPUTED_KEYS: Final = 6
 """Each map such as `{a: a}` can double the size of a type, and with it the time of type checking."""
 _CALL: Final = 4
+"""The steps of calling a function of the library."""
 _PYTHON_CALL: Final = 150
+"""The steps of calling a function that the module `cel` implements in Python."""
 _PYTHON_VALUE: Final = 60
 """The steps that it takes to pass one item of a list or map to Python. A quantity is the most expensive."""
 _QUANTITY_TEXT: Final = 200
@@ -42,8 +48,10 @@ _REGEX_TOKENS: Final = re.compile(
 _EXPANDING: Final = re.compile(r"\{|\\[pPQ]|\\\Z")
 """What can make a regular expression much larger than its text, alone or with a string that is appended."""
 
+# CEL's functions and operators, grouped by how they are charged. In a name such as `_[_]`, `_` stands for an operand.
 _LOOKUPS: Final = {"_._", "_?._", "_[_]", "_[?_]", "first", "last"}
 _CHOICES: Final = {"_?_:_", "dyn", "of", "ofNonZeroValue", "value", "or", "orValue"}
+"""The functions that return one of their arguments."""
 _PREDICATES: Final = {"_&&_", "_||_", "!_", "@not_strictly_false", "_==_", "_!=_", "_<_", "_<=_", "_>_", "_>=_", "@in"}
 _SEARCHES: Final = {"contains", "includes", "indexOf", "lastIndexOf", "equivalent", "intersects"}
 _SORTS: Final = {"distinct", "sort", "@sortByAssociatedKeys"}
@@ -68,7 +76,9 @@ class _Size:
     count: float = 0
     """The entries of a list or map."""
     key: "_Size | None" = None
+    """The size of the largest key of a map."""
     item: "_Size | None" = None
+    """The size of the largest item of a list, or value of a map."""
     number: float = 0
     """The value of an integer."""
     pattern: float = 0
@@ -86,6 +96,7 @@ class _Size:
 
 _NOTHING: Final = _Size()
 _Scope = Mapping[str, _Size]
+"""The size of each variable, by name."""
 
 
 def steps_of(tree: Node, extent: Extent) -> int:
@@ -94,9 +105,13 @@ def steps_of(tree: Node, extent: Extent) -> int:
 
 
 class _Estimate:
-    """One walk of a tree. `_times` is how often the current node can be evaluated."""
+    """One walk of a syntax tree, which adds up the steps and raises TooExpensiveError as soon as a limit is passed.
+
+    `_times` is how often the current node can be evaluated: the product of the rounds of the loops around it.
+    """
 
     def __init__(self, extent: Extent) -> None:
+        # The variable `device` is a map. Its `attributes` and `capacity` map domains to names, and names to values.
         self._text = _computed(extent.text)
         value = replace(self._text, count=extent.items, item=self._text) if extent.items else _computed(extent.text)
         names = _Size(count=extent.names, key=self._text, item=value)
@@ -131,6 +146,7 @@ class _Estimate:
             case Constant(int(number)):
                 return _Size(number=number)
             case Name(name) if name.startswith("."):
+                # A leading dot may refer to the global `device` although a local variable has that name, so cover both.
                 return _union([self._device, scope.get(name[1:])])
             case Name(name):
                 return scope.get(name, _NOTHING)
@@ -154,6 +170,7 @@ class _Estimate:
         return _Size(count=len(item_sizes), key=_union(key_sizes) if keys else None, item=_union(item_sizes))
 
     def _loop(self, loop: Loop, scope: _Scope) -> _Size:
+        """Charge a comprehension, and return the size of its result."""
         over = self._size(loop.over, scope)
         start = self._size(loop.start, scope)
         if loop.variable == "#unused":  # cel.bind
@@ -176,7 +193,9 @@ class _Estimate:
         return self._size(loop.result, {**scope, loop.accumulator: built})
 
     def _call(self, call: CallNode, scope: _Scope) -> _Size:
+        """Charge a function call, and return the size of its result."""
         function, arguments = call
+        # The parser reads `regex.extract(...)` as a method of a variable `regex`. Restore the function's full name.
         match arguments:
             case (Name("regex" | ".regex"), *rest) if f"regex.{function}" in _MATCHES:
                 if "regex" in scope:  # this may be a method of that variable as well
@@ -193,11 +212,12 @@ class _Estimate:
         self._charge(steps + result.weight)
         return result
 
-    def _looked_up(self, owner: _Size, key: Node | None) -> _Size:
-        if owner is self._device and isinstance(key, Constant):
+    def _looked_up(self, container: _Size, key: Node | None) -> _Size:
+        """Return the size of `container[key]`."""
+        if container is self._device and isinstance(key, Constant):
             return self._text if key.value in (b"driver", b"allowMultipleAllocations") else self._domains
         # The fields of a quantity or version are strings.
-        return _union([owner.item, _computed(owner.text)]) if owner.text else owner.item or _NOTHING
+        return _union([container.item, _computed(container.text)]) if container.text else container.item or _NOTHING
 
 
 def _first_three(arguments: Sequence[_Size]) -> list[_Size]:
@@ -229,6 +249,7 @@ def _applied(function: str, arguments: Sequence[_Size]) -> tuple[_Size, float]:
 
 
 def _search_steps(function: str, arguments: Sequence[_Size]) -> float:
+    """Return the steps of a function that may compare each part of one argument with each part of another."""
     first, second, _ = _first_three(arguments)
     weights = [size.weight for size in arguments]
     steps = sum(weights[1:]) * max(weights)
@@ -280,6 +301,7 @@ def _built(function: str, arguments: Sequence[_Size]) -> _Size:
 
 
 def _built_from_text(function: str, arguments: Sequence[_Size]) -> _Size:
+    """Like `_built`, for the functions on strings and for all remaining functions."""
     first, second, third = _first_three(arguments)
     match function:
         case "replace":
@@ -302,6 +324,7 @@ def _computed(text: float) -> _Size:
 
 
 def _replaced(text: _Size, replacement: _Size, factor: int) -> _Size:
+    """Return the size of a string after `factor` replacements were inserted at each of its positions."""
     return _computed(text.text + factor * (text.text + 1) * replacement.text)
 
 
@@ -340,11 +363,16 @@ def _matching(text: _Size, pattern: _Size) -> float:
 
 
 def _instructions(pattern: str) -> float:
-    """Return the size of a regular expression once its repetitions and Unicode classes are expanded. See _Size."""
+    """Estimate the size of a compiled regular expression, in which `a{100}` and Unicode classes are expanded.
+
+    Return 0 if the pattern has nothing that expands, so that its size is proportional to its length.
+    """
     if not _EXPANDING.search(pattern):
         return 0
     if r"\Q" in pattern:  # it changes what the brackets mean
         return inf
+    # `groups` has the size so far of each open parenthesis. `last` is the size of the element that a repetition
+    # repeats.
     groups = [0.0]
     last = 0.0
     for token in _REGEX_TOKENS.finditer(pattern):

@@ -1,4 +1,6 @@
-"""Reads the syntax tree of a parsed CEL expression, and rewrites its lookups of domains.
+"""Reads the syntax tree of a parsed CEL expression for `cel_cost`, and rewrites lookups of domains for `cel`.
+
+A domain is the first part of an attribute's name: `gpu.example.com` in `device.attributes["gpu.example.com"].model`.
 
 The library offers the tree only as a serialized `cel.expr.ParsedExpr`, and has no Python class for that message. The
 field numbers below are those of `cel/expr/syntax.proto`.
@@ -16,6 +18,7 @@ _TOKENS: Final = re.compile(
     r"""|(?P<quote>"{3}|'{3}|["'])(?:\\.|[^\\])*?(?:(?P=quote)|\\?\Z)|\w+|\S""",
     re.DOTALL,
 )
+"""Matches one token of CEL: a comment, a raw string, a quoted string, a word, or any other single character."""
 _MAPS: Final = ("attributes", "capacity")
 _OR_EMPTY: Final = ".orValue({})"
 _OR_SOME_EMPTY: Final = ".or(optional.of({}))"
@@ -48,7 +51,7 @@ class Collection(NamedTuple):
 
 
 class Loop(NamedTuple):
-    """A comprehension, to which every macro expands. `cel.bind` loops over an empty list."""
+    """A comprehension. Macros such as `all` and `map` expand to one, and `cel.bind` to one over an empty list."""
 
     variable: str
     second_variable: str
@@ -72,7 +75,8 @@ def tree_of(serialized: bytes) -> Node:
 def with_lenient_domains(expression: str) -> str:
     """Make `device.attributes[domain]` and `device.capacity[domain]` empty maps for an unknown domain.
 
-    Kubernetes has a type of map for that, and the library has none. The expression must be free of syntax errors.
+    Kubernetes has a type of map for that, and the library has none. So `device.attributes["x"]` is rewritten to
+    `device.attributes[?"x"].orValue({})`. The expression must be free of syntax errors.
     """
     for position, text in reversed(_lenient_insertions(expression)):
         expression = expression[:position] + text + expression[position:]
@@ -82,6 +86,7 @@ def with_lenient_domains(expression: str) -> str:
 def _lenient_insertions(expression: str) -> list[tuple[int, str]]:
     """Return the positions and texts that turn each lookup of a domain into an optional lookup with a default."""
     tokens = [token for token in _TOKENS.finditer(expression) if not token[0].startswith("//")]
+    # The padding lets the loop look one token back and several ahead. `words[at]` is the text of `tokens[at - 1]`.
     words = ["", *(token[0] for token in tokens), "", "", "", "", ""]
     aliases: set[str] = set()
     """The variables that `cel.bind` has bound to one of the two maps."""
@@ -90,10 +95,12 @@ def _lenient_insertions(expression: str) -> list[tuple[int, str]]:
         return words[at] in (_MAPS if words[at - 1] == "." else aliases)
 
     insertions: list[tuple[int, str]] = []
+    # For each bracket that is open, the text to insert after its closing bracket.
     closings: list[str] = []
     for at, token in enumerate(tokens, 1):
         match words[at : at + 3]:
             case ["bind", "(", name]:
+                # The last token of the bound value, in `bind(name, device.attributes, ...` or `bind(name, alias, ...`.
                 end = at + (6 if words[at + 5] == "." else 4)
                 if is_map(end) and words[end + 1] == ",":
                     aliases.add(name)
@@ -112,29 +119,35 @@ def _lenient_insertions(expression: str) -> list[tuple[int, str]]:
 
 
 def _node(data: bytes) -> Node:
+    """Decode a serialized `cel.expr.Expr`."""
     expression = _fields(data)
     kind = max(expression)  # the only other field is the ID, which has a lower number
     fields = _fields(expression[kind][0])
     match kind:
-        case 3:
+        case 3:  # const_expr: an int, a uint, a string or bytes
             return Constant(next(iter(fields[3] + fields[4] + fields[6] + fields[7]), None))
-        case 4:
+        case 4:  # ident_expr
             return Name(_text(fields[1]))
-        case 5:
+        case 5:  # select_expr: the operand and the field's name
             return CallNode("_._", (_node(fields[1][0]), Constant(fields[2][0])))
-        case 6:
+        case 6:  # call_expr: the function's name, its receiver and its arguments
             return CallNode(_text(fields[2]).lstrip("."), tuple(map(_node, fields[1] + fields[3])))
-        case 7:
+        case 7:  # list_expr
             return Collection((), tuple(map(_node, fields[1])))
-        case 8:
+        case 8:  # struct_expr: a map or a message
             entries = [_fields(entry) for entry in fields[2]]
             keys = tuple(_node(entry[3][0]) if entry[3] else None for entry in entries)
             return Collection(keys, tuple(_node(entry[4][0]) for entry in entries))
+    # The remaining kind is comprehension_expr.
     over, start, condition, step, result = (_node(fields[number][0]) for number in (2, 4, 5, 6, 7))
     return Loop(_text(fields[1]), _text(fields[8]), _text(fields[3]), over, start, condition, step, result)
 
 
 def _fields(data: bytes) -> defaultdict[int, list[Any]]:
+    """Decode any protobuf message to its raw values by field number.
+
+    As an `Empty`, all its fields are unknown fields.
+    """
     fields = defaultdict(list)
     unknown: Any = UnknownFieldSet(Empty.FromString(data))  # its type stub lacks iteration
     for field in unknown:

@@ -1,4 +1,16 @@
-"""The writes that allocate, reserve and release ResourceClaims, as values."""
+"""PreBind for devices: computes the writes that allocate, reserve and release ResourceClaims. It sends nothing.
+
+Reserve has recorded the chosen devices of each claim in an assumption. The binder calls `next_step` repeatedly, and
+each call compares the assumptions with the view. A claim goes through these steps:
+
+1. If the claim is for extended resources, create it.
+2. Add the finalizer, and write the allocation with the Pod or its PodGroup as the consumer. A claim that is allocated
+   already gets only the further consumer.
+3. Wait until the driver reports the binding conditions of the devices, if they have any.
+4. If the claim is for extended resources, name it in the Pod's status.
+
+If the Pod is not bound after all, `roll_back` undoes the writes.
+"""
 
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
@@ -39,9 +51,10 @@ _specs: Final = msgspec.json.Decoder(ExtendedClaim)
 
 
 def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int, timeout: float) -> PreBindStep:
-    """Return the next step of PreBind: write all claims first, then wait for their binding conditions.
+    """Return the next step of PreBind, or None if the Pod may be bound. All writes come before any waiting.
 
-    A device has `timeout` seconds from its allocation to meet those conditions.
+    `wall` is the time in microseconds. A device has `timeout` seconds from its allocation to meet its binding
+    conditions.
     """
     own = pod_claims(item, view)
     row = view.columns.row_of_name.get(node)
@@ -50,6 +63,7 @@ def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int
     if row is None:
         return Fail(f"Node {node} is gone")
     by_key = {pod_claim.claim.key: pod_claim for pod_claim in own}
+    # An assumption without a UID, about a claim that the Pod's spec does not list, is for extended resources.
     steps = [
         _extended_step(item, row, assumption, view, wall, timeout)
         if assumption.claim not in by_key and not devices_of(assumption).uid
@@ -65,7 +79,11 @@ def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int
 
 
 def roll_back(item: Item, assumed: Assumptions, view: View) -> Iterator[ObjectWrite]:
-    """Yield the writes that undo PreBind. A claim that no other Pod needs is deallocated, to free its devices."""
+    """Yield the writes that undo PreBind.
+
+    A claim for extended resources is deleted. A claim that no other Pod needs is deallocated, to free its devices. Any
+    other claim only loses this Pod as a consumer.
+    """
     for assumption in assumed:
         claim = view.index(DeviceIndex).claims.get(assumption.claim)
         if claim is None or not claim.is_meant_by(devices_of(assumption).uid):
@@ -79,7 +97,11 @@ def roll_back(item: Item, assumed: Assumptions, view: View) -> Iterator[ObjectWr
 
 
 def is_idle(item: Item, claim: Claim, view: View) -> bool:
-    """Whether a claim is allocated, and reserved only for this Pod, its group or its peers, none of them placed."""
+    """Whether a claim is allocated, but no placed Pod depends on that allocation.
+
+    No other reservation may use the claim. Its consumers may be this Pod, members of the Pod's group that are not
+    placed, and the group itself if none of its members is placed.
+    """
     if claim.allocation is None or claim.key in view.assumed(DYNAMIC_RESOURCES):
         return False
     others = {consumer.uid for consumer in claim.consumers} - {item.uid}
@@ -97,20 +119,21 @@ def deallocated(claim: Claim) -> ObjectWrite:
 
 
 def deleted(claim: Claim) -> list[ObjectWrite]:
-    """Return the writes that delete a claim for extended resources."""
+    """Return the writes that remove the finalizer from a claim for extended resources, and delete the claim."""
     kept = [finalizer for finalizer in claim.finalizers if finalizer != FINALIZER]
     unprotect = [] if kept == claim.finalizers else [_with_finalizers(claim, kept)]
     return unprotect if claim.stored.deleting else [*unprotect, DeleteObject(*_target(claim))]
 
 
 def _step(
-    item: Item, row: int, own: PodClaim | None, assumption: Assumption, view: View, wall: int, timeout: float
+    item: Item, row: int, pod_claim: PodClaim | None, assumption: Assumption, view: View, wall: int, timeout: float
 ) -> PreBindStep:
+    """Return the next step for one claim, or None if it is ready. `pod_claim` is None if the Pod no longer has it."""
     assumed = devices_of(assumption)
-    if own is None or not own.claim.is_meant_by(assumed.uid):
+    if pod_claim is None or not pod_claim.claim.is_meant_by(assumed.uid):
         return Fail(f"claim {'/'.join(assumption.claim)} was replaced")
-    claim = own.claim
-    group = own.group
+    claim = pod_claim.claim
+    group = pod_claim.group
     consumer = (
         Consumer("", "pods", item.name, item.uid)
         if group is None
@@ -122,7 +145,7 @@ def _step(
         return Fail(f"{claim.title} was allocated for other Nodes in the meantime")
     if failure := failed_device(claim, claim.allocation, view.index(DeviceIndex)):
         return Fail(failure, is_refusal=True, devices=unready_devices(claim))
-    if not own.is_reserved(item):
+    if not pod_claim.is_reserved(item):
         return Send([_reserved_for(claim, [*claim.consumers, consumer])])
     if awaited := awaited_condition(claim):
         if wall - (micros(claim.allocation.allocation_timestamp) or wall) > timeout * SECOND:
@@ -136,6 +159,7 @@ def _extended_step(item: Item, row: int, assumption: Assumption, view: View, wal
     """Create, allocate and await the claim for extended resources, and then name it in the Pod's status."""
     assumed = devices_of(assumption)
     named = routing_of(item).extended_claim
+    # This Node needs no claim, so remove the name that an earlier attempt has left in the Pod's status.
     if not assumed.extended:
         return Send([StatusPatch({_POD_STATUS: None})]) if named else None
     spec = _specs.decode(assumed.extended)
@@ -155,9 +179,10 @@ def _extended_step(item: Item, row: int, assumption: Assumption, view: View, wal
 
 
 def _allocate(claim: Claim, assumption: Assumption, consumer: Consumer, row: int, view: View, wall: int) -> Send | Fail:
+    """Return the writes that store the assumed allocation, after checking that its devices are still free."""
     index = view.index(DeviceIndex)
     others = dict(view.assumed(DYNAMIC_RESOURCES))
-    # Only the assumption that the view shows keeps other claims from these devices.
+    # The view shows one assumption for each claim, and only the devices of that one are kept from other claims.
     if others.pop(claim.key, assumption) != assumption:
         return Fail(f"{claim.title} is being allocated for another Pod")
     index.usage.show(others, frozenset())
@@ -174,7 +199,10 @@ def _allocate(claim: Claim, assumption: Assumption, consumer: Consumer, row: int
 
 
 def _lost(claim: Claim, allocation: Allocation, row: int, view: View) -> str:
-    """Describe a chosen device that is no longer free, for example because another scheduler has allocated it."""
+    """Describe a chosen device that the claim can no longer get, or return "".
+
+    For example, another scheduler may have allocated the device since Reserve.
+    """
     index = view.index(DeviceIndex)
     site = index.layout(view).site(row)
     options = {option.name: option for option in chosen_options(claim, allocation)}
@@ -191,12 +219,15 @@ def _lost(claim: Claim, allocation: Allocation, row: int, view: View) -> str:
 
 
 def _with_finalizers(claim: Claim, finalizers: Sequence[str]) -> ObjectWrite:
+    """Return the write that replaces the claim's finalizers."""
     body = {"metadata": {"finalizers": finalizers}}
     return ExactPatch(*_target(claim), body, "", _FINALIZERS, [finalizer.encode() for finalizer in finalizers])
 
 
 def _reserved_for(claim: Claim, consumers: Sequence[Consumer]) -> ObjectWrite:
+    """Return the write that replaces the claim's consumers."""
     body: dict[str, Any] = {"status": {"reservedFor": msgspec.to_builtins(consumers) or None}}
+    # The keys are the protobuf field numbers of a ResourceClaimConsumerReference.
     values = [
         wire.strings({1: consumer.api_group, 3: consumer.resource, 4: consumer.name, 5: consumer.uid})
         for consumer in consumers
@@ -205,4 +236,5 @@ def _reserved_for(claim: Claim, consumers: Sequence[Consumer]) -> ObjectWrite:
 
 
 def _target(claim: Claim) -> tuple[str, str, str, str, int]:
+    """Return the first arguments of an ObjectWrite: the claim's kind, namespace, name, UID and version."""
     return ResourceClaim.kind, claim.namespace, claim.name, claim.uid, claim.version

@@ -1,4 +1,8 @@
-"""Parses ResourceClaims and DeviceClasses into the form that the allocator reads."""
+"""Parses stored ResourceClaims and DeviceClasses into the form that the allocator reads.
+
+A `Claim` has `Requests`, and each request has one or more `Option`s. A request with `exactly` has one option. A request
+with `firstAvailable`, such as "one large GPU, or else two small ones", has an option for each entry.
+"""
 
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
@@ -25,6 +29,7 @@ from berth_server.objects.related import Related
 MAX_DEVICES: Final = 32
 """The most devices that one claim can be allocated."""
 MAX_CONSUMERS: Final = 256
+"""The API's limit on the length of `status.reservedFor`."""
 _ALL: Final = "All"
 _claims: Final = msgspec.json.Decoder(StoredClaim)
 _classes: Final = msgspec.json.Decoder(StoredClass)
@@ -43,8 +48,10 @@ class Option:
     count: int
     """The number of devices, or 0 for all that match."""
     admin: bool
+    """`adminAccess`: the option may get devices that are in use, and does not take them from other claims."""
     tolerations: tuple[DeviceToleration, ...]
     capacity: tuple[tuple[str, Amount], ...]
+    """The name and amount of each capacity that the option needs on each device."""
     preference: int
     """The index in the prioritized list."""
 
@@ -53,13 +60,16 @@ class Option:
         return replace(self, selectors=())
 
     def selector_title(self, number: int, of_class: int) -> str:
-        """Name a selector for messages. `number` counts the `of_class` selectors of the class first."""
+        """Name a selector for messages.
+
+        `number` is an index into the selectors of the class followed by those of the request. The class has `of_class`.
+        """
         if number < of_class:
             return f"request {self.name}: class {self.device_class}, selector #{number}"
         return f"request {self.name}: selector #{number - of_class}"
 
     def is_in(self, names: list[str] | None) -> bool:
-        """Whether a list of request names covers this option. An empty list covers all."""
+        """Whether the `requests` of a constraint or a configuration include this option. An empty list includes all."""
         return not names or self.name in names or self.name.partition("/")[0] in names
 
     def tolerates(self, taint: DeviceTaint) -> bool:
@@ -91,6 +101,7 @@ class Claim:
     version: int = 0
     stored: StoredClaim = field(default=StoredClaim(DeviceClaim()))
     config: str = ""
+    """`spec.devices.config` as JSON, or empty."""
     origin: str = ""
     """What a claim that does not exist yet is called in messages."""
 
@@ -120,7 +131,10 @@ class Claim:
         return self.stored.finalizers or []
 
     def is_meant_by(self, uid: str) -> bool:
-        """Whether an assumption with this UID is about this claim. One made before the claim's creation has none."""
+        """Whether an assumption with this claim UID is about this claim, and not about an earlier one of the same name.
+
+        An assumption that was made before the claim's creation has an empty UID, which matches.
+        """
         return uid in ("", self.uid)
 
 
@@ -130,9 +144,12 @@ class Class(Frozen):
     name: str
     selectors: tuple[str, ...]
     extended_resource: str
+    """`extendedResourceName`, or empty."""
     created: str
     config: str
+    """`spec.config` as JSON, or empty."""
     alpha: bool
+    """Whether the class uses a field or a type of selector that Berth does not know."""
 
 
 def claim_of(related: Related) -> Claim:
@@ -169,6 +186,7 @@ def allocation_of(text: str) -> Allocation:
 
 @lru_cache(maxsize=1024)
 def _parse(data: bytes) -> Requests:
+    """Parse `spec.devices` from JSON. The cache gives equal specs the same object, by which searches are cached."""
     spec = _requests.decode(data)
     requests = spec.requests or ()
     alpha = any(not constraint.attribute for constraint in spec.constraints or ())
@@ -184,6 +202,7 @@ def _parse(data: bytes) -> Requests:
 
 
 def _alternatives(request: DeviceRequest) -> list[tuple[str, ExactRequest]]:
+    """Return the name and the fields of each option of a request."""
     if request.exactly is not None:
         return [(request.name, request.exactly)]
     return [(f"{request.name}/{alternative.name}", alternative) for alternative in request.first_available or ()]
@@ -221,4 +240,5 @@ def _expressions(selectors: list[DeviceSelector] | None) -> tuple[str, ...]:
 
 
 def _has_unknown(selectors: list[DeviceSelector] | None) -> bool:
+    """Whether a selector is of another type than CEL."""
     return any(selector.cel is None for selector in selectors or ())

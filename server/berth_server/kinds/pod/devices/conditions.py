@@ -1,4 +1,9 @@
-"""Reads the state of an allocated claim's devices: their taints, and the binding conditions that their driver sets."""
+"""Reads the state of an allocated claim's devices: their taints, and the conditions that their driver reports.
+
+Some devices must be prepared before a Pod is bound, such as a GPU that is first attached to the Node. Their slice lists
+`bindingConditions`, which must all become true, and `bindingFailureConditions`, of which none may. The driver reports
+both in the claim's `status.devices`.
+"""
 
 from collections.abc import Iterator
 
@@ -14,7 +19,10 @@ def failed_device(claim: Claim, allocation: Allocation, index: DeviceIndex) -> s
 
 
 def _evicting_taint(claim: Claim, allocation: Allocation, index: DeviceIndex) -> str:
-    """A Pod that joined the claim would be evicted at once. NoSchedule, in contrast, only prevents new allocations."""
+    """Describe a NoExecute taint of an allocated device that the claim does not tolerate, or return "".
+
+    A Pod that joined the claim would be evicted at once. NoSchedule, in contrast, only prevents new allocations.
+    """
     options = {option.name: option for options in claim.requests.options for option in options}
     for result in allocation.results:
         # A scheduler copies the request's tolerations into the result, but a manifest may have them in either place.
@@ -27,17 +35,17 @@ def _evicting_taint(claim: Claim, allocation: Allocation, index: DeviceIndex) ->
 
 
 def _failed_condition(claim: Claim) -> str:
-    for result, true in _reported(claim):
-        for name in true.intersection(result.binding_failure_conditions or ()):
+    for result, true_conditions in _reported(claim):
+        for name in true_conditions.intersection(result.binding_failure_conditions or ()):
             return f"device {'/'.join(result.device_id)} of {claim.title} has the condition {name}"
     return ""
 
 
 def awaited_condition(claim: Claim) -> str:
     """Describe a binding condition that is not true yet, or return ""."""
-    for result, true in _reported(claim):
+    for result, true_conditions in _reported(claim):
         for name in result.binding_conditions or ():
-            if name not in true:
+            if name not in true_conditions:
                 return f"the condition {name} of device {'/'.join(result.device_id)} of {claim.title}"
     return ""
 
@@ -46,16 +54,16 @@ def unready_devices(claim: Claim) -> list[DeviceId]:
     """Return the devices that have reported a failure, or else those that are still awaited."""
     failed = []
     awaited = []
-    for result, true in _reported(claim):
-        if true.intersection(result.binding_failure_conditions or ()):
+    for result, true_conditions in _reported(claim):
+        if true_conditions.intersection(result.binding_failure_conditions or ()):
             failed.append(result.device_id)
-        elif not true.issuperset(result.binding_conditions or ()):
+        elif not true_conditions.issuperset(result.binding_conditions or ()):
             awaited.append(result.device_id)
     return failed or awaited
 
 
 def _reported(claim: Claim) -> Iterator[tuple[AllocatedDevice, set[str]]]:
-    """Yield each result that has binding conditions, with the conditions of its device that are true."""
+    """Yield each allocated device that has binding conditions, with the types of its conditions that are true."""
     if claim.allocation is None:
         return
     for result in claim.allocation.results:

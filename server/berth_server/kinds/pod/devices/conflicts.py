@@ -1,4 +1,4 @@
-"""Finds devices that are in two claims, which happens when two schedulers allocate from one pool."""
+"""Finds devices that are allocated to two claims, which can happen when two schedulers allocate from one pool."""
 
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.state.cluster import ClusterState

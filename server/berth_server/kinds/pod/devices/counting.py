@@ -1,6 +1,9 @@
 """Proves by counting that requests cannot all get their devices, so that the search need not try every combination.
 
-Each bound is an upper one: it may miss that there is no solution, but it never rules out one that exists.
+For example, two requests for 5 GPUs each cannot be satisfied by 8 GPUs, whichever 5 the first request takes.
+`allocator` describes each open request as a `Need`, and asks `Stock.lacks`.
+
+The counts are optimistic: they may miss that there is no solution, but they never rule out one that exists.
 """
 
 from collections import defaultdict
@@ -13,6 +16,7 @@ from berth_server.kinds.pod.devices.inventory import Device
 from berth_server.objects.frozen import Frozen
 
 Amounts = Mapping[Any, Amount]
+"""Amounts by the name of a capacity or of a counter."""
 
 
 class Need(Frozen):
@@ -20,13 +24,13 @@ class Need(Frozen):
 
     count: int
     devices: Mapping[Device, Amounts]
-    """The devices that it could get now, each with the share that it would consume."""
+    """The devices that the request could get now, each with the share that the request would consume."""
     distinct: frozenset[tuple[int, str]]
-    """The claim and the attribute of each `distinctAttribute` constraint that applies to it."""
+    """The claim's index and the attribute of each `distinctAttribute` constraint that applies to the request."""
 
     @staticmethod
     def of_any(options: Sequence["Need"]) -> "Need":
-        """Return a need that every one of the options satisfies."""
+        """Return the need of a prioritized list: a need that is satisfied whenever any of its options is."""
         if len(options) == 1:
             return options[0]
         devices: dict[Device, Amounts] = {device: {} for option in options for device in option.devices}
@@ -56,6 +60,7 @@ class Stock(Frozen):
         return any(_lacks_values(needs, constraint) for constraint in constraints)
 
     def _most_picks(self, devices: Collection[Device], rivals: Sequence[Need]) -> int:
+        """Return an upper bound on how many picks the competing needs `rivals` can make from these devices."""
         picks = 0
         partitions: defaultdict[Hashable, list[Device]] = defaultdict(list)
         for device in devices:
@@ -64,6 +69,7 @@ class Stock(Frozen):
                 shares = [need.devices[device] for need in rivals if device in need.devices]
                 picks += _most_fitting(shares, self.capacity(device))
             elif device.counters:
+                # Partitions that draw on the same counter set limit each other, so they are counted together below.
                 counter_set, _ = next(iter(device.counters))
                 partitions[device.id[:2], counter_set].append(device)
             else:
@@ -74,7 +80,11 @@ class Stock(Frozen):
 
 
 def _most_fitting(uses: Sequence[Amounts], left: Amounts) -> int:
-    """Return how many of the uses fit together at best: for the scarcest amount, with the smallest uses first."""
+    """Return an upper bound on how many of the uses fit into `left` together.
+
+    For each amount the smallest uses are taken first, and the scarcest amount decides. For example, of uses of 10, 20
+    and 40 GiB, at most two fit into 40 GiB.
+    """
     most = len(uses)
     for name in {name for use in uses for name in use}:
         totals = accumulate(sorted(use.get(name, 0) for use in uses))
@@ -85,6 +95,6 @@ def _most_fitting(uses: Sequence[Amounts], left: Amounts) -> int:
 def _lacks_values(needs: Sequence[Need], constraint: tuple[int, str]) -> bool:
     """Whether an attribute has fewer different values than there are devices that must differ in it."""
     _, name = constraint
-    bound = [need for need in needs if constraint in need.distinct]
-    values = {value for need in bound for device in need.devices for value in device.properties.values(name)}
-    return len(values) < sum(need.count for need in bound)
+    constrained = [need for need in needs if constraint in need.distinct]
+    values = {value for need in constrained for device in need.devices for value in device.properties.values(name)}
+    return len(values) < sum(need.count for need in constrained)

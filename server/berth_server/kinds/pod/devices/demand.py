@@ -1,4 +1,14 @@
-"""What one Pod needs from the devices of each Node, on one view. This is the plugin's PreFilter result."""
+"""Filters, scores and reserves Nodes for the device claims of one Pod.
+
+`pre_filter` builds a `Demand` for each cycle, and the DynamicResources plugin passes its calls on to it. On each Node:
+
+1. A claim that is allocated already must be usable there.
+2. For the other claims, which are called *pending*, `allocator` searches the Node's Site: the devices that the Node can
+   reach. `layout` caches the results, so Pods with equal requests share the searches.
+
+A Pod usually has the same claims on all Nodes. The exception is an extended resource such as `example.com/gpu`. A Node
+that advertises the resource serves it without a claim, and the other Nodes need one. Each case is a `Variant`.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -41,49 +51,65 @@ from berth_server.state.view import Rows, View
 NODE_STEPS: Final = 2_000
 """The backtracking steps that the search may take on one Node."""
 _CALL_STEPS: Final = 10_000
-"""After this many steps in one call, each further Node gets only _FEW_STEPS, so that other Pods do not wait long."""
+"""After this many steps in one call, each further Site gets only _FEW_STEPS, so that other Pods do not wait long."""
 _FEW_STEPS: Final = 16
 _MAX_OPTIONS: Final = 8
 """The API's limit on the length of a prioritized list."""
 
 
 class Variant(Frozen):
-    """The claims of the Pod on some Nodes. Nodes differ only in the extended resources that they advertise."""
+    """The claims that the Pod has on a subset of the Nodes."""
 
     rows: Mask | None
-    """None means all Nodes."""
+    """The mask of those Nodes. None means all Nodes."""
     pending: Sequence[Claim] = ()
     """The claims that need an allocation."""
     allocated: Sequence[tuple[Claim, Allocation]] = ()
+    """The claims that have an allocation, either stored or chosen by a reservation."""
     extended: tuple[str, str] = ("", "")
-    """The name of the claim for extended resources, and its ExtendedClaim as JSON."""
+    """The name of the claim for extended resources, and its ExtendedClaim as JSON.
+
+    Both are empty without such a claim.
+    """
     in_the_way: Claim | None = None
-    """A claim that an earlier attempt created for other extended resources than these Nodes need."""
+    """A claim for extended resources that an earlier attempt created, and that cannot serve on these Nodes.
+
+    The Nodes are rejected until that claim is gone.
+    """
     declined: str = ""
-    """Why Berth does not evaluate the selectors of the pending claims, or empty."""
+    """Why the selectors of the pending claims are too expensive to evaluate, or empty."""
 
 
 class DeviceSolution(Frozen):
     """The result of the search on one Site."""
 
     code: int
+    """0 if all pending claims got their devices, else a DeviceReason."""
     picks: Sequence[Pick] = ()
     message: str = ""
     steps: int = 0
+    """The work that the search has done."""
     invalid: DeviceRefusal | None = None
+    """The error in a request or selector, if the code is INVALID."""
 
 
 @dataclass(eq=False)
 class Demand:
-    """Evaluates Nodes when a caller asks for them, because a selector's error counts only on Nodes that are reached."""
+    """The device claims of one Pod, on one view. This is the plugin's PreFilter result.
+
+    A Node is searched only when a caller asks about it. As in kube-scheduler, a selector's error must count only if it
+    occurs on a Node that passed the earlier filters.
+    """
 
     item: Item
     view: View
     _assumed: Mapping[ClaimKey, Assumption]
+    """The allocations that reservations and holds have chosen, by claim. Their devices count as in use."""
     refusal: DeviceRefusal | None = None
+    """Set if the Pod fits on no Node whatever its devices are, for example because a claim does not exist."""
     variants: list[Variant] = field(default_factory=list)
     invalid: DeviceRefusal | None = None
-    """The last error that `filter` met."""
+    """The last error in a request or selector that `filter` met."""
     first: Sequence[DeviceId] = ()
     """The devices that `reserve` tries before all others."""
 
@@ -92,65 +118,75 @@ class Demand:
         self._released = released_claims(self.view)
 
     def add(self, rows: Mask | None, claims: Sequence[Claim], extra: Claim | None, spec: str) -> None:
-        """Add a variant. `extra` and `spec` describe its claim for extended resources, if it needs one."""
-        self._show()
-        made = extended.existing(self.index, self.item)
-        if made is not None and (extra is None or made.stored.deleting or made.requests.spec != extra.requests.spec):
-            self.variants.append(Variant(rows, in_the_way=made))
+        """Add the variant for the Nodes `rows`, on which the Pod has `claims`.
+
+        If these Nodes need a claim for extended resources, `extra` is that claim and `spec` is its ExtendedClaim as
+        JSON.
+        """
+        self._show_usage()
+        existing = extended.existing(self.index, self.item)
+        if existing is not None and not _can_reuse(existing, extra):
+            self.variants.append(Variant(rows, in_the_way=existing))
             return
-        if extra is not None and made is None and is_hypothetical(self.item):
+        if extra is not None and existing is None and is_hypothetical(self.item):
+            # Simulated copies of a Pod have the same name, and each needs a claim of its own.
             extra = replace(extra, name=unused_name(self.item, "", self._assumed))
-        extra = made or extra
+        extra = existing or extra
         all_claims = claims if extra is None else [*claims, extra]
         allocations = [(claim, self._allocation(claim)) for claim in all_claims]
         pending = [claim for claim, allocation in allocations if allocation is None]
         allocated = [(claim, allocation) for claim, allocation in allocations if allocation is not None]
-        self.refusal = self.refusal or next(filter(None, map(self._refusal, pending)), None)
+        self.refusal = self.refusal or next(filter(None, map(self._refusal_of, pending)), None)
         declined = self.index.layout(self.view).cost_limit.excess(pending, self.index.classes) if pending else ""
         name = "" if extra is None else extra.name
         self.variants.append(Variant(rows, pending, allocated, (name, spec), declined=declined))
 
     def filter(self, rows: Rows) -> Codes:
-        """Return a code for each row. As in kube-scheduler, an error on one of them rejects all."""
+        """Return a code for each row.
+
+        As in kube-scheduler, an error in a request or selector on one row rejects all.
+        """
         codes = np.zeros(len(rows), np.uint8)
         if self.refusal is not None:
             return codes + np.uint8(self.refusal.reason)
         for variant in self.variants:
-            own = np.arange(len(rows)) if variant.rows is None else np.flatnonzero(variant.rows[rows])
+            # The positions in `rows` of this variant's Nodes that are not rejected yet.
+            positions = np.arange(len(rows)) if variant.rows is None else np.flatnonzero(variant.rows[rows])
             if variant.in_the_way is not None:
-                codes[own] = DeviceReason.UNAVAILABLE
+                codes[positions] = DeviceReason.UNAVAILABLE
                 continue
             if variant.declined:
-                codes[own] = DeviceReason.SELECTOR_LIMIT
+                codes[positions] = DeviceReason.SELECTOR_LIMIT
                 continue
             for claim, allocation in variant.allocated:
-                reaches = self.available(claim, allocation)[rows[own]]
-                codes[own[~reaches]] = DeviceReason.UNAVAILABLE
-                own = own[reaches]
+                reaches = self.available(claim, allocation)[rows[positions]]
+                codes[positions[~reaches]] = DeviceReason.UNAVAILABLE
+                positions = positions[reaches]
             if variant.pending:
-                codes[own] = self._searched(variant, rows[own])
-        if (wrong := np.flatnonzero(codes == DeviceReason.INVALID)).size:
-            self.invalid = self.solve(int(rows[wrong[0]])).invalid
+                codes[positions] = self._search_codes(variant, rows[positions])
+        if (invalid_positions := np.flatnonzero(codes == DeviceReason.INVALID)).size:
+            self.invalid = self.solve(int(rows[invalid_positions[0]])).invalid
             codes[:] = DeviceReason.INVALID
         return codes
 
     def score(self, rows: Rows) -> Int64s:
-        """Return the sum of the ranks of the chosen options of prioritized lists, for rows that are feasible."""
+        """Score feasible rows by which entry of each prioritized list (`firstAvailable`) they satisfy.
+
+        Each list adds 8 if the Node gets its first entry, 7 for the second, and so on.
+        """
         scores = np.zeros(len(rows), np.int64)
         if self.refusal is not None:
             return scores
         for variant in self.variants:
             options = [alternatives for claim in variant.pending for alternatives in claim.requests.options]
-            known = _rank(option for pair in variant.allocated for option in chosen_options(*pair))
-            if (
-                options
-                and not variant.declined
-                and (known or any("/" in alternatives[0].name for alternatives in options))
-            ):
-                own = slice(None) if variant.rows is None else variant.rows[rows]
-                self._searched(variant, rows[own])
+            allocated_score = _rank(option for pair in variant.allocated for option in chosen_options(*pair))
+            # An entry of a prioritized list is named `request/subrequest`.
+            has_prioritized_list = any("/" in alternatives[0].name for alternatives in options)
+            if options and not variant.declined and (allocated_score or has_prioritized_list):
+                positions = slice(None) if variant.rows is None else variant.rows[rows]
+                self._search_codes(variant, rows[positions])
                 layout, results = self._results(variant)
-                scores[own] = results.scores[layout.site_of[rows[own]]] + known
+                scores[positions] = results.scores[layout.site_of[rows[positions]]] + allocated_score
         return scores
 
     def reserve(self, row: int) -> Assumptions:
@@ -158,7 +194,7 @@ class Demand:
         return self.assumptions(row, self.preferred(row).picks if self.variant(row).pending else ())
 
     def preferred(self, row: int) -> DeviceSolution:
-        """Search one Node, and try the devices that have failed this Pod last."""
+        """Search one Node, trying the devices `first` first, and last those on which an earlier bind has failed."""
         refusals = self.view.index(Refusals).of(self.item, self.item.claim_names)
         failed = [device for place in refusals for device in place.devices]
         solution = self.solve(row, first=self.first, last=failed)
@@ -166,20 +202,23 @@ class Demand:
         return self.solve(row) if (self.first or failed) and solution.code else solution
 
     def assumptions(self, row: int, picks: Sequence[Pick]) -> Assumptions:
-        """Return an assumption for each of the Pod's claims, if the pending ones get these devices."""
+        """Return an assumption for each of the Pod's claims, given that the pending claims get the devices `picks`."""
         variant = self.variant(row)
         node = self.view.columns.names[row]
         chosen = [
             (claim, allocation_for(claim, [pick for pick in picks if pick.claim == number], node))
             for number, claim in enumerate(variant.pending)
         ]
+        extended_name, extended_spec = variant.extended
         results = []
         for claim, allocation in (*variant.allocated, *chosen):
             text = to_json(structs.replace(allocation, allocation_timestamp=None))
-            name, spec = variant.extended
-            value = AssumedDevices("", text, spec) if claim.name == name else AssumedDevices(claim.uid, text)
+            is_extended = claim.name == extended_name
+            value = AssumedDevices("", text, extended_spec) if is_extended else AssumedDevices(claim.uid, text)
             results.append(Assumption(DYNAMIC_RESOURCES, claim.key, value))
-        if (stale := routing_of(self.item).extended_claim) and not variant.extended[0]:
+        # The Pod's status names a claim for extended resources, but this Node needs none. An assumption without an
+        # allocation makes PreBind clear that status.
+        if (stale := routing_of(self.item).extended_claim) and not extended_name:
             results.append(Assumption(DYNAMIC_RESOURCES, (self.item.namespace, stale), AssumedDevices("", "")))
         return tuple(results)
 
@@ -196,8 +235,11 @@ class Demand:
         return nodes & skipping_nodes(self.view) if skips_operations else nodes
 
     def searches(self, rows: Iterable[int]) -> Iterator[tuple[Sequence[Claim], Site, DeviceSearch]]:
-        """Yield each row's pending claims, devices and search. They are valid until another Demand is used."""
-        self._show()
+        """Yield each row's pending claims, its Site, and a search that has not run.
+
+        The searches read the shared table of devices in use, so they are valid only until another Demand is used.
+        """
+        self._show_usage()
         layout = self.index.layout(self.view)
         classes = self.index.classes
         uses = self.index.usage.uses
@@ -214,22 +256,29 @@ class Demand:
         last: Sequence[DeviceId] = (),
         released: frozenset[ClaimKey] = frozenset(),
     ) -> DeviceSolution:
-        """Search one Node without the cache. `first` and `last` order the devices. The claims `released` are free."""
+        """Search one Node without the cache.
+
+        The devices `first` are tried before all others, and `last` after all others. The devices of the claims
+        `released` count as free.
+        """
         index = self.index
         claims = self.variant(row).pending
         index.usage.show(self._assumed, self._released | released)
         site = index.layout(self.view).site(row)
         if first or last:
+            # `first` gets ranks below -1, `last` ranks from 0 up, and every other device -1.
             rank = {device: position for position, device in enumerate(last)}
             rank |= {device: position for position, device in enumerate(first, -1 - len(first))}
             site = replace(site, devices=tuple(sorted(site.devices, key=lambda device: rank.get(device.id, -1))))
         search = DeviceSearch([claim.requests for claim in claims], index.classes, site, index.usage.uses, NODE_STEPS)
         return _solved(search, claims, site)
 
-    def _show(self) -> None:
+    def _show_usage(self) -> None:
+        """Switch the table of devices in use, which all Demands share, to this Demand's view."""
         self.index.usage.show(self._assumed, self._released)
 
     def _allocation(self, claim: Claim) -> Allocation | None:
+        """Return the claim's stored allocation, or else the one that a reservation has chosen, or else None."""
         assumption = self._assumed.get(claim.key)
         stored = self.index.usage.stored(claim)
         if stored is not None or assumption is None:
@@ -237,8 +286,8 @@ class Demand:
         assumed = devices_of(assumption)
         return allocation_of(assumed.allocation) if assumed.allocation and claim.is_meant_by(assumed.uid) else None
 
-    def _refusal(self, claim: Claim) -> DeviceRefusal | None:
-        """Return why a claim cannot be allocated on any Node."""
+    def _refusal_of(self, claim: Claim) -> DeviceRefusal | None:
+        """Return why a pending claim cannot be allocated on any Node, or None."""
         if claim.requests.error:
             return DeviceRefusal.invalid(claim.title, claim.requests.error)
         if claim.key in self._assumed:
@@ -253,9 +302,9 @@ class Demand:
         layout = self.index.layout(self.view)
         return layout, layout.results(tuple(claim.requests for claim in variant.pending))
 
-    def _searched(self, variant: Variant, rows: Rows) -> Codes:
+    def _search_codes(self, variant: Variant, rows: Rows) -> Codes:
         """Return the search's code for each row. Only Sites without a cached result are searched."""
-        self._show()
+        self._show_usage()
         layout, results = self._results(variant)
         sites = layout.site_of[rows]
         spent = 0
@@ -267,16 +316,24 @@ class Demand:
             steps = NODE_STEPS if spent < _CALL_STEPS else _FEW_STEPS
             solution = _solved(DeviceSearch(shape, classes, site, uses, steps), variant.pending, site)
             spent += solution.steps
+            # A search that gave up after only _FEW_STEPS is not cached: a later call may have the steps to finish it.
             if solution.code != DeviceReason.SEARCH_LIMIT or steps == NODE_STEPS:
                 results.codes[number] = solution.code
-                results.scores[number] = _rank(option for _, option in {(e.claim, e.option) for e in solution.picks})
+                chosen = {(pick.claim, pick.option) for pick in solution.picks}
+                results.scores[number] = _rank(option for _, option in chosen)
             if solution.code == DeviceReason.INVALID:
-                break
+                break  # the error rejects all Nodes, so the other Sites do not matter
         codes = results.codes[sites]
         return np.where(codes == UNKNOWN, DeviceReason.SEARCH_LIMIT, codes).astype(np.uint8)
 
 
+def _can_reuse(existing: Claim, needed: Claim | None) -> bool:
+    """Whether the claim for extended resources from an earlier attempt is the one that the Pod needs now."""
+    return needed is not None and not existing.stored.deleting and existing.requests.spec == needed.requests.spec
+
+
 def _solved(search: DeviceSearch, claims: Sequence[Claim], site: Site) -> DeviceSolution:
+    """Run a search, and translate its result or its exception to a filter code."""
     try:
         picks = search.run()
     except UnusablePoolError as error:
@@ -297,4 +354,5 @@ def _solved(search: DeviceSearch, claims: Sequence[Claim], site: Site) -> Device
 
 
 def _rank(options: Iterable[Option]) -> int:
+    """Return the score of the chosen options. Only the entries of prioritized lists count."""
     return sum(_MAX_OPTIONS - option.preference for option in options if "/" in option.name)

@@ -1,4 +1,8 @@
-"""Explains why a Node lacks devices: the request at fault, and how many matching devices are free there."""
+"""Explains why DynamicResources rejected a Node, and finds the Node that came closest to fitting.
+
+For a lack of devices, the text names the request at fault and counts the matching devices. For example: `claim
+data/gpu, request gpu: needs 2 devices of class gpu, 1 free (3 in use)`.
+"""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -19,7 +23,7 @@ from berth_server.state.view import Rows
 
 _MAX_EXPRESSION: Final = 120
 _MAX_CHECKS: Final = 100_000
-"""How many pairs of a request and a device are compared to find the nearest Node, which happens without yielding."""
+"""The most pairs of a request and a device to compare in finding the nearest Node. That work blocks the event loop."""
 
 
 class _Supply(Frozen):
@@ -28,18 +32,30 @@ class _Supply(Frozen):
     claim: Claim
     option: Option
     of_class: int
+    """The number of devices that the selectors of the class accept."""
     obstacles: Counter[str]
-    """The matching devices by `Search.obstacle`. The free ones count under ""."""
+    """The devices that the request's selectors accept too, counted by `DeviceSearch.obstacle`.
+
+    "" counts the free ones.
+    """
 
     @property
     def needs(self) -> int:
-        """A Node without any match is the farthest from a request for all devices."""
+        """The number of devices that the option needs.
+
+        A request for all devices needs every match. If none matches, it needs MAX_DEVICES, which ranks the Node last.
+        """
         return self.option.count or self.obstacles.total() or MAX_DEVICES
+
+    @property
+    def missing(self) -> int:
+        """How many more free devices the option needs."""
+        return max(self.needs - self.obstacles[""], 0)
 
     @property
     def distance(self) -> tuple[int, int, int]:
         """Smaller is nearer: fewer missing devices, then more that match, then more of the class."""
-        return max(self.needs - self.obstacles[""], 0), -self.obstacles.total(), -self.of_class
+        return self.missing, -self.obstacles.total(), -self.of_class
 
 
 def detail(demand: Demand, row: int, code: int) -> str:
@@ -56,13 +72,18 @@ def detail(demand: Demand, row: int, code: int) -> str:
 
 
 def nearest(demand: Demand, rows: Rows, code: int) -> Nearest:
-    """Return the Node that misses the fewest devices. Other reasons have no nearest Node, only an example."""
+    """Return the Node among `rows` that lacks the fewest devices.
+
+    For another reason than INSUFFICIENT, the first row serves as an example, or no row if the reason is not about a
+    Node.
+    """
     row = int(rows[0])
     if (refusal := _refusal(demand, code)) is not None:
         return Nearest(-1, refusal.message, missing_kind=refusal.missing_kind, error=refusal.error)
     if code == DeviceReason.SELECTOR_LIMIT:
         return Nearest(-1, detail(demand, row, code))
     if code == DeviceReason.INSUFFICIENT:
+        # Nodes that reach the same devices have the same result, so compare only the first of each Site.
         _, firsts = np.unique(demand.index.layout(demand.view).site_of[rows], return_index=True)
         row = _least_short(demand, np.sort(rows[firsts]).tolist())
     return Nearest(row, detail(demand, row, code))
@@ -73,7 +94,7 @@ def _refusal(demand: Demand, code: int) -> DeviceRefusal | None:
 
 
 def _least_short(demand: Demand, rows: list[int]) -> int:
-    """Return the nearest of the first rows, up to _MAX_CHECKS."""
+    """Return the row that lacks the fewest devices. The rows after the first _MAX_CHECKS checks are ignored."""
     distances = {}
     checks = 0
     for row, (claims, site, search) in zip(rows, demand.searches(rows), strict=True):
@@ -85,6 +106,7 @@ def _least_short(demand: Demand, rows: list[int]) -> int:
 
 
 def _unavailable(demand: Demand, row: int) -> str:
+    """Explain why a claim that exists already rules out the Node."""
     variant = demand.variant(row)
     if variant.in_the_way is not None:
         return f"{variant.in_the_way.title} is left from an earlier attempt and has to be deleted"
@@ -98,9 +120,9 @@ def _unavailable(demand: Demand, row: int) -> str:
 
 
 def _supplies(claims: Sequence[Claim], site: Site, search: DeviceSearch) -> list[_Supply]:
-    """Return the nearest option of each request."""
+    """Return, for each request, the supply of the option that lacks the fewest devices."""
     return [
-        min((_supply(search, site, claim, option) for option in options), key=lambda supply: supply.distance[0])
+        min((_supply(search, site, claim, option) for option in options), key=lambda supply: supply.missing)
         for claim in claims
         for options in claim.requests.options
     ]
@@ -114,13 +136,15 @@ def _supply(search: DeviceSearch, site: Site, claim: Claim, option: Option) -> _
 
 
 def _distance(supplies: list[_Supply]) -> tuple[int, ...]:
+    """Add up the distances of the requests, element by element."""
     return tuple(map(sum, zip(*(supply.distance for supply in supplies), strict=True)))
 
 
 def _shortage(demand: Demand, row: int) -> str:
+    """Describe the request that lacks the most devices on the Node, and why the other devices cannot serve it."""
     ((claims, site, search),) = demand.searches([row])
     supplies = _supplies(claims, site, search)
-    worst = max(supplies, key=lambda supply: supply.distance[0])
+    worst = max(supplies, key=lambda supply: supply.missing)
     option = worst.option
     free = worst.obstacles[""]
     wanted = _many(option.count, "device") if option.count else "all devices"
@@ -129,7 +153,7 @@ def _shortage(demand: Demand, row: int) -> str:
     if unmatched := worst.of_class - worst.obstacles.total():
         notes.append(f"{unmatched} not matching {_short(' && '.join(option.selectors))}")
     notes += [f"pool {'/'.join(pool.id)} is {pool.problem}" for pool in site.pools if pool.problem]
-    if not worst.distance[0]:
+    if not worst.missing:
         notes.append(_together(supplies))
     return f"{text} ({'; '.join(notes)})" if notes else text
 

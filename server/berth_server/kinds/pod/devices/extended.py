@@ -1,4 +1,10 @@
-"""Turns extended resources that a DeviceClass backs into a claim, for the Nodes that do not advertise them."""
+"""Turns a Pod's requests for extended resources into a ResourceClaim, for the Nodes that do not advertise them.
+
+A container may ask for `example.com/gpu: 2`. A Node with a device plugin lists that resource as allocatable, and
+NodeResourcesFit checks it. On other Nodes, a DeviceClass with `extendedResourceName: example.com/gpu` can *back* the
+resource: the scheduler then creates a claim for two devices of that class. This module decides which resources are
+served in that way, and builds the claim. `claim_writes` creates it.
+"""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -42,22 +48,24 @@ class ExtendedClaim(msgspec.Struct, frozen=True):
 
 
 def lacking(view: View, resource: str) -> Mask:
-    """Return the Nodes that have none of a resource as allocatable."""
+    """Return the mask of the Nodes whose allocatable amount of a resource is zero or missing."""
     index = view.columns.resources.get(resource)
     return np.ones(len(view.columns), np.bool_) if index is None else view.columns.capacity[index] <= 0
 
 
 def backed(item: Item, view: View) -> dict[str, Class]:
-    """Return the class of each requested resource that a class backs and that some Node lacks."""
+    """Return the backing class of each extended resource that the Pod requests and that some Node lacks."""
     index = view.index(DeviceIndex)
     backings = (
         (name, index.backing(name)) for name in sorted({request.resource for request in needs_of(item).extended})
     )
-    return {name: owner for name, owner in backings if owner is not None and lacking(view, name).any()}
+    return {
+        name: device_class for name, device_class in backings if device_class is not None and lacking(view, name).any()
+    }
 
 
 def unavailable(view: View) -> str:
-    """Return why the cluster cannot give devices to an extended resource, or ""."""
+    """Return why this cluster cannot serve extended resources with claims, or "" if it can."""
     # With its feature gate off, the API server drops `extendedResourceName`, and also the Pod's status that names the
     # claim. Only the implicit name of a class would then get this far, and its Pod could never be bound.
     is_enabled = view.index(DeviceIndex).names_extended_resource()
@@ -65,7 +73,10 @@ def unavailable(view: View) -> str:
 
 
 def delegated(item: Item, view: View) -> Mapping[str, Class]:
-    """Return the resources for which Berth allocates devices. NodeResourcesFit skips them where a Node lacks them."""
+    """Return the Pod's extended resources for which Berth allocates devices, each with its class.
+
+    NodeResourcesFit leaves these resources to DynamicResources on the Nodes that lack them.
+    """
     if not needs_of(item).extended or not routing_of(item).allocates:
         return {}
     backing = backed(item, view)
@@ -79,22 +90,27 @@ def delegated(item: Item, view: View) -> Mapping[str, Class]:
 
 
 def variants(item: Item, view: View, classes: Mapping[str, Class]) -> Iterator[tuple[Mask, Claim | None, str]]:
-    """Split the Nodes by the resources that they lack. Yield each part with its claim and ExtendedClaim, if any."""
+    """Group the Nodes by which of the resources in `classes` they lack.
+
+    Yield each group's mask, the claim that the Pod needs there, and the claim's ExtendedClaim as JSON. For the Nodes
+    that lack nothing, the claim is None and the JSON is empty.
+    """
+    # A key lists the (resource, class name) pairs that its Nodes lack. Each resource splits every group in two.
     parts: dict[tuple[tuple[str, str], ...], Mask] = {(): np.ones(len(view.columns), np.bool_)}
-    for name, owner in classes.items():
+    for name, device_class in classes.items():
         lacks = lacking(view, name)
-        split = {key: rows & ~lacks for key, rows in parts.items()}
-        split |= {(*key, (name, owner.name)): rows & lacks for key, rows in parts.items()}
-        parts = {key: rows for key, rows in split.items() if rows.any()}
-    for key, rows in parts.items():
-        if not key:
+        split = {lacked: rows & ~lacks for lacked, rows in parts.items()}
+        split |= {(*lacked, (name, device_class.name)): rows & lacks for lacked, rows in parts.items()}
+        parts = {lacked: rows for lacked, rows in split.items() if rows.any()}
+    for lacked, rows in parts.items():
+        if not lacked:
             yield rows, None, ""
             continue
-        requests, text = _claim(needs_of(item).extended, key)
+        requests, text = _claim(needs_of(item).extended, lacked)
         # The name follows from the Pod and the spec, so a repeated creation cannot make a second claim.
         digest = sha256(f"{item.uid}{text}".encode()).hexdigest()[:5]
         name = f"{item.name[:_MAX_PREFIX].rstrip('.-')}-extended-resources-{digest}"
-        origin = f"extended resource {', '.join(resource for resource, _ in key)}"
+        origin = f"extended resource {', '.join(resource for resource, _ in lacked)}"
         yield rows, Claim(item.namespace, name, requests, origin=origin), text
 
 
@@ -106,13 +122,19 @@ def existing(index: DeviceIndex, item: Item) -> Claim | None:
 
 @lru_cache(maxsize=256)
 def _claim(asked: Sequence[ExtendedRequest], classes: Collection[tuple[str, str]]) -> tuple[Requests, str]:
+    """Build the claim for the (resource, class name) pairs `classes`.
+
+    Return its requests, and its ExtendedClaim JSON.
+    """
     requests: list[DeviceRequest] = []
     mappings: list[RequestMapping] = []
-    for resource, owner in classes:
-        own = [request for request in asked if request.resource == resource]
-        needed, uses = _shared_between_containers(own)
+    for resource, class_name in classes:
+        of_resource = [request for request in asked if request.resource == resource]
+        needed, uses = _shared_between_containers(of_resource)
         requests += [
-            DeviceRequest(_name(request), ExactRequest("", owner, allocation_mode="ExactCount", count=request.count))
+            DeviceRequest(
+                _name(request), ExactRequest("", class_name, allocation_mode="ExactCount", count=request.count)
+            )
             for request in needed
         ]
         mappings += [RequestMapping(user.container, resource, _name(request)) for user, request in uses]
@@ -123,25 +145,31 @@ def _claim(asked: Sequence[ExtendedRequest], classes: Collection[tuple[str, str]
 def _shared_between_containers(
     asked: Sequence[ExtendedRequest],
 ) -> tuple[list[ExtendedRequest], list[tuple[ExtendedRequest, ExtendedRequest]]]:
-    """Return the requests that a claim needs for one resource, and pairs of a container's request and one of those.
+    """Decide which devices each container gets of one resource.
 
-    An init container borrows the devices of the containers that start after it. All init containers that need more
-    share one request for the largest difference.
+    Return the requests that the claim needs, and pairs of a container's request and a claim request that serves it.
+
+    An init container exits before the later containers start, so it borrows their devices. All init containers that
+    need more than they can borrow share one extra request, for the largest shortfall. For example, if an init container
+    asks for 3 GPUs and the main container for 2, the claim has one request for 2 and one for 1.
     """
     lasting = [request for request in asked if not request.exits]
     uses = [(request, request) for request in lasting]
     borrowed = {request: _borrowed(request, lasting) for request in asked if request.exits}
-    short = {request: request.count - sum(other.count for other in others) for request, others in borrowed.items()}
-    extra = [replace(request, count=count) for request, count in short.items() if count > 0]
+    shortfall = {
+        request: request.count - sum(lender.count for lender in lenders) for request, lenders in borrowed.items()
+    }
+    extra = [replace(request, count=count) for request, count in shortfall.items() if count > 0]
     largest = [max(extra, key=lambda request: request.count)] if extra else []
-    for borrower, others in borrowed.items():
-        uses += [(borrower, other) for other in others]
-        if short[borrower] > 0:
-            uses += [(borrower, other) for other in largest]
+    for borrower, lenders in borrowed.items():
+        uses += [(borrower, lender) for lender in lenders]
+        if shortfall[borrower] > 0:
+            uses += [(borrower, lender) for lender in largest]
     return [*lasting, *largest], uses
 
 
 def _borrowed(init: ExtendedRequest, lasting: Sequence[ExtendedRequest]) -> list[ExtendedRequest]:
+    """Return the requests of later containers that an init container borrows: the first ones that cover its count."""
     wanted: list[ExtendedRequest] = []
     for request in lasting:
         if request.position > init.position and sum(other.count for other in wanted) < init.count:

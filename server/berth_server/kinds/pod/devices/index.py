@@ -1,4 +1,8 @@
-"""An incremental index of the pools, classes and claims of a cluster."""
+"""An incremental index of the device pools, DeviceClasses and ResourceClaims of a cluster.
+
+The state calls `apply` for each change of such an object. Claims and classes are parsed at once. Pools and the layout
+of the Nodes cost more, so a change only marks them as outdated, and they are rebuilt when a Pod next needs them.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, ClassVar, Final
@@ -39,7 +43,7 @@ _rules: Final = msgspec.json.Decoder(RuleSpec)
 
 
 class DeviceIndex:
-    """Follows the related objects of `KINDS`. Its attributes may be read, but only `apply` changes the objects."""
+    """Follows the related objects of `KINDS`. Callers may read the attributes, but only `apply` changes the objects."""
 
     KINDS: ClassVar[frozenset[str]] = frozenset(
         {ResourceSlice.kind, DeviceClass.kind, DeviceTaintRule.kind, ResourceClaim.kind, KEPT_COUNTERS}
@@ -51,7 +55,7 @@ class DeviceIndex:
         self._layout = Layout()
         self.usage = Usage(self.claims, self._layout.outdate)
         self._linked: dict[str, set[ClaimKey]] = {}
-        """The claims of each owner and consumer, by its UID."""
+        """For the UID of a Pod or PodGroup, the claims that it controls or that are reserved for it."""
         self._slices: dict[PoolId, dict[str, SliceSpec]] = {}
         self._rules: dict[str, RuleSpec] = {}
         self.kept: dict[PoolId, dict[str, Counters]] = {}
@@ -59,7 +63,10 @@ class DeviceIndex:
         self._pools: dict[PoolId, DevicePool] = {}
         """The pools that have been built since their last change."""
         self._laid_out: object = None
-        """The facets of the Nodes for which the layout was built, or None if a pool has changed since."""
+        """The `facets` of the Nodes at the time the layout was built, or None if a device pool has changed since.
+
+        The state replaces that object when the labels or status of a Node change, so its identity serves as a version.
+        """
 
     def apply(self, before: Related | None, after: Related | None) -> None:
         """Apply the addition, update or removal of one object."""
@@ -72,7 +79,7 @@ class DeviceIndex:
             self.usage.recount((changed.namespace, changed.name))
 
     def layout(self, view: View) -> Layout:
-        """Return the devices of the view's Nodes."""
+        """Return the devices that each of the view's Nodes reaches. An outdated layout is rebuilt first."""
         if self._laid_out is not view.pool.facets:
             for _ in self.build_pools():
                 pass
@@ -85,12 +92,13 @@ class DeviceIndex:
         if len(self._pools) == len(self._slices):
             return
         for name in self._slices.keys() - self._pools.keys():
+            # During an earlier yield, the pool may have been removed, or built by another caller.
             if name in self._slices and name not in self._pools:
                 self._pools[name] = build_pool(name, self._slices[name], self._rules.values(), self.kept.get(name, {}))
                 yield
 
     def linked(self, uid: str) -> list[Claim]:
-        """Return the claims that an object controls or is a consumer of, by name."""
+        """Return the claims that the object with this UID controls or is a consumer of, ordered by name."""
         return [self.claims[key] for key in sorted(self._linked.get(uid, ()))]
 
     def slices(self, pool: PoolId) -> Mapping[str, SliceSpec]:
@@ -98,20 +106,21 @@ class DeviceIndex:
         return self._slices.get(pool, {})
 
     def allocated(self, pool: PoolId) -> set[str]:
-        """Return the names of the pool's devices that are in a stored allocation."""
+        """Return the names of the pool's devices that are in a stored allocation. Reservations do not count."""
         self.usage.show({}, frozenset())
         return {name for _, _, name in self.usage.uses.in_pool(pool)}
 
     def taints(self, device: DeviceId) -> list[DeviceTaint]:
         """Return the taints of a device, also if its pool is incomplete or no longer has it."""
-        slices = newest_slices(self.slices(device[:2]))
-        published = (spec for owner in slices for spec in owner.devices or ())
-        specs = (spec for spec in published if spec.name == device[2])
+        driver, pool, name = device
+        slices = newest_slices(self.slices((driver, pool)))
+        published = (spec for slice_spec in slices for spec in slice_spec.devices or ())
+        specs = (spec for spec in published if spec.name == name)
         return [*(taint for spec in specs for taint in spec.taints or ()), *rule_taints(self._rules.values(), device)]
 
     def names_extended_resource(self) -> bool:
         """Whether a class has an `extendedResourceName`."""
-        return any(owner.extended_resource for owner in self.classes.values())
+        return any(device_class.extended_resource for device_class in self.classes.values())
 
     def backing(self, resource: str) -> Class | None:
         """Return the class that backs an extended resource. Of several, the newest wins, then the first by name."""
@@ -125,7 +134,7 @@ class DeviceIndex:
         )
 
     def conflicts(self) -> dict[DeviceId, list[Claim]]:
-        """Return the devices that one stored allocation has exclusively and another has too, with their claims."""
+        """Return the devices that several stored allocations use, at least one exclusively, with their claims."""
         self.usage.show({}, frozenset())
         users: dict[DeviceId, list[Claim]] = {
             device: [] for device, uses in self.usage.uses.items() if len(uses) > 1 and None in uses
@@ -153,7 +162,7 @@ class DeviceIndex:
             case DeviceTaintRule.kind:
                 self._rules[related.name] = _rules.decode(related.value.json)
                 self._outdate(self._slices)
-            case _:
+            case _:  # KEPT_COUNTERS
                 pool, counters = kept_of(related)
                 self.kept[pool] = counters
                 self._outdate([pool])
@@ -179,7 +188,7 @@ class DeviceIndex:
             case DeviceTaintRule.kind:
                 del self._rules[related.name]
                 self._outdate(self._slices)
-            case _:
+            case _:  # KEPT_COUNTERS
                 pool, _ = kept_of(related)
                 del self.kept[pool]
                 self._outdate([pool])
@@ -191,4 +200,5 @@ class DeviceIndex:
 
 
 def _links(claim: Claim) -> set[str]:
+    """Return the UIDs of the claim's controlling owner and of its consumers."""
     return {claim.stored.controller, *(consumer.uid for consumer in claim.consumers)} - {""}

@@ -1,4 +1,13 @@
-"""Builds a driver's pool of devices from its ResourceSlices and the DeviceTaintRules."""
+"""Builds a driver's pool of devices from its ResourceSlices and the DeviceTaintRules.
+
+A driver publishes a pool, such as the GPUs of one Node, in one or more slices. `index` calls `build_pool` after a slice
+or a rule has changed. The result is parsed and validated, so the search in `allocator` need not parse anything.
+
+Devices can overlap in two ways:
+
+- *Counters* are shared by several devices. For example, each partition of a GPU consumes some of the GPU's memory.
+- A *shareable* device (`allowMultipleAllocations`) serves several claims. Each gets a *share* of its capacities.
+"""
 
 from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
@@ -30,25 +39,31 @@ Counters = dict[tuple[str, str], Amount]
 Scalar = int | bool | str | Version
 AttributeValue = Scalar | tuple[Scalar, ...]
 INCOMPLETE: Final = "being updated"
+"""The problem of a pool whose newest generation does not have the number of slices that it announces."""
 SKIPS_OPERATIONS: Final = "DRAOptionalNodeOperations"
 """The feature that a Node must declare for the devices of a slice with `skipNodeOperations`."""
 _BLOCKING: Final = ("NoSchedule", "NoExecute")
 
 
 class Capacity(Frozen):
-    """One capacity of a device, with the policy for shares of it."""
+    """One capacity of a device, such as its memory. The fields from `default` on come from its `requestPolicy`."""
 
     name: str
     """The name as the slice spells it."""
     total: Amount
     default: Amount
+    """What a request consumes if it does not name this capacity. Without a policy, that is all of it."""
     values: tuple[Amount, ...] = ()
+    """`validValues`, in ascending order. The next three fields are `validRange`."""
     minimum: Amount = 0
     maximum: Amount | None = None
     step: Amount = 0
 
     def share(self, requested: Amount | None) -> Amount | None:
-        """Return what a request consumes, or None if the policy allows no such amount."""
+        """Round a requested amount up to one that the policy allows. Return None if the policy has none that large.
+
+        For example, with a minimum of 1Gi and a step of 2Gi, a request for 2Gi consumes 3Gi.
+        """
         if requested is None or requested == self.default:
             return self.default
         if self.values:
@@ -60,9 +75,10 @@ class Capacity(Frozen):
 
 
 class Extent(NamedTuple):
-    """The size of the largest device as a selector sees it. The cost of a selector depends on it."""
+    """Upper bounds on the size of a device, from which `cel_cost` estimates the work of a selector."""
 
     domains: int = 1
+    """The number of different domains in the names of attributes and capacities."""
     names: int = 1
     """The number of attributes and capacities."""
     text: int = 0
@@ -81,15 +97,16 @@ class Properties:
     """Each attribute's full name, type and value. A list has the type of its items. The type keeps 1 and true apart."""
     capacity: tuple[tuple[str, Amount], ...]
     verdicts: dict[str | tuple[str, ...], Any] = field(default_factory=dict)
-    """The cache of `selectors`: the result of each selector, and of each list of them."""
+    """The cache of the module `selectors`: the result on this device of each expression, and of each list of them."""
 
     def only(self, names: frozenset[str]) -> "Properties":
-        """Return the properties without the attributes and capacities whose full names are not in `names`."""
+        """Return the properties with only the attributes and capacities whose full names are in `names`."""
         attributes = tuple(attribute for attribute in self.attributes if attribute[0] in names)
-        return _properties(self.driver, self.shareable, attributes, tuple(e for e in self.capacity if e[0] in names))
+        capacity = tuple(entry for entry in self.capacity if entry[0] in names)
+        return _properties(self.driver, self.shareable, attributes, capacity)
 
     def values(self, name: str) -> frozenset[Hashable]:
-        """Return the values of an attribute, each with its type. A missing attribute has none."""
+        """Return an attribute as a set of (type, value), for constraints to compare. Empty if the device lacks it."""
         for attribute, kind, value in self.attributes:
             if attribute == name:
                 return frozenset((kind, item) for item in items_of(value))
@@ -107,10 +124,11 @@ class Device:
     capacity: Mapping[str, Capacity]
     """By full name."""
     counters: Counters
+    """What the device consumes of its pool's counters while it is allocated."""
     taints: tuple[DeviceTaint, ...]
     """The taints that prevent allocation, from the slice and from rules."""
     unsupported: bool
-    """Whether the device has a field that Berth only detects. Berth does not allocate such a device."""
+    """Whether the device uses a feature that Berth does not implement. Berth does not allocate such a device."""
     skipped_operations: tuple[str, ...]
     """`skipNodeOperations` of its slice."""
 
@@ -126,15 +144,22 @@ class DevicePool:
 
     id: PoolId
     parts: tuple[tuple[Reach, tuple[Device, ...]], ...]
-    """The devices in search order, grouped by the Nodes that they reach. A pool with a problem has no devices."""
+    """The devices in search order, in groups that the same Nodes reach. In a pool with a problem the groups are empty.
+
+    A group is a slice, or a single device if its slice has `perDeviceNodeSelection`.
+    """
     counters: Counters = field(default_factory=dict)
+    """The total of each shared counter."""
     problem: str = ""
     """INCOMPLETE, or why the pool is invalid, or empty."""
     unsupported: bool = False
     """Whether one of its devices is unsupported."""
     extent: Extent = field(default_factory=Extent)
     consumption: Mapping[DeviceId, Counters] = field(default_factory=dict)
-    """The counters that each device holds while it is allocated. Empty if the pool has no counters."""
+    """The counters that each device consumes while it is allocated. Empty if the pool has no counters.
+
+    Unlike `Device.counters`, this includes what `kept_counters` remembers of devices that the driver has changed.
+    """
 
     def devices(self) -> Iterable[Device]:
         """Return all devices of the pool, on any Node."""
@@ -144,28 +169,33 @@ class DevicePool:
 def build_pool(
     pool: PoolId, slices: Mapping[str, SliceSpec], rules: Iterable[RuleSpec], kept: Mapping[str, Counters]
 ) -> DevicePool:
-    """Build a pool from its slices, by name. There must be at least one. `kept` is described in `kept_counters`."""
+    """Build a pool from its slices, which are given by name. There must be at least one slice.
+
+    `kept` has, by device name, the counters that allocated devices consumed before the driver changed or removed them.
+    An incomplete or invalid pool is returned with a `problem` and without devices.
+    """
     current = newest_slices(slices)
     parts: list[tuple[Reach, list[DeviceSpec], SliceSpec]] = []
-    for owner in current:
-        if owner.per_device_node_selection:
-            parts.extend((device, [device], owner) for device in owner.devices or ())
+    for slice_spec in current:
+        if slice_spec.per_device_node_selection:
+            parts.extend((device, [device], slice_spec) for device in slice_spec.devices or ())
         else:
-            parts.append((owner, owner.devices or [], owner))
+            parts.append((slice_spec, slice_spec.devices or [], slice_spec))
+    # A pool with a problem keeps its reach, so that the search on those Nodes can report the problem.
     unusable = tuple((reach, ()) for reach, _, _ in parts)
     if len(current) != current[0].pool.resource_slice_count:
         return DevicePool(pool, unusable, problem=INCOMPLETE)
-    sets = [counters for owner in current for counters in owner.shared_counters or ()]
+    counter_sets = [counters for slice_spec in current for counters in slice_spec.shared_counters or ()]
     try:
         built = DevicePool(
             pool,
             tuple(
-                (reach, tuple(_device(spec, reach, owner, rules, sets) for spec in specs))
-                for reach, specs, owner in parts
+                (reach, tuple(_device(spec, reach, slice_spec, rules, counter_sets) for spec in specs))
+                for reach, specs, slice_spec in parts
             ),
-            counters_of(sets),
+            counters_of(counter_sets),
         )
-        _validate(built, sets)
+        _validate(built, counter_sets)
     except ValueError as error:
         return DevicePool(pool, unusable, problem=f"invalid: {error}")
     return replace(
@@ -188,7 +218,7 @@ def rule_taints(rules: Iterable[RuleSpec], device: DeviceId) -> list[DeviceTaint
 
 
 def items_of(value: AttributeValue) -> tuple[Scalar, ...]:
-    """Return the items of a list attribute, or any other value as a list of one."""
+    """Return the items of a list attribute. Any other value, also a Version (which is a tuple), is a list of one."""
     return value if isinstance(value, tuple) and not isinstance(value, Version) else (value,)
 
 
@@ -198,11 +228,15 @@ def larger_counters(one: Counters, other: Counters) -> Counters:
 
 
 def entries_of(devices: Iterable[Properties]) -> set[tuple[Any, ...]]:
-    """Return the different attributes and capacities. Each starts with its full name and ends with its value."""
+    """Return the distinct entries of the devices' `attributes` and `capacity`.
+
+    In both forms of entry, the first element is the full name and the last is the value.
+    """
     return {entry for device in devices for entry in (*device.attributes, *device.capacity)}
 
 
 def _consumption(pool: DevicePool, kept: Mapping[str, Counters]) -> dict[DeviceId, Counters]:
+    """Return `DevicePool.consumption`: for each device, the larger of its published and its remembered counters."""
     consumption = {device.id: device.counters for device in pool.devices()}
     for name, earlier in kept.items():
         device = (*pool.id, name)
@@ -224,10 +258,12 @@ def _extent(pool: DevicePool) -> Extent:
 
 
 def _list_items(device: Properties) -> int:
+    """Count the values in the device's list attributes. Only a list is not an instance of its recorded type."""
     return sum(len(items_of(value)) for _, kind, value in device.attributes if not isinstance(value, kind))
 
 
 def _validate(pool: DevicePool, sets: list[CounterSet]) -> None:
+    """Raise ValueError for a duplicate name, or for a device that consumes a counter that the pool lacks."""
     for what, names in (
         ("device", [device.id[2] for device in pool.devices()]),
         ("counter set", [counter_set.name for counter_set in sets]),
@@ -240,10 +276,11 @@ def _validate(pool: DevicePool, sets: list[CounterSet]) -> None:
 
 
 def _device(
-    spec: DeviceSpec, reach: Reach, owner: SliceSpec, rules: Iterable[RuleSpec], sets: list[CounterSet]
+    spec: DeviceSpec, reach: Reach, slice_spec: SliceSpec, rules: Iterable[RuleSpec], counter_sets: list[CounterSet]
 ) -> Device:
-    driver = owner.driver
-    identity = (driver, owner.pool.name, spec.name)
+    """Parse one device of a slice. `counter_sets` are those of the whole pool. Raises ValueError."""
+    driver = slice_spec.driver
+    identity = (driver, slice_spec.pool.name, spec.name)
     values = {qualified(name, driver): _attribute(value) for name, value in (spec.attributes or {}).items()}
     attributes = tuple((name, type(items_of(value)[0]), value) for name, value in values.items() if value is not None)
     capacity = {qualified(name, driver): _capacity(name, value) for name, value in (spec.capacity or {}).items()}
@@ -251,9 +288,10 @@ def _device(
     taints = (*(spec.taints or ()), *rule_taints(rules, identity))
     consumed = spec.consumes_counters or []
     unsupported = (
-        len(attributes) < len(values)
+        len(attributes) < len(values)  # an attribute has a type that Berth does not know
         or any((spec.beta_resources, spec.alpha_mappings))
-        or any(map(_is_alpha, consumed and (*consumed, *sets)))
+        # The pool's counter sets matter only to a device that consumes counters.
+        or any(map(_is_alpha, consumed and (*consumed, *counter_sets)))
     )
     return Device(
         identity,
@@ -264,14 +302,16 @@ def _device(
         counters_of(consumed),
         tuple(taint for taint in taints if taint.effect in _BLOCKING),
         unsupported,
-        tuple(owner.skip_node_operations or ()),
+        tuple(slice_spec.skip_node_operations or ()),
     )
 
 
 _properties: Final = lru_cache(maxsize=4096)(Properties)
+"""Creates Properties. Equal devices get the same object, and so share the cached results of selectors."""
 
 
 def _attribute(raw: Attribute) -> AttributeValue | None:
+    """Return the value of an attribute, or None if its type is unknown. Raises ValueError for a malformed version."""
     if raw.version is not None:
         return parse_version(raw.version)
     if raw.versions:

@@ -1,10 +1,12 @@
 """Remembers the counters of an allocated device when its driver stops publishing them.
 
-An allocation names its devices, but not what they consume. If a driver removes an allocated partition from its slices,
-or publishes it with fewer counters, the partitions that overlap it would look free. The earlier consumption is then
-stored as a related object for the pool, until the device is deallocated or is published as before.
+Counters are resources that devices share, such as the memory that the partitions of one GPU consume. An allocation
+names its devices, but not what they consume. If a driver removes an allocated partition from its slices, or publishes
+it with fewer counters, the partitions that overlap it would look free. The earlier consumption is then stored as a
+related object for the pool, until the device is deallocated or is published as before.
 
-This memory does not survive a restart. `allocator` then refuses to guess what a device that is gone consumes.
+This memory does not survive a restart. `allocator` then does not guess what a removed device consumes: it allocates no
+further device with counters from that pool until the removed one is deallocated.
 """
 
 from collections.abc import Container, Mapping
@@ -21,7 +23,10 @@ from berth_server.state.cluster import ClusterState
 
 
 def remember_counters(state: ClusterState, before: Related | None, after: Related | None) -> None:
-    """Follow the addition, update or removal of an object, which the state already shows."""
+    """Update the remembered counters after a related object was added, changed or removed.
+
+    The state must already show the change. Only slices and claims matter.
+    """
     changed = before or after
     if changed is not None and changed.kind == ResourceSlice.kind:
         # Adding a slice can remove devices too: it may start a new generation of the pool.
@@ -32,6 +37,7 @@ def remember_counters(state: ClusterState, before: Related | None, after: Relate
             earlier[changed.name] = spec
         _update(state, pool, earlier)
     elif before is not None and before.kind == ResourceClaim.kind and _index(state).kept:
+        # The claim may have been deallocated, and then its devices need not be remembered any longer.
         for pool in sorted({device[:2] for device, _ in uses_of(claim_of(before).allocation)}):
             _update(state, pool, {})
 
@@ -63,7 +69,7 @@ def _index(state: ClusterState) -> DeviceIndex:
 
 
 def _consumption(slices: Mapping[str, SliceSpec], names: Container[str]) -> dict[str, Counters]:
-    """Return what these devices consume in the newest generation, even if the pool is incomplete."""
+    """Return the counters of the named devices in the newest generation of a pool, even if that is incomplete."""
     consumption = {}
     for spec in newest_slices(slices):
         for device in spec.devices or ():

@@ -1,7 +1,11 @@
-"""Maps each Node to the devices that it can reach, and caches the search results for each shape of claims.
+"""Maps each Node to the devices that it can reach, and caches the results of the device search.
 
-A shape is the list of requests that a Pod needs allocated. An allocation outdates only the results of the Sites that
-reach its pools, so the next Pod of the same shape usually searches one Node.
+A *Site* is the list of devices that a Node reaches. Nodes with the same list share one Site, and so one search. A
+*shape* is the requests of the claims that a Pod needs allocated. The replicas of a Deployment have the same shape.
+
+Results are cached for each shape and Site. An allocation outdates only the results of the Sites that reach its pools.
+For example, with 1,000 Nodes that each have their own GPUs, the first replica searches 1,000 Sites. The second replica
+searches only the Site on which the first was placed.
 """
 
 from collections.abc import Collection, Iterable
@@ -23,23 +27,26 @@ from berth_server.objects.frozen import Frozen
 from berth_server.state.view import Rows, View
 
 UNKNOWN: Final = -1
+"""As a filter code: the Site has no cached result. As a Site's number: the Site did not exist before."""
+# The values of `SiteResults.warmth`.
 COLD = 0
 FIRST_FREE = 1
 ALL_DEVICES = 2
 _MAX_SHAPES: Final = 64
 Shape = tuple[Requests, ...]
 _SiteKey = tuple[tuple[tuple[DevicePool, int], ...], bool]
-"""The pools that a Node reaches, each with an index into its `parts`, and `Site.skips_operations`."""
+"""Identifies a Site: the (pool, index into `pool.parts`) pairs that a Node reaches, and `Site.skips_operations`."""
 
 
 class SiteResults(Frozen):
-    """The results of one shape, with one entry for each Site."""
+    """The cached search results of one shape. Each array has one entry for each Site."""
 
     codes: NDArray[np.int8]
-    """A filter code, or UNKNOWN."""
+    """0 if the claims can be allocated, a DeviceReason if they cannot, or UNKNOWN."""
     scores: NDArray[np.int64]
+    """The score of the allocation that the search found. See `Demand.score`."""
     warmth: NDArray[np.int8]
-    """COLD, or on which devices `warm_up` has evaluated the selectors: FIRST_FREE or ALL_DEVICES."""
+    """On which of the Site's devices `warm_up` has evaluated the selectors: COLD (none), FIRST_FREE or ALL_DEVICES."""
 
     @classmethod
     def unknown(cls, sites: int) -> "SiteResults":
@@ -47,15 +54,15 @@ class SiteResults(Frozen):
         return cls(np.full(sites, UNKNOWN, np.int8), np.zeros(sites, np.int64), np.full(sites, COLD, np.int8))
 
     def renumbered(self, old: list[int]) -> "SiteResults":
-        """Return the results of the Sites whose earlier numbers are `old`. A new Site has the number UNKNOWN."""
-        # The index UNKNOWN selects the appended entry.
+        """Return the results for a rebuilt list of Sites. `old` has each Site's earlier number, or UNKNOWN if new."""
+        # UNKNOWN is -1, so as an index it selects the last entry. Append the values of a new Site there.
         codes = np.append(self.codes, np.int8(UNKNOWN))
         scores = np.append(self.scores, 0)
         return SiteResults(codes[old], scores[old], np.append(self.warmth, np.int8(COLD))[old])
 
 
 class Layout:
-    """The Sites of all Nodes. It is rebuilt when a pool of devices or a Node's labels change."""
+    """The Sites of all Nodes, and their cached results. Rebuilt when a pool of devices or a Node's labels change."""
 
     def __init__(self) -> None:
         self.sites: list[Site] = []
@@ -64,10 +71,12 @@ class Layout:
         self.cost_limit = SelectorCostLimit(())
         self._numbers: dict[_SiteKey, int] = {}
         self._reaching: dict[PoolId, list[int]] = {}
+        """The numbers of the Sites that reach each pool."""
         self._results: dict[Shape, SiteResults] = {}
+        """Ordered from the least recently used shape to the most recently used one."""
 
     def rebuild(self, pools: Collection[DevicePool], view: View) -> None:
-        """Lay out the view's Nodes. Sites that have not changed keep their results."""
+        """Compute the Site of each of the view's Nodes. A Site that has not changed keeps its cached results."""
         reached: list[list[tuple[DevicePool, int]]] = [[] for _ in range(len(view.columns))]
         skips = [False] * len(reached)
         for pool in pools:
@@ -76,17 +85,21 @@ class Layout:
                     reached[row].append((pool, part))
                     if devices and devices[0].skipped_operations:  # the devices of a part are of one slice
                         skips[row] = bool(skipping_nodes(view)[row])
+
+        # Nodes with equal keys get the same Site number.
         numbers: dict[_SiteKey, int] = {}
         keys = zip(map(tuple, reached), skips, strict=True)
         self.site_of = np.array([numbers.setdefault(key, len(numbers)) for key in keys], np.intp)
-        old = [self._numbers.get(key, UNKNOWN) for key in numbers]
-        self.sites = [_site(key) if at == UNKNOWN else self.sites[at] for key, at in zip(numbers, old, strict=True)]
+        old_numbers = [self._numbers.get(key, UNKNOWN) for key in numbers]
+        self.sites = [
+            _site(key) if old == UNKNOWN else self.sites[old] for key, old in zip(numbers, old_numbers, strict=True)
+        ]
         self._numbers = numbers
         self._reaching = {}
         for number, site in enumerate(self.sites):
             for pool in site.pools:
                 self._reaching.setdefault(pool.id, []).append(number)
-        self._results = {shape: results.renumbered(old) for shape, results in self._results.items()}
+        self._results = {shape: results.renumbered(old_numbers) for shape, results in self._results.items()}
         self.cost_limit = SelectorCostLimit(tuple(pools))
 
     def site(self, row: int) -> Site:
@@ -95,7 +108,7 @@ class Layout:
         return site
 
     def results(self, shape: Shape) -> SiteResults:
-        """Return the cached results of a shape. The caller fills in those that it needs."""
+        """Return the cached results of a shape. The caller searches for the UNKNOWN entries, and fills them in."""
         cached = self._results.pop(shape, None)
         if cached is None:
             cached = SiteResults.unknown(len(self.sites))
@@ -105,11 +118,12 @@ class Layout:
         return cached
 
     def outdate(self, pool: PoolId) -> None:
-        """Forget the results of the Sites that reach a pool."""
+        """Forget the results of the Sites that reach a pool, because one of its devices was allocated or freed."""
         if numbers := self._reaching.get(pool):
             for results in self._results.values():
                 results.codes[numbers] = UNKNOWN
-                results.warmth[numbers] &= ALL_DEVICES  # other devices are the first free ones now
+                # FIRST_FREE becomes COLD, because other devices are the first free ones now. ALL_DEVICES stays.
+                results.warmth[numbers] &= ALL_DEVICES
 
     def outdate_all(self) -> None:
         """Forget all results."""
@@ -117,14 +131,20 @@ class Layout:
 
 
 def selected(selector: Any, view: View) -> NDArray[np.bool_]:
-    """Return the rows that a NodeSelector of this API selects. None selects all."""
+    """Return the mask of the Nodes that the `nodeSelector` of a slice, device or allocation selects.
+
+    None selects all.
+    """
     if selector is None:
         return np.ones(len(view.columns), np.bool_)
     return any_term(view, compile_node_selector(selector, "nodeSelector", Faults()) or ())
 
 
 def skipping_nodes(view: View) -> NDArray[np.bool_]:
-    """Return the rows whose kubelet can use a device without its driver's plugin. The caller must not change them."""
+    """Return the mask of the Nodes whose kubelet can use a device without calling its driver's plugin.
+
+    The mask is cached, so the caller must not change it.
+    """
     return view.facet(
         SKIPS_OPERATIONS,
         lambda nodes: np.array([SKIPS_OPERATIONS in facts_of(node).features for node in nodes], np.bool_),
@@ -132,6 +152,7 @@ def skipping_nodes(view: View) -> NDArray[np.bool_]:
 
 
 def _rows(reach: Reach, view: View) -> Iterable[int]:
+    """Return the rows of the Nodes that can use a slice or a device."""
     if reach.node_name:
         row = view.columns.row_of_name.get(reach.node_name)
         return () if row is None else (row,)
@@ -142,10 +163,11 @@ def _rows(reach: Reach, view: View) -> Iterable[int]:
 
 
 def _site(key: _SiteKey) -> Site:
-    """Order the devices as kube-scheduler does: by pool, with the pools that have binding conditions last."""
+    """Build a Site, with its devices in kube-scheduler's order: by pool, and pools with binding conditions last."""
     parts, skips_operations = key
     devices: dict[DevicePool, list[Device]] = {pool: [] for pool, _ in parts}
     for pool, part in parts:
-        devices[pool] += pool.parts[part][1]
+        _, part_devices = pool.parts[part]
+        devices[pool] += part_devices
     pools = sorted(devices, key=lambda pool: (any(device.spec.binding_conditions for device in devices[pool]), pool.id))
     return Site(tuple(pools), tuple(device for pool in pools for device in devices[pool]), skips_operations)

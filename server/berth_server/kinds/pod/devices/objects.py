@@ -1,7 +1,8 @@
 """The fields of the resources of resource.k8s.io/v1, as msgspec structs.
 
 The state stores the fields declared here as JSON, so dumps use Kubernetes' own field names. A field named `alpha_*` or
-`beta_*` is only detected, never evaluated.
+`beta_*` belongs to a feature that Berth does not implement. Berth only checks whether such a field is set, so that it
+can report a caveat instead of allocating wrongly.
 """
 
 from typing import Any
@@ -16,11 +17,12 @@ class Fields(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
 
 
 def _detected(name: str) -> Any:
+    """Declare a field whose content Berth does not read. `name` is the field's name in JSON."""
     return msgspec.field(default=None, name=name)
 
 
 class Attribute(Fields, frozen=True):
-    """The value of a device attribute. If no field is set, it is of a newer type."""
+    """The value of a device attribute. If no field is set, the value has a type that Berth does not know."""
 
     integer: int | None = msgspec.field(default=None, name="int")
     boolean: bool | None = msgspec.field(default=None, name="bool")
@@ -33,7 +35,7 @@ class Attribute(Fields, frozen=True):
 
 
 class ValidRange(Fields, frozen=True):
-    """The amounts that a share may have: `min` plus a multiple of `step`, up to `max`."""
+    """The amounts that a claim may get of a shareable capacity: `min` plus a multiple of `step`, up to `max`."""
 
     min: Quantity | None = None
     max: Quantity | None = None
@@ -163,7 +165,7 @@ class DeviceToleration(Fields, frozen=True):
     toleration_seconds: int | None = None
 
     def matches(self, taint: DeviceTaint) -> bool:
-        """Whether this tolerates the taint, for any time."""
+        """Whether this toleration matches the taint. `toleration_seconds` plays no part."""
         has_value = self.operator == "Exists" or (self.operator in ("", "Equal") and self.value == taint.value)
         return has_value and self.effect in ("", taint.effect) and self.key in ("", taint.key)
 
@@ -197,7 +199,7 @@ class DeviceRequest(Fields, frozen=True):
 
 
 class DeviceConstraint(Fields, frozen=True):
-    """A constraint on the devices of some requests, or of all if `requests` is empty."""
+    """A constraint on the devices of the named requests. If `requests` is empty, it applies to all requests."""
 
     requests: list[str] | None = None
     match_attribute: str | None = None

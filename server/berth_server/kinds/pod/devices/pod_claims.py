@@ -1,4 +1,9 @@
-"""Finds the ResourceClaims of a Pod. For a Pod that does not exist yet, it imagines the claims of its templates."""
+"""Finds the ResourceClaims that the entries of a Pod's `spec.resourceClaims` refer to.
+
+An entry names either a claim or a template. For a template, Kubernetes' resourceclaim controller creates a claim and
+names it in the Pod's status. A Pod that does not exist, as in a dry run of a manifest, has no such claim. Berth then
+evaluates an *imagined* claim: one that it builds from the template and never writes.
+"""
 
 from collections.abc import Collection, Mapping
 from dataclasses import replace
@@ -46,14 +51,17 @@ def pod_claims(item: Item, view: View) -> list[PodClaim] | DeviceRefusal:
     group = group_of(item, view)
     by_key: dict[ClaimKey, PodClaim] = {}
     for entry in needs_of(item).resource_claims:
-        sharing = group if group is not None and entry in group.claims else None
-        claim = _named(index, item, entry.claim) if entry.claim else _from_template(index, item, entry, sharing, view)
+        # If the PodGroup lists the same entry, its members share the claim.
+        sharing_group = group if group is not None and entry in group.claims else None
+        claim = (
+            _named(index, item, entry.claim) if entry.claim else _from_template(index, item, entry, sharing_group, view)
+        )
         if isinstance(claim, DeviceRefusal):
             return claim
         if claim is None:
             continue
-        one = by_key.setdefault(claim.key, PodClaim(claim, sharing))
-        if len(claim.consumers) >= MAX_CONSUMERS and not one.is_reserved(item):
+        pod_claim = by_key.setdefault(claim.key, PodClaim(claim, sharing_group))
+        if len(claim.consumers) >= MAX_CONSUMERS and not pod_claim.is_reserved(item):
             return DeviceRefusal(
                 DeviceReason.FULL, f"{claim.title} already has {MAX_CONSUMERS} consumers, which is the limit"
             )
@@ -61,12 +69,12 @@ def pod_claims(item: Item, view: View) -> list[PodClaim] | DeviceRefusal:
 
 
 def released_claims(view: View) -> frozenset[ClaimKey]:
-    """Return the claims that a what-if frees, because it removes all their consumers."""
+    """Return the claims that count as deallocated in a what-if, because the what-if removes all their consumers."""
     return freed_by(view.index(DeviceIndex), view.departed.union(view.removed) if view.departed else view.removed)
 
 
 def freed_by(index: DeviceIndex, removed: Collection[str]) -> frozenset[ClaimKey]:
-    """Return the claims that have consumers, all of which are among these UIDs."""
+    """Return the claims that would lose their last consumer if the objects with the UIDs `removed` were gone."""
     linked = (claim for uid in removed for claim in index.linked(uid))
     in_use = (claim for claim in linked if claim.consumers)
     return frozenset(claim.key for claim in in_use if all(consumer.uid in removed for consumer in claim.consumers))
@@ -79,6 +87,7 @@ def unused_name(item: Item, suffix: str, assumed: Mapping[ClaimKey, Assumption])
 
 
 def _named(index: DeviceIndex, item: Item, name: str) -> Claim | DeviceRefusal:
+    """Return the claim with this name in the Pod's namespace, or why the Pod cannot use it."""
     claim = index.claims.get((item.namespace, name))
     if claim is None:
         return DeviceRefusal(DeviceReason.NOT_FOUND, f'resourceclaim "{name}" not found')
@@ -92,7 +101,11 @@ def _named(index: DeviceIndex, item: Item, name: str) -> Claim | DeviceRefusal:
 def _from_template(
     index: DeviceIndex, item: Item, entry: ClaimEntry, group: Group | None, view: View
 ) -> Claim | DeviceRefusal | None:
-    """Return None if the Pod needs no claim for this entry, or if Berth may not read the template."""
+    """Return the claim for an entry that names a template, or why the Pod cannot be placed yet.
+
+    `group` is the PodGroup that shares the claim, if any. Return None if the Pod's status says that the entry needs no
+    claim, or if the claim would have to be imagined from a template that Berth may not read.
+    """
     name = dict(routing_of(item).made_claims).get(entry.name)
     if name == "":
         return None
@@ -101,7 +114,7 @@ def _from_template(
     if isinstance(claim, Claim) and claim.stored.controller in owners:
         return claim
     template = view.related(ResourceClaimTemplate.kind, item.namespace, entry.template)
-    is_unknown = template is None and view.is_forbidden(ResourceClaimTemplate.kind)
+    is_unreadable = template is None and view.is_forbidden(ResourceClaimTemplate.kind)
     missing = DeviceRefusal(
         DeviceReason.NOT_FOUND, f'resourceclaimtemplate "{entry.template}" not found', ResourceClaimTemplate.kind
     )
@@ -109,23 +122,27 @@ def _from_template(
         if template is not None:
             return _imagined(index, item, entry, group, requests_of_template(template), view)
         if isinstance(claim, Claim):
+            # A copy of a real Pod can do without the template: the original's claim has the same requests.
             return _imagined(index, item, entry, group, claim.requests, view)
-        return None if is_unknown else missing
+        return None if is_unreadable else missing
     if isinstance(claim, Claim):
         return DeviceRefusal(DeviceReason.NOT_OWNED, f"{claim.title} was not created for this Pod or its PodGroup")
     waits = f'waiting for the resourceclaim controller to create a claim from template "{entry.template}"'
-    return claim or (missing if template is None and not is_unknown else DeviceRefusal(DeviceReason.NOT_FOUND, waits))
+    if claim is not None:
+        return claim  # the refusal from `_named`
+    return missing if template is None and not is_unreadable else DeviceRefusal(DeviceReason.NOT_FOUND, waits)
 
 
 def _imagined(
     index: DeviceIndex, item: Item, entry: ClaimEntry, group: Group | None, requests: Requests, view: View
 ) -> Claim:
+    """Return the claim that a hypothetical Pod would get. If its group has a real claim for the entry, return that."""
     claim = Claim(item.namespace, "", requests, origin=f"the claim from template {entry.template}")
     if group is None:
         return replace(claim, name=unused_name(item, entry.name, view.assumed(DYNAMIC_RESOURCES)))
-    made = (
+    of_group = (
         claim
         for claim in index.linked(group.uid)
         if (claim.stored.controller, claim.stored.entry) == (group.uid, entry.name)
     )
-    return next(made, replace(claim, name=f"{OF_GROUP}{group.name}/{entry.name}"))
+    return next(of_group, replace(claim, name=f"{OF_GROUP}{group.name}/{entry.name}"))

@@ -1,4 +1,9 @@
-"""Builds a Pod's Demand (its claims, and the devices that are held for others), and chooses the devices of a hold."""
+"""Builds a Pod's `Demand`, the PreFilter result of DynamicResources.
+
+The Demand needs the Pod's own claims, and the devices that the Pod must leave alone. Reservations have chosen their
+devices already. A nomination or a standing reservation names only a Node, so this module chooses the devices that its
+owner would get there. Otherwise another Pod could take the GPU that a preemptor has just evicted a victim for.
+"""
 
 from berth_server.kinds.pod.devices import extended
 from berth_server.kinds.pod.devices.caveats import unevaluable
@@ -16,7 +21,11 @@ from berth_server.state.view import View
 
 
 def demand_of(item: Item, view: View, assumed: Assumed | None = None) -> Demand | None:
-    """Return None if the Pod needs no devices. Claims that Berth cannot evaluate are skipped, and get a caveat."""
+    """Return the Pod's Demand, or None if the Pod needs no devices.
+
+    Claims that Berth cannot evaluate are skipped, and get a caveat. `assumed` has the allocations that others have
+    chosen. By default those are the allocations of all reservations, and of the holds that count against this Pod.
+    """
     index = view.index(DeviceIndex)
     classes = extended.delegated(item, view)
     routing = routing_of(item)
@@ -25,6 +34,8 @@ def demand_of(item: Item, view: View, assumed: Assumed | None = None) -> Demand 
         return Demand(item, view, {}, own)
     skipped = unevaluable(index, (pod_claim.claim for pod_claim in own))
     claims = [pod_claim.claim for pod_claim in own if pod_claim.claim not in skipped]
+    # An earlier attempt may have left a claim for extended resources, or its name in the Pod's status. That must be
+    # cleaned up even if the Pod needs no claim now.
     has_leftovers = routing.allocates and (routing.extended_claim or extended.existing(index, item))
     if not claims and not classes and not has_leftovers:
         return None
@@ -34,22 +45,26 @@ def demand_of(item: Item, view: View, assumed: Assumed | None = None) -> Demand 
     return demand
 
 
-def _held(item: Item, view: View, own: set[ClaimKey]) -> Assumed:
-    """Return the view's assumptions, and the devices of the holds. The claims `own` are left for the Pod to decide."""
+def _held(item: Item, view: View, own_claims: set[ClaimKey]) -> Assumed:
+    """Return the allocations of the reservations, plus those that the owners of holds would get.
+
+    If an owner shares one of `own_claims` with the Pod, that claim is left out, so that the Pod can allocate it.
+    """
 
     def choose(owner: Item, row: int, assumed: Assumed) -> Assumptions:
         demand = demand_of(owner, view, assumed) if routing_of(owner).holds_devices else None
         chosen = () if demand is None else held_devices(demand, row)
-        return tuple(assumption for assumption in chosen if assumption.claim not in own)
+        return tuple(assumption for assumption in chosen if assumption.claim not in own_claims)
 
     return with_held_claims(item, view, DYNAMIC_RESOURCES, choose)
 
 
 def held_devices(demand: Demand, row: int) -> Assumptions:
-    """Return what the owner of a hold gets on its row now, or else what it would get as other Pods end.
+    """Return the devices to keep for the owner of a hold on its Node. `demand` is the owner's.
 
-    Devices that are free come first, so that each one is kept as soon as it is freed. A chosen device that is in use
-    counts twice, which keeps its counters from others too.
+    These are the devices that the owner would get now, or else those that it would get as other Pods end. Free devices
+    are chosen first, so that each device is kept as soon as it is freed. A chosen device that is still in use counts as
+    allocated twice, which keeps its counters from other Pods too.
     """
     if demand.refusal is not None:
         return ()
@@ -63,6 +78,7 @@ def held_devices(demand: Demand, row: int) -> Assumptions:
 
 
 def _as_pods_end(demand: Demand, row: int) -> DeviceSolution:
+    """Search the Node as if its terminating Pods were gone. If that fails, search as if all its devices were free."""
     index = demand.index
     view = demand.view
     in_use = [device.id for device in index.layout(view).site(row).devices if device.id in index.usage.uses]

@@ -7,7 +7,7 @@ from berth_server.objects.frozen import Frozen
 
 
 class DeviceReason(IntEnum):
-    """The filter's codes."""
+    """The filter's codes. `WORDS` has the meaning of each, and must list them in this order."""
 
     NOT_FOUND = 1
     DELETING = 2
@@ -77,7 +77,10 @@ WORDS: Final = {
         "a fix to the field of its ResourceClaim that Berth's log names",
     ),
 }
-"""Each reason's name, its message (kube-scheduler's, where it has one) and its remedy."""
+"""For each reason: its name, its message (kube-scheduler's, where it has one), and its remedy.
+
+A remedy is a noun phrase that says what the Pod would need in order to fit.
+"""
 REASONS: Final = tuple(name for name, _, _ in WORDS.values())
 INVALID_REQUEST: Final = WORDS[DeviceReason.INVALID][0]
 REMEDIES: Final = {name: remedy for name, _, remedy in WORDS.values()}
@@ -89,8 +92,9 @@ class DeviceRefusal(Frozen):
     reason: DeviceReason
     message: str
     missing_kind: str = ""
+    """The kind of the object that does not exist, if the reason does not say it."""
     error: str = ""
-    """These two are described in `Nearest`."""
+    """The mistake in a request or selector. It omits the claim's name, because Pods with equal claims share it."""
 
     @staticmethod
     def invalid(claim: str, error: str) -> "DeviceRefusal":

@@ -1,4 +1,8 @@
-"""Decides which claim to free when a Pod fits on no Node."""
+"""Decides which claim to free when a Pod fits on no Node.
+
+An earlier attempt may have allocated a claim without binding the Pod. If the claim has a GPU of Node a, and Node a is
+now out of CPU, the Pod fits nowhere until the claim is deallocated. kube-scheduler does the same in PostFilter.
+"""
 
 from collections.abc import Callable, Sequence
 
@@ -12,11 +16,16 @@ from berth_server.state.view import Rows
 
 
 def release(demand: Demand, reached: Callable[[], Rows]) -> Sequence[ObjectWrite]:
-    """Free a claim that no placed Pod uses, and whose allocation rules out a Node that passed the earlier filters."""
+    """Return the writes that free at most one claim of the Pod.
+
+    A claim that was created for the Pod's extended resources is deleted. Otherwise a claim is deallocated if no placed
+    Pod uses it and its allocation rules out one of the Nodes that passed the earlier filters. `reached` returns those
+    Nodes.
+    """
     item = demand.item
     if not routing_of(item).allocates or unwritable(demand.view):
         return ()
-    if (made := extended.existing(demand.index, item)) and (writes := deleted(made)):
+    if (extended_claim := extended.existing(demand.index, item)) and (writes := deleted(extended_claim)):
         return writes
     for claim, allocation in (pair for variant in demand.variants for pair in variant.allocated):
         if is_idle(item, claim, demand.view) and not demand.available(claim, allocation)[reached()].all():

@@ -1,4 +1,8 @@
-"""Names the devices of a reservation, and chooses the same ones again for a new leader or another Pod."""
+"""Lets a reservation keep its devices when a new leader inherits it, or when it is transferred to another Pod.
+
+`placement.callers` records the devices with `devices_in`, and asks for the same ones again with `reserve_preferring`.
+If a reservation is lost, `is_published` and `is_tainted` help to name the cause.
+"""
 
 from collections.abc import Sequence
 
@@ -14,7 +18,7 @@ from berth_server.state.view import View
 
 
 def devices_in(assumed: Assumptions) -> tuple[ReservedDevice, ...]:
-    """Return the devices that these assumptions keep."""
+    """Return the devices that a reservation's assumptions have chosen for its claims."""
     devices: list[ReservedDevice] = []
     for assumption in assumed:
         if assumption.plugin == DYNAMIC_RESOURCES and (allocation := devices_of(assumption).allocation):
@@ -27,7 +31,7 @@ def devices_in(assumed: Assumptions) -> tuple[ReservedDevice, ...]:
 def is_published(view: View, device: ReservedDevice) -> bool:
     """Whether a ResourceSlice has the device. A driver may remove its slices while it restarts."""
     slices = newest_slices(view.index(DeviceIndex).slices((device.driver, device.pool)))
-    return any(spec.name == device.name for owner in slices for spec in owner.devices or ())
+    return any(spec.name == device.name for slice_spec in slices for spec in slice_spec.devices or ())
 
 
 def is_tainted(view: View, device: ReservedDevice) -> bool:
@@ -36,7 +40,10 @@ def is_tainted(view: View, device: ReservedDevice) -> bool:
 
 
 def reserve_preferring(cycle: Cycle, row: int, devices: Sequence[ReservedDevice]) -> Assumptions:
-    """Like `Cycle.reserve`, but try these devices first. They are still searched, so they need not be trusted."""
+    """Like `Cycle.reserve`, but try these devices first.
+
+    The search checks them like any other, so they may be stale.
+    """
     for _, _, prepared in cycle.reservers():
         if isinstance(prepared, Demand):
             prepared.first = [device.id for device in devices]

@@ -1,4 +1,8 @@
-"""The resources of resource.k8s.io that Berth watches. A cluster may lack each of them, or forbid Berth to list it."""
+"""Declares the resources of resource.k8s.io that Berth watches, and reports which of them it cannot use.
+
+A cluster may lack a resource, serve it only in an older version, or forbid Berth to list it. Berth still starts then,
+and `caveats` puts the texts from here on the Pods that need devices.
+"""
 
 from dataclasses import replace
 from typing import Final
@@ -29,6 +33,7 @@ def _followed(
     limitation: str = _NO_DEVICES,
     older: tuple[str, ...] = ("v1beta2", "v1beta1"),
 ) -> Followed:
+    """Declare one optional resource. `limitation` says what Berth cannot do if it may not list the resource."""
     api = Api(struct.kind, "resource.k8s.io", _VERSION, plural, namespaced=namespaced, has_status=status)
     return Followed(api, struct, Role.RELATED, addon=True, limitation=limitation, older_versions=older)
 
@@ -49,7 +54,7 @@ _WRITES: Final = (
     *((verb, "") for verb in ("get", "create", "update", "patch", "delete")),
     *((verb, part) for part in ("status", "binding") for verb in ("update", "patch")),
 )
-"""See ExactPatch for why a patch also needs `get` and `update`."""
+"""The (verb, subresource) rights on claims that allocation needs. ExactPatch says why `get` and `update` are there."""
 
 
 def device_resources(*, allocates: bool) -> tuple[Followed, ...]:
@@ -59,7 +64,7 @@ def device_resources(*, allocates: bool) -> tuple[Followed, ...]:
 
 
 def unlisted(view: View) -> str:
-    """Return the first resource that an allocation needs and that Berth cannot list, or ""."""
+    """Name the first resource that an allocation needs and that Berth cannot list, such as `resourceslices`, or ""."""
     for followed in (*_INVENTORY, _CLAIMS):
         if view.is_forbidden(followed.kind):
             older = view.older_api(followed.kind)

@@ -1,6 +1,11 @@
-"""Evaluates device selectors and caches the results. The CEL library is optional, and `cel` hides it.
+"""Evaluates the CEL selectors of DeviceClasses and claims on devices, and caches the results.
 
-Nothing here limits the cost of an evaluation. Callers first ask `cost_limit` about a claim's selectors.
+A selector is an expression such as `device.attributes["gpu.example.com"].model == "a100"`. Its result on a device is a
+*verdict*: True, False, or the message of an error. Devices that are equal in the attributes that the expression reads
+share one evaluation, so 8,000 GPUs of two models need two.
+
+The CEL library is optional, and only the module `cel` imports it. Nothing here limits the cost of an evaluation.
+Callers first ask `cost_limit` about a claim's selectors.
 """
 
 import re
@@ -21,12 +26,17 @@ Selectors = tuple[str, ...]
 _MAX_BYTES: Final = 10 * 1024
 """Kubernetes' limit on the length of an expression."""
 _SHORT: Final = 512
+"""The longest expression that goes into the larger cache of compiled programs."""
 _MAX_VERDICTS: Final = 256
 """The number of results that are cached for one device."""
 _PLAIN_READ: Final = re.compile(
     r"""\bdevice\.(?:driver\b|allowMultipleAllocations\b"""
     r"""|(?:attributes|capacity)\[["']([\w.-]+)["']\]\.\??(\w+)\b(?!\s*[(/]))"""
 )
+"""Matches a use of `device` that reads one fixed field.
+
+The groups are the domain and name of an attribute or capacity.
+"""
 NO_LIBRARY: Final = (
     missing("a device selector", "devices")
     if sys.version_info < (3, 15)
@@ -41,10 +51,11 @@ class CompiledSelector(Frozen):
     evaluate: Callable[[Properties], bool | str]
     """Returns whether the expression selects a device, or the message of its error."""
     steps: Callable[[Extent], float]
-    """Returns the most steps of one evaluation, or infinity if that is above the limit."""
+    """Returns the most work that one evaluation can take (see `cel_cost`), or infinity if that is above the limit."""
     names: frozenset[str] | None = frozenset()
     """The full names of the attributes and capacities that the expression reads, or None if it may read any."""
     limitation: str = ""
+    """NO_LIBRARY or UNKNOWN_FUNCTION if Berth cannot evaluate the expression although it may be valid, or empty."""
 
 
 @cache
@@ -54,7 +65,10 @@ def has_library() -> bool:
 
 
 def first_objection(selectors: Selectors, device: Properties) -> bool | tuple[int, str]:
-    """Return whether all the selectors accept the device, or the index and the error of one that fails on it."""
+    """Evaluate the selectors in order, up to the first that does not accept the device.
+
+    Return True if all accept it, False if one rejects it, or the index and the error message of one that fails.
+    """
     result: bool | tuple[int, str] | None = device.verdicts.get(selectors)
     if result is None:
         result = True
@@ -90,12 +104,14 @@ def compiled(expression: str) -> CompiledSelector:
 
 
 def _remember(device: Properties, key: str | Selectors, result: object) -> None:
+    """Cache a verdict on the device. If its cache is full, drop the oldest entry."""
     if len(device.verdicts) >= _MAX_VERDICTS:
         del device.verdicts[next(iter(device.verdicts))]
     device.verdicts[key] = result
 
 
 def _names_read(expression: str) -> frozenset[str] | None:
+    """Return the full names of the attributes and capacities that an expression reads, or None if it may read any."""
     reads = _PLAIN_READ.findall(expression)
     is_plain = len(reads) == len(re.findall(r"\bdevice\b", expression))
     return frozenset(f"{domain}/{name}" for domain, name in reads) if is_plain else None
@@ -124,4 +140,5 @@ _long_selectors: Final = lru_cache(maxsize=64)(_compile)
 
 
 def _failing(message: str, limitation: str = "") -> CompiledSelector:
+    """Return a selector that gives this error on every device."""
     return CompiledSelector(lambda _: message, lambda _: 0, limitation=limitation)

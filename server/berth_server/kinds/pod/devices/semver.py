@@ -12,14 +12,18 @@ _LOOSE: Final = re.compile(r"v?([0-9]+)(?:\.([0-9]+)(?:\.([0-9]+)([-+].*)?)?)?")
 
 
 class Version(NamedTuple):
-    """A version without its build metadata. Versions compare by precedence."""
+    """A version without its build metadata.
+
+    The order of the fields makes tuple comparison follow semver's precedence.
+    """
 
     major: int
     minor: int
     patch: int
     released: bool
+    """False for a pre-release, so that 1.0.0-rc.1 sorts before 1.0.0."""
     prerelease: tuple[tuple[bool, int, str], ...]
-    """For each identifier: whether it is text, its number, and its text."""
+    """(is text, number, text) for each identifier: `rc.1` is ((True, 0, "rc"), (False, 1, "")). Numbers sort first."""
 
     def __str__(self) -> str:
         parts = ".".join(text or str(number) for _, number, text in self.prerelease)

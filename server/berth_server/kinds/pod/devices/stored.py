@@ -1,4 +1,8 @@
-"""The resources of resource.k8s.io, and their translation to related objects."""
+"""The resources of resource.k8s.io as the watch decodes them, and the form in which the state stores them.
+
+`device_related_of` reduces a resource to the fields that Berth reads, and stores those as JSON in a related object.
+`index` parses that JSON again for the scheduler.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import field
@@ -49,12 +53,14 @@ class DeviceClaimMeta(ObjectMeta, frozen=True, rename="camel"):
 
 
 class _Versioned(Resource, frozen=True, rename="camel"):
+    """A resource whose layout in v1beta1 differs from the current one."""
+
     api_version: str = ""
     """Empty in the items of a list."""
 
     @property
     def may_be_v1beta1(self) -> bool:
-        """In a later version the older layout is a mistake, which must not be corrected silently."""
+        """Whether to translate the layout of v1beta1. In a later version it is a mistake, and must not be hidden."""
         return self.api_version in ("", "resource.k8s.io/v1beta1")
 
 
@@ -122,7 +128,7 @@ class StoredClaim(Fields, frozen=True):
     entry: str = ""
     """The entry of its owner's `spec.resourceClaims` for which the claim was created from a template."""
     unreadable: bool = False
-    """Whether this stands in for a claim that cannot be decoded. It holds its devices, and no Pod may use it."""
+    """Whether this replaces a claim that cannot be decoded. Its devices stay allocated, and no Pod may use it."""
 
 
 class StoredCounters(Fields, frozen=True):
@@ -130,7 +136,7 @@ class StoredCounters(Fields, frozen=True):
 
     pool: PoolId
     devices: dict[str, list[tuple[str, str, str]]]
-    """Each device's counter sets, counters and exact amounts."""
+    """What each device consumes, by its name: (counter set, counter, exact amount as text)."""
 
 
 @read_only
@@ -168,9 +174,10 @@ def device_related_of(resource: Resource) -> Related | None:
 
 
 def unreadable_claim(claim: ResourceClaim, *, knows_shares: bool) -> Related:
-    """Translate only the allocated devices of a claim. Unless it `knows_shares`, it holds each device whole.
+    """Return a substitute for a claim that could be decoded only in part. It keeps only the allocated devices.
 
-    The result has no owner and no consumer, so neither a preemption nor the end of a Pod seems to free the devices.
+    `knows_shares` is False if a part of the allocation was lost. Each device then counts as allocated exclusively. The
+    result has no owner and no consumer, so neither a preemption nor the end of a Pod seems to free the devices.
     """
     allocation = claim.status.allocation if claim.status else None
     results = allocation.results if allocation else []
@@ -188,7 +195,7 @@ def slice_of(related: Related) -> SliceSpec:
 
 
 def kept_object(pool: PoolId, kept: Mapping[str, Counters]) -> Related:
-    """Return the related object for the counters of a pool's devices."""
+    """Return the related object that stores what `kept_counters` remembers of a pool. `kept` is by device name."""
     devices = {name: [(*counter, str(amount)) for counter, amount in sorted(kept[name].items())] for name in kept}
     return Related(
         NODES, KEPT_COUNTERS, "", "/".join(pool), "", 0, DeviceObject(to_json(StoredCounters(pool, devices)))
@@ -225,12 +232,13 @@ def _stored_claim(claim: ResourceClaim) -> StoredClaim:
 
 
 def replica_slices(node: str, name: str, related: Iterable[Related]) -> Iterator[Related]:
-    """Yield copies of a Node's own ResourceSlices for the new Node `name`, in pools of their own."""
-    mark = f'"nodeName":{to_json(node)}'
-    for thing in related:
-        if thing.kind == ResourceSlice.kind and mark in thing.value.json:
-            spec = slice_of(thing)
+    """Yield copies of the ResourceSlices of `node` for its simulated copy `name`. The copies get pools of their own."""
+    node_field = f'"nodeName":{to_json(node)}'
+    for stored in related:
+        # Search the JSON text first, to avoid parsing the slices of all other Nodes.
+        if stored.kind == ResourceSlice.kind and node_field in stored.value.json:
+            spec = slice_of(stored)
             if spec.node_name == node:
                 pool = replace(spec.pool, name=name if spec.pool.name == node else f"{name}/{spec.pool.name}")
                 value = DeviceObject(to_json(replace(spec, node_name=name, pool=pool)))
-                yield Related(NODES, thing.kind, "", f"{name}/{thing.name}", "", 0, value)
+                yield Related(NODES, stored.kind, "", f"{name}/{stored.name}", "", 0, value)

@@ -1,4 +1,8 @@
-"""Tracks which devices are in use: by stored allocations, and by those that reservations and trials assume."""
+"""Tracks which devices are in use: by stored allocations, and by those that reservations and trials assume.
+
+Views differ in what is in use. For example, a trial of a preemption treats the claims of its victims as deallocated.
+Instead of a table for each view there is one `Usage`, and every reader first switches it to its own view with `show`.
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
@@ -14,10 +18,11 @@ from berth_server.objects.assumptions import Assumption, ClaimKey
 from berth_server.objects.frozen import Frozen
 
 _Use = tuple[DeviceId, Share | None]
+"""A device, and the share of it that an allocation consumes. None means that the allocation is exclusive."""
 
 
 class AssumedDevices(Frozen):
-    """The value of an assumption about a ResourceClaim."""
+    """The devices that a reservation has chosen for one ResourceClaim. This is the value of an Assumption."""
 
     uid: str
     """The claim's UID, or empty if the claim does not exist yet."""
@@ -33,20 +38,22 @@ def devices_of(assumption: Assumption) -> AssumedDevices:
 
 
 class Usage:
-    """The uses of devices as one view sees them. `show` switches to another view, at the cost of the difference."""
+    """The uses of devices as one view sees them. `show` switches views, and recounts only the claims that differ."""
 
     def __init__(self, claims: Mapping[ClaimKey, Claim], changed: Callable[[PoolId], None]) -> None:
-        """`claims` is live. `changed` is called with each pool in which a use begins or ends."""
+        """`claims` is the index's own mapping, not a copy. `changed` is called for each pool whose uses change."""
         self.uses = Uses()
         self._claims = claims
         self._changed = changed
         self._counted: dict[ClaimKey, list[_Use]] = {}
+        """What each claim currently contributes to `uses`."""
         self._users: dict[DeviceId, set[ClaimKey]] = {}
+        """The claims that use each device."""
         self._assumed: dict[ClaimKey, Assumption] = {}
         self._released: AbstractSet[ClaimKey] = frozenset()
 
     def show(self, assumed: Mapping[ClaimKey, Assumption], released: AbstractSet[ClaimKey]) -> None:
-        """Count these assumptions, and ignore the stored allocations of the `released` claims."""
+        """Switch to a view that has these assumptions, and in which the claims `released` count as deallocated."""
         before = self._assumed
         changed = [key for key, assumption in assumed.items() if before.get(key) is not assumption]
         if changed or len(before) != len(assumed):
@@ -58,7 +65,7 @@ class Usage:
             self.recount(key)
 
     def stored(self, claim: Claim) -> Allocation | None:
-        """Return the claim's stored allocation, unless it is released."""
+        """Return the claim's stored allocation, or None if it has none or the current view has released it."""
         return None if claim.key in self._released else claim.allocation
 
     def claims_on(self, devices: Iterable[DeviceId]) -> frozenset[ClaimKey]:
@@ -73,6 +80,7 @@ class Usage:
         now = list(uses_of(stored))
         if assumption is not None:
             assumed = devices_of(assumption)
+            # An assumption about an earlier claim of the same name counts beside the new claim's allocation.
             if assumed.allocation and (claim is None or stored is None or not claim.is_meant_by(assumed.uid)):
                 now += uses_of(allocation_of(assumed.allocation))
         before = self._counted.pop(key, [])

@@ -1,4 +1,4 @@
-"""The allocations of each device, as the search reads them."""
+"""The table of allocated devices. `usage` fills the table, and the search in `allocator` reads it."""
 
 from collections.abc import Collection, Mapping
 
@@ -6,28 +6,33 @@ from berth_server.kinds.pod.devices.amounts import Amount
 from berth_server.kinds.pod.devices.inventory import DeviceId, PoolId
 
 Share = Mapping[str, Amount]
-"""The consumed amount of each capacity of a shareable device, by full name."""
+"""What one allocation consumes of a shareable device (`allowMultipleAllocations`), by the capacity's full name."""
 
 
 class Uses(dict[DeviceId, list[Share | None]]):
-    """The allocations of each device that has any. None is an exclusive allocation. Only `begin` and `end` write."""
+    """Maps each allocated device to its allocations: a Share for each shared one, and None for an exclusive one.
+
+    A free device has no entry. Change the table only with `begin` and `end`, which also maintain the index by pool.
+    """
 
     def __init__(self) -> None:
         self._by_pool: dict[PoolId, set[DeviceId]] = {}
 
     def begin(self, device: DeviceId, share: Share | None) -> None:
-        """Count an allocation."""
+        """Record one allocation of a device."""
         self.setdefault(device, []).append(share)
-        self._by_pool.setdefault(device[:2], set()).add(device)
+        pool = device[:2]
+        self._by_pool.setdefault(pool, set()).add(device)
 
     def end(self, device: DeviceId, share: Share | None) -> None:
-        """Undo `begin`."""
+        """Remove one allocation that `begin` has recorded."""
         self[device].remove(share)
         if not self[device]:
             del self[device]
-            self._by_pool[device[:2]].remove(device)
-            if not self._by_pool[device[:2]]:
-                del self._by_pool[device[:2]]
+            pool = device[:2]
+            self._by_pool[pool].remove(device)
+            if not self._by_pool[pool]:
+                del self._by_pool[pool]
 
     def in_pool(self, pool: PoolId) -> Collection[DeviceId]:
         """Return the allocated devices of a pool, whether or not its driver still publishes them."""

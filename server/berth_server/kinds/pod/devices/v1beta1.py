@@ -24,7 +24,11 @@ class BetaSliceSpec(objects.SliceSpec, frozen=True):
     devices: list[BetaDevice] | None = None  # type: ignore[assignment]
 
     def current(self, *, translate: bool) -> objects.SliceSpec:
-        """Return the spec to store. Its readers skip a `basic` that is not translated."""
+        """Return the spec in the current layout, for the state to store.
+
+        `translate` is False if the object names a later API version. A device's `basic` then stays in the result, and
+        the readers of stored slices ignore it.
+        """
         if not translate or not self.devices:
             return self
         devices = [replace(device.basic, name=device.name) if device.basic else device for device in self.devices]
@@ -38,7 +42,7 @@ class Request(ExactRequest, frozen=True):
     first_available: list[ExactRequest] | None = None
 
     def current(self, *, translate: bool) -> DeviceRequest:
-        """Return the request to store."""
+        """Return the request in the current layout. Without `translate`, the fields of v1beta1 are dropped."""
         if translate and self.device_class_name:
             fields = {name: value for name, value in asdict(self).items() if name in ExactRequest.__struct_fields__}
             return DeviceRequest(self.name, ExactRequest(**fields | {"name": ""}))
@@ -53,7 +57,7 @@ class BetaDeviceClaim(Fields, frozen=True):
     config: list[dict[str, Any]] | None = None
 
     def current(self, *, translate: bool) -> objects.DeviceClaim:
-        """Return the requests and constraints to store. The configuration is stored apart from them."""
+        """Return the requests and constraints in the current layout. `config` is left out: it is stored separately."""
         requests = [request.current(translate=translate) for request in self.requests or ()]
         return objects.DeviceClaim(requests or None, self.constraints)
 

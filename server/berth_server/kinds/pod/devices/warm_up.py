@@ -1,7 +1,10 @@
 """Evaluates a Pod's selectors ahead of its cycle, one device at a time, so that the caller can yield in between.
 
-A cycle cannot yield, and on a large cluster a new selector takes seconds. This only fills caches: the cycle reaches the
-same result without it.
+A cycle cannot yield to the event loop, and on a large cluster a new selector takes seconds. This module only fills the
+caches of `selectors`: the cycle reaches the same result without it.
+
+The work is done for each Site, which is the list of devices that a Node reaches. The search stops at the first free
+devices that suffice, so the warm-up usually stops there too.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -24,7 +27,10 @@ from berth_server.objects.item import Item
 from berth_server.state.view import View
 
 _FEW_DEVICES: Final = 64
-"""A Site with more is evaluated whole, which is cheaper than finding its first free devices after each allocation."""
+"""A Site with more devices is evaluated whole.
+
+That is cheaper than finding its first free ones after each allocation.
+"""
 
 
 def index_devices(current_view: Callable[[], View]) -> Iterator[None]:
@@ -34,45 +40,48 @@ def index_devices(current_view: Callable[[], View]) -> Iterator[None]:
 
 
 def warm_up(item: Item, current_view: Callable[[], View]) -> Iterator[None]:
-    """Yield before each piece of work. The cluster may change at each yield."""
+    """Evaluate the selectors of the Pod's unallocated claims. Yield before each step; the cluster may then change."""
     view = current_view()
     own = pod_claims(item, view) if needs_of(item).resource_claims else []
     if isinstance(own, DeviceRefusal):
         return
     claims = [pod_claim.claim for pod_claim in own if pod_claim.claim.allocation is None]
     backed = extended.delegated(item, view)
-    extras = [extra for _, extra, _ in extended.variants(item, view, backed)] if backed else [None]
-    for extra in extras:
-        if pending := claims if extra is None else [*claims, extra]:
+    extended_claims = (
+        [extended_claim for _, extended_claim, _ in extended.variants(item, view, backed)] if backed else [None]
+    )
+    for extended_claim in extended_claims:
+        if pending := claims if extended_claim is None else [*claims, extended_claim]:
             yield from _of_claims(pending, current_view)
 
 
 def _of_claims(claims: Sequence[Claim], current_view: Callable[[], View]) -> Iterator[None]:
+    """Compile the selectors of these claims, and evaluate them on each Site that is not warmed up for them yet."""
     view = current_view()
     index = view.index(DeviceIndex)
     shape = tuple(claim.requests for claim in claims)
     layout = index.layout(view)
     classes = dict(index.classes)
     sites = layout.sites
-    cold = np.flatnonzero(layout.results(shape).warmth == COLD).tolist()
-    if not cold:
+    cold_sites = np.flatnonzero(layout.results(shape).warmth == COLD).tolist()
+    if not cold_sites:
         return
     options = [option for requests in shape for options in requests.options for option in options]
-    chains = selectors_of(claims, classes)
-    if is_oversized(chains) or any(option.device_class not in classes for option in options):
+    selector_lists = selectors_of(claims, classes)
+    if is_oversized(selector_lists) or any(option.device_class not in classes for option in options):
         return
     cost_limit = layout.cost_limit
     warmth = layout.results(shape).warmth
-    if any(chains):
+    if any(selector_lists):
         compiled("true")  # loads the library, which must not count as this Pod's work
-    for expression in frozenset().union(*chains):
+    for expression in frozenset().union(*selector_lists):
         yield
         compiled(expression)
     if cost_limit.excess(claims, classes):
         return
 
     enough = _devices_that_end_the_search(shape, options)
-    for number in cold:
+    for number in cold_sites:
         site = sites[number]
         search = DeviceSearch(shape, classes, site, index.usage.uses, steps=0)
         wanted = enough if len(site.devices) <= _FEW_DEVICES else inf
@@ -82,15 +91,21 @@ def _of_claims(claims: Sequence[Claim], current_view: Callable[[], View]) -> Ite
 
 
 def _devices_that_end_the_search(shape: Sequence[Requests], options: Sequence[Option]) -> float:
-    """Without constraints, the search stops on a Node once each request has found this many free devices."""
+    """Return how many free matching devices of each option are enough for the search to succeed on a Node.
+
+    That is the total that the requests ask for. With constraints or a request for all devices, the search may look at
+    every device, and the result is infinity.
+    """
     if not all(option.count for option in options) or any(requests.spec.constraints for requests in shape):
         return inf
     return sum(alternatives[0].count for requests in shape for alternatives in requests.options)
 
 
 def _of_option(search: DeviceSearch, site: Site, option: Option, enough: float) -> Iterator[None]:
+    """Evaluate an option's selectors on the Site's devices, until `enough` free ones have matched."""
     for device in site.devices:
         yield
+        # A device with counters does not count, because picking another device may use up those counters.
         if search.selects(option, device) is True and not device.counters and not search.obstacle(option, device):
             enough -= 1
             if not enough:
