@@ -1,1 +1,26 @@
-"""The storage objects that restrict where a Pod can run. The NodeVolumes and VolumeBinding plugins use them."""
+"""Decides where a Pod's volumes let it run, and chooses the volumes of claims that wait for their first consumer.
+
+The plugins that call this package are `plugins.node_volumes` and `plugins.volume_binding`. Here a *claim* is a
+PersistentVolumeClaim, and a *row* is the index of a Node.
+
+The storage objects:
+
+- `objects`: the fields of the objects of storage.k8s.io.
+- `facts`: the values that the state keeps of all storage objects.
+- `index`: the free volumes and capacity reports of each StorageClass.
+- `sites`: the Nodes that can reach a volume.
+- `templates`: the claims that a Pod would get if it were created.
+- `claims`: the states of a claim that rule out every Node, and the caveats.
+
+Claims that wait for their first consumer:
+
+- `planning`: finds a volume for each claim on each Node, or checks that one can be provisioned.
+- `capacity`: checks that a CSI driver has reported enough free storage.
+- `choices`: writes the chosen volume or Node before the bind.
+
+Attach limits:
+
+- `slots`: which volumes count against a driver's limit.
+- `taken_slots`: how many of them each Node has.
+- `limits`: the Nodes on which the Pod would exceed a limit, or that lack a driver.
+"""

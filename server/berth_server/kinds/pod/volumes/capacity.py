@@ -1,8 +1,10 @@
 """Checks that a CSI driver has reported enough capacity for the claims that it would provision.
 
-kube-scheduler compares each claim with the reports alone. Berth also subtracts the Pod's other claims, the claims that
-are still being provisioned, and the volumes that are newer than the report. A claim is charged to the first report, by
-name, that selects its Node and fits it. A row is the index of a Node.
+A *report* is a CSIStorageCapacity, and a row is the index of a Node. kube-scheduler compares each claim with the
+reports alone, so ten claims of 60 GiB all fit a report of 100 GiB. Berth also subtracts the Pod's other claims, the
+claims that are still being provisioned, and the volumes that are newer than the report.
+
+Several reports can select one Node. A claim is *charged* to the first of them, by name, that has enough left.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -27,11 +29,14 @@ from berth_server.state.view import Rows, View
 NO_REPORT: Final = -1
 NOT_STATED: Final = MAX_UNITS
 NEW_VOLUME_SECONDS: Final = 120
-"""How long a volume counts at most. Drivers poll their capacity every minute, but write it only if it has changed."""
+"""How long a new volume is subtracted from a report that has not been renewed.
+
+Drivers poll their capacity every minute, but write it only if it has changed, so a renewal may never come.
+"""
 
 
 class Unreported(NamedTuple):
-    """Storage that was taken for a Node, and that a report may still show as free."""
+    """Storage that another Pod's claim has taken for a Node, and that a report may still show as free."""
 
     node: str
     size: int
@@ -40,12 +45,15 @@ class Unreported(NamedTuple):
 
 
 class _Reports(Frozen):
-    """The reports of one class, numbered in name order. An extra last entry fits nothing, and NO_REPORT selects it."""
+    """The reports of one class as arrays, numbered in name order.
+
+    Each array has an extra last entry that fits nothing. NO_REPORT is -1, so as an index it selects that entry.
+    """
 
     of_row: Rows
     """intp[K, N]: entry [k, row] is the k-th report that selects the row, or NO_REPORT."""
     capacity: Int64s
-    """NOT_STATED if the driver does not state it."""
+    """The free bytes of each report, or NOT_STATED if the driver does not state them."""
     largest: Int64s
     """The largest volume that can be provisioned."""
     renewed: list[int]
@@ -71,11 +79,12 @@ class ClassCapacity:
             if row is not None:
                 _charge(reports, used, row, taken)
 
+        # Entry [k, row] of these three arrays belongs to the k-th report that selects the row.
         self._capacity = reports.capacity[reports.of_row]
         self._largest = reports.largest[reports.of_row]
         self._used = used[reports.of_row]
         self.scored = np.zeros(len(view.columns), np.int64)
-        """The capacity of the report that was charged last on each row, or 0 if it states none."""
+        """For the score: the capacity of the report that was charged last on each row, or 0 if it states none."""
 
     def available(self) -> Int64s:
         """Return the size of the largest claim that fits on each row."""
@@ -83,7 +92,7 @@ class ClassCapacity:
         return largest
 
     def take(self, size: int, rows: Mask) -> Mask:
-        """Charge a claim on `rows`, and return those of them on which it does not fit."""
+        """Charge a claim of `size` bytes on `rows`, and return the rows on which it does not fit."""
         unserved = rows.copy()
         # Each round tries the next report of all rows at once.
         for limits, used, capacity in zip(self._limits(), self._used, self._capacity, strict=True):
@@ -101,7 +110,10 @@ class ClassCapacity:
 
 
 def no_longer_new(related: Related) -> tuple[int, Related] | None:
-    """Return when a new volume stops counting against reports, and the volume from then on."""
+    """Return the wall time at which a new volume stops counting against reports, and the object to store then.
+
+    Return None for an object that is not a new volume.
+    """
     volume = related.value
     if not isinstance(volume, VolumeFacts) or not volume.new_since:
         return None
@@ -109,7 +121,10 @@ def no_longer_new(related: Related) -> tuple[int, Related] | None:
 
 
 def replica_reports(own: Mapping[str, str], name: str, related: Iterable[Related]) -> Iterator[Related]:
-    """Yield copies of a Node's own reports for the new Node `name`. `own` has the labels that name the original."""
+    """Yield copies of the reports that select a Node by name, for its simulated copy `name`.
+
+    `own` has the labels whose value names the original Node, such as `kubernetes.io/hostname`.
+    """
     renamed = {
         NodeRequirement(key, NodeOperator.IN, (value,)): NodeRequirement(key, NodeOperator.IN, (name,))
         for key, value in own.items()
@@ -126,11 +141,12 @@ def replica_reports(own: Mapping[str, str], name: str, related: Iterable[Related
 
 
 def _charge(reports: _Reports, used: Int64s, row: int, taken: Unreported) -> None:
-    """Charge a claim of another Pod. One that fits no report counts against the first."""
+    """Add another Pod's storage to `used`, by report. If it fits no report of its Node, charge the first one."""
     of_node = reports.of_row[:, row].tolist()
     if taken.created is not None:
-        # Both times are whole seconds. A prompt driver renews its report in the second in which it creates the volume,
-        # often just before it, so that counts as renewed.
+        # The volume exists, so only a report from before its creation still shows its storage as free. Both times are
+        # whole seconds. A prompt driver renews its report in the second in which it creates the volume, often just
+        # before it, so an equal time counts as renewed.
         of_node = [report for report in of_node if 0 < reports.renewed[report] < taken.created]
     if not of_node:
         return
@@ -159,6 +175,7 @@ def _reports(view: View, by_name: Mapping[tuple[str, str], CapacityReport]) -> _
 
 
 def _by_row(view: View, reports: Iterable[CapacityReport]) -> Rows:
+    """Return `_Reports.of_row`: for each row, the numbers of the reports that select it."""
     numbers, rows = pairs(view, [report.nodes for report in reports])
     # A stable sort puts the reports of each row side by side, and keeps them in name order.
     order = np.argsort(rows, kind="stable")

@@ -1,4 +1,7 @@
-"""The choice for one claim, and the PreBind steps that make it come true.
+"""PreBind for volumes: computes the writes that give each claim what Reserve has chosen for it.
+
+- For an existing volume, Berth sets the volume's `claimRef`, and waits for the volume controller to bind the two.
+- For a new volume, Berth annotates the claim with the Node, and waits for the provisioner to create the volume.
 
 Each write is conditional on the version at which the choice was made. So a volume that changes, or that another
 scheduler takes, is never overwritten, and a write that another component undoes is not repeated.
@@ -19,7 +22,10 @@ _BOUND_BY_CONTROLLER: Final = "pv.kubernetes.io/bound-by-controller"
 
 
 class VolumeChoice(Frozen):
-    """The value of an Assumption: either an existing volume, or the Node for which one is provisioned."""
+    """What one claim gets: either the existing `volume`, or a new one for `node`.
+
+    This is the value of an Assumption.
+    """
 
     claim_uid: str
     version: int
@@ -28,11 +34,14 @@ class VolumeChoice(Frozen):
     node: str = ""
     storage_class: str = ""
     size: int = 0
-    """The class and the bytes to provision."""
+    """The bytes to provision from `storage_class`. Both are set only with `node`."""
 
 
 def next_step(assumed: Assumptions, view: View) -> PreBindStep:
-    """Return the first failure, or else all pending writes with the volumes first, or else the first wait."""
+    """Return the next step of PreBind for all of a Pod's claims, or None if all are bound.
+
+    That is the first failure, or else all pending writes (volumes before claims), or else the first wait.
+    """
     steps = [_step(ClaimUse(*assumption.claim), assumption.value, view) for assumption in assumed]
     if failure := next((step for step in steps if isinstance(step, Fail)), None):
         return failure
@@ -43,13 +52,15 @@ def next_step(assumed: Assumptions, view: View) -> PreBindStep:
 
 
 def _step(use: ClaimUse, choice: Any, view: View) -> PatchObject | Await | Fail | None:
+    """Return the next step for one claim, or None if it is bound. `choice` is a VolumeChoice."""
     stored = view.related_object(CLAIM, use.namespace, use.name)
     title = f"{CLAIM} {use.namespace}/{use.name}"
     if stored is None or stored.uid != choice.claim_uid or stored.value.is_deleting:
         return Fail(f"{title} was deleted")
     claim: ClaimFacts = stored.value
     if claim.volume:
-        # The check before the bind finds out whether the Node can reach that volume.
+        # This may be another volume than the chosen one. The check before the bind finds out whether the Node can reach
+        # it.
         if claim.is_completed and volume_of(view, claim) is not None:
             return None
         if choice.volume == claim.volume and volume_of(view, claim) is None:
@@ -59,6 +70,7 @@ def _step(use: ClaimUse, choice: Any, view: View) -> PatchObject | Await | Fail 
 
 
 def _bind(use: ClaimUse, claim: Related, choice: VolumeChoice, view: View) -> PatchObject | Await | Fail:
+    """Return the next step in binding an existing volume to the claim."""
     stored = view.related_object(VOLUME, "", choice.volume)
     title = f"{VOLUME} {choice.volume}"
     if stored is None:
@@ -78,6 +90,7 @@ def _bind(use: ClaimUse, claim: Related, choice: VolumeChoice, view: View) -> Pa
 
 
 def _provision(stored: Related, title: str, choice: VolumeChoice) -> PatchObject | Await | Fail:
+    """Return the next step in having a volume provisioned for the claim `stored`."""
     selected = stored.value.selected_node
     if selected == choice.node:
         return Await(f"{title} to be provisioned", [stored.uid])

@@ -1,4 +1,8 @@
-"""The states of a claim that keep a Pod from every Node, and the caveats about claims that Berth cannot evaluate."""
+"""Finds the problems with a Pod's PersistentVolumeClaims that do not depend on a Node.
+
+`refusal` finds a claim that keeps the Pod from every Node, for example because it is missing or being deleted.
+`binding_caveats` reports the claims that Berth cannot evaluate, for example because it may not list volumes.
+"""
 
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
@@ -24,7 +28,7 @@ UNBOUND_IMMEDIATE: Final = "pod has unbound immediate PersistentVolumeClaims"
 
 
 class VolumeRefusal(NamedTuple):
-    """A reason of the NodeVolumes plugin, with kube-scheduler's message."""
+    """Why the NodeVolumes plugin rejects every Node: the name of the reason, and kube-scheduler's message."""
 
     reason: str
     message: str
@@ -40,14 +44,15 @@ def refusal(item: Item, view: View) -> VolumeRefusal | None:
         return None
     uses = [(use, claim_of(view, use)) for use in existing_claims(item)]
     for use, claim in uses:
-        if problem := _unusable(item, use, claim):
+        if problem := _unusable_claim(item, use, claim):
             return problem
+    # A provisional claim comes from a manifest or an old dump, so nobody knows whether it would be bound by now.
     stored = {use: claim for use, claim in uses if claim is not None and not claim.is_provisional}
     for use, claim in stored.items():
-        if why := _not_waiting(view, claim):
+        if explanation := _why_not_ready(view, claim):
             lacks_class = not claim.volume and claim.storage_class and class_of(view, claim) is None
             missing_kind = StorageClass.kind if lacks_class else ""
-            return VolumeRefusal("ClaimUnbound", UNBOUND_IMMEDIATE, f"claim {use.name} {why}", missing_kind)
+            return VolumeRefusal("ClaimUnbound", UNBOUND_IMMEDIATE, f"claim {use.name} {explanation}", missing_kind)
     return _missing_volume(view, stored.values())
 
 
@@ -61,7 +66,10 @@ def _missing_volume(view: View, claims: Iterable[ClaimFacts]) -> VolumeRefusal |
 
 
 def binding_caveats(item: Item, view: View) -> Iterator[str]:
-    """Yield a caveat if Berth can neither look up nor choose the volume of a claim. A refused Pod gets none."""
+    """Yield a caveat if Berth can neither look up nor choose the volume of a claim.
+
+    A Pod that has a `refusal` gets no caveat, because it is known to fit nowhere.
+    """
     uses = existing_claims(item)
     planned = planned_claims(item, view).values()
     if not (uses or planned) or refusal(item, view):
@@ -72,14 +80,14 @@ def binding_caveats(item: Item, view: View) -> Iterator[str]:
         yield f"{VOLUME_BINDING} (cannot list persistentvolumes)"
     else:
         unbound = [*planned, *(claim for use in uses if (claim := claim_of(view, use)) and not volume_of(view, claim))]
-        if unseen := next(filter(None, (_unlisted(view, claim) for claim in unbound)), ""):
-            yield f"{VOLUME_BINDING} (cannot list {unseen})"
+        if unlisted := next(filter(None, (_unlisted(view, claim) for claim in unbound)), ""):
+            yield f"{VOLUME_BINDING} (cannot list {unlisted})"
         elif count := sum(waiting_class(view, claim) is None for claim in unbound):
             yield f"{VOLUME_BINDING} ({count} unbound claim{'' if count == 1 else 's'})"
 
 
 def waiting_class(view: View, claim: ClaimFacts) -> ClassFacts | None:
-    """Return the class of a claim that waits for its first consumer, or None for any other claim."""
+    """Return the StorageClass of an unbound claim if its binding mode is WaitForFirstConsumer, or else None."""
     storage_class = None if claim.volume else class_of(view, claim)
     return storage_class if storage_class is not None and storage_class.waits else None
 
@@ -97,7 +105,8 @@ def _unlisted(view: View, claim: ClaimFacts) -> str:
     return "csistoragecapacities" if is_reported and view.is_forbidden(CSIStorageCapacity.kind) else ""
 
 
-def _unusable(item: Item, use: ClaimUse, claim: ClaimFacts | None) -> VolumeRefusal | None:
+def _unusable_claim(item: Item, use: ClaimUse, claim: ClaimFacts | None) -> VolumeRefusal | None:
+    """Return a refusal if the claim is missing, lost or being deleted, or is an ephemeral claim of another Pod."""
     named = f'persistentvolumeclaim "{use.name}"'
     is_ephemeral = use in needs_of(item).ephemeral
     if claim is None:
@@ -115,8 +124,11 @@ def _unusable(item: Item, use: ClaimUse, claim: ClaimFacts | None) -> VolumeRefu
     return None
 
 
-def _not_waiting(view: View, claim: ClaimFacts) -> str:
-    """Explain why a claim waits for the volume controller, and not for its first consumer. Empty if it does not."""
+def _why_not_ready(view: View, claim: ClaimFacts) -> str:
+    """Explain why the Pod must wait for the volume controller to bind a claim, as the end of a sentence.
+
+    Return "" if the claim is bound, if it waits for its first consumer, or if Berth may not read its class.
+    """
     if claim.volume:
         return "" if claim.is_completed else f"is being bound to the volume {claim.volume}"
     if not claim.storage_class:

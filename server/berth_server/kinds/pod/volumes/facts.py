@@ -1,4 +1,8 @@
-"""Translates claims, volumes and the other storage objects to the values that the state keeps, and looks them up."""
+"""Translates claims, volumes and the other storage objects to the values that the state keeps, and looks them up.
+
+Each `...Facts` class holds only what placement reads of one object, already parsed. `storage_value` builds such a value
+from a decoded object, and functions such as `claim_of` and `volume_of` read it back from a view.
+"""
 
 from collections.abc import Mapping
 from dataclasses import field
@@ -37,6 +41,7 @@ UNSUBMITTED: Final = "berth/unsubmitted"
 SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 """The annotation of a claim that asks its provisioner for a volume on a Node."""
 NO_PROVISIONER: Final = ("", "kubernetes.io/no-provisioner")
+"""The values of a StorageClass's `provisioner` that mean that it creates no volumes."""
 
 _BETA_CLASS: Final = "volume.beta.kubernetes.io/storage-class"
 _MAX_COUNT: Final = 2**31 - 1
@@ -56,10 +61,11 @@ class ClaimFacts(Frozen):
     """The fields of a PersistentVolumeClaim that affect placement."""
 
     volume: str
+    """The name of the claim's PersistentVolume, or empty if the claim is unbound."""
     is_lost: bool = False
     is_deleting: bool = False
     is_once_pod: bool = False
-    """Whether it has the access mode ReadWriteOncePod."""
+    """Whether the claim has the access mode ReadWriteOncePod."""
     is_completed: bool = False
     """Whether the volume controller has completed the binding."""
     is_provisional: bool = False
@@ -70,6 +76,7 @@ class ClaimFacts(Frozen):
     request: Storage = Storage()
     selector: Selector = EVERYTHING
     selected_node: str | None = None
+    """The Node for which a scheduler has asked the provisioner to create the volume, or None. See SELECTED_NODE."""
     deletion: Stall | None = None
     """For explanations: set if finalizers keep a claim that is being deleted. Its message names them."""
 
@@ -83,9 +90,14 @@ class VolumeFacts:
     zones: tuple[tuple[str, frozenset[str]], ...]
     """The zone and region labels, each with its allowed values."""
     driver: str
+    """The CSI driver, or empty if the volume has none."""
     handle: str = field(metadata=PSEUDONYM)
+    """The driver's ID of the volume."""
     plugin: str = ""
-    """The in-tree plugin of a volume that is migrated to `driver`."""
+    """For a volume of an in-tree plugin that CSI migration passes to `driver`, the name of that plugin.
+
+    Otherwise empty.
+    """
     migrated_nodes: tuple[NodeTerm, ...] | None = None
     """Replaces `nodes` on the Nodes that have migrated `plugin`."""
     storage_class: str = ""
@@ -97,9 +109,12 @@ class VolumeFacts:
     is_available: bool = False
     is_deleting: bool = False
     new_since: int = 0
-    """The wall time at which a volume with a claim was created, until `capacity.no_longer_new` resets it to 0."""
+    """The creation time of a volume that has a claim, while capacity reports may not include the volume yet.
+
+    `capacity.no_longer_new` resets it to 0.
+    """
     is_attachable: bool = False
-    """Whether it is attached to Nodes although it has no `driver`."""
+    """Whether the volume is attached to Nodes although it has no CSI driver: iSCSI, Fibre Channel or vSphere."""
     is_released: bool = False
 
 
@@ -130,19 +145,23 @@ class DriverFacts(Frozen):
     """The fields of a CSIDriver."""
 
     must_be_installed: bool
+    """`preventPodSchedulingIfMissing`."""
     reports_capacity: bool
+    """`storageCapacity`: whether the driver publishes CSIStorageCapacity objects."""
     attaches: bool = True
+    """`attachRequired`."""
 
 
 class CapacityReport(Frozen):
-    """A CSIStorageCapacity. Sizes are in bytes, and None if the driver does not state them."""
+    """A CSIStorageCapacity: how much a driver can provision. Sizes are in bytes, or None if the driver omits them."""
 
     storage_class: str
     nodes: tuple[NodeTerm, ...] | None
+    """The Nodes that can use this storage, or None for all Nodes."""
     capacity: int | None
     largest_volume: int | None
     renewed: int = 0
-    """The wall time of its last change, or 0 if that is unknown."""
+    """The wall time of the report's last change, or 0 if that is unknown."""
 
 
 class Attachment(Referring):
@@ -203,7 +222,7 @@ def drivers_on(view: View, node: str) -> NodeDrivers | None:
 
 
 def default_class(classes: Mapping[str, ClassFacts]) -> str:
-    """Return the name of the newest default class, or an empty string. Of equally new ones, the first name wins."""
+    """Return the name of the newest default class, or an empty string. A tie goes to the name that sorts first."""
     defaults = sorted(name for name, facts in classes.items() if facts.is_default)
     return max(defaults, key=lambda name: classes[name].created, default="")
 
@@ -243,7 +262,7 @@ def _volume(volume: PersistentVolume) -> VolumeFacts:
     driver = ""
     handle = ""
     plugin = ""
-    translated = None
+    migrated_nodes = None
     if spec.csi is not None:
         driver = spec.csi.driver
         handle = spec.csi.volume_handle
@@ -251,7 +270,7 @@ def _volume(volume: PersistentVolume) -> VolumeFacts:
         migration, handle = migrated
         driver = migration.driver
         plugin = migration.plugin
-        translated = disks.translated_affinity(nodes, labels, migration.zone_key)
+        migrated_nodes = disks.translated_affinity(nodes, labels, migration.zone_key)
     claim = None
     claim_uid = ""
     new_since = 0
@@ -266,7 +285,7 @@ def _volume(volume: PersistentVolume) -> VolumeFacts:
         driver,
         handle,
         plugin,
-        translated,
+        migrated_nodes,
         storage_class=(volume.metadata.annotations or {}).get(_BETA_CLASS, spec.storage_class_name or ""),
         offer=_storage(spec, spec.capacity),
         labels=labels,
@@ -288,6 +307,7 @@ def _zones(labels: Mapping[str, str]) -> tuple[tuple[str, frozenset[str]], ...]:
 
 
 def _storage(spec: PersistentVolumeClaimSpec | PersistentVolumeSpec, amounts: Any) -> Storage:
+    """Translate a claim's request or a volume's offer. `amounts` is its `resources.requests` or its `capacity`."""
     quantity = amounts.get("storage") if isinstance(amounts, dict) else None
     size = _bytes(quantity) or 0
     return Storage(
@@ -299,6 +319,7 @@ def _storage(spec: PersistentVolumeClaimSpec | PersistentVolumeSpec, amounts: An
 
 
 def _bytes(quantity: object) -> int | None:
+    """Parse a quantity to whole bytes, from 0 to MAX_UNITS. Return None if it is missing or malformed."""
     value = None if quantity is None else parse_quantity(str(quantity))
     return None if value is None else min(max(ceil(value), 0), MAX_UNITS)
 
@@ -322,7 +343,10 @@ def _class(storage_class: StorageClass) -> ClassFacts:
 
 
 def _report(report: CSIStorageCapacity) -> CapacityReport | None:
-    """Translate a report. One without `nodeTopology` selects no Node, and an empty one selects all."""
+    """Translate a capacity report, or return None if it selects no Node.
+
+    A report without `nodeTopology` selects no Node, and one with an empty `nodeTopology` selects all.
+    """
     selector = compile_selector(report.node_topology, "", Faults())
     if selector is None or selector.requirements is None:
         return None
@@ -338,12 +362,16 @@ def _report(report: CSIStorageCapacity) -> CapacityReport | None:
 
 
 def _affinity(spec: PersistentVolumeSpec) -> tuple[NodeTerm, ...] | None:
-    """Compile a volume's node affinity. As in kube-scheduler, matchFields is ignored and an error matches no Node."""
+    """Compile a volume's node affinity. None matches every Node, and no terms match no Node.
+
+    As in kube-scheduler, `matchFields` is ignored, and a malformed affinity matches no Node.
+    """
     required = spec.node_affinity.get("required") if isinstance(spec.node_affinity, dict) else None
     faults = Faults()
     terms = compile_node_selector(required, "spec.nodeAffinity.required", faults)
     if faults.first():
         return ()
+    # A term that has only `matchFields` restricts nothing, and one matching term is enough.
     if terms is None or any(term.names and not term.requirements for term in terms):
         return None
     return tuple(NodeTerm(term.requirements) for term in terms)

@@ -1,4 +1,7 @@
-"""An incremental index of free volumes, capacity reports, and claims that are being provisioned."""
+"""An incremental index of the storage objects, mostly by StorageClass, so that `planning` need not scan them all.
+
+It has the free volumes, the capacity reports, and the storage that those reports may not include yet.
+"""
 
 from collections import Counter
 from collections.abc import Hashable, Mapping
@@ -28,12 +31,16 @@ if TYPE_CHECKING:
     from berth_server.objects.selectors import Selector
 
 Site = tuple[NodeTerm, ...] | None
-"""The Nodes that can reach some storage. None means all Nodes."""
+"""The Nodes that can reach a volume or a reported capacity, as node selector terms. None means all Nodes."""
 _MAX_CACHED: Final = 64
 
 
 class FreeVolumes:
-    """The free volumes of one class as arrays, ordered by size and then by name. A position is an index in them."""
+    """The free volumes of one class as arrays, ordered by size and then by name.
+
+    A volume's *position* is its index in these arrays, so the lowest suitable position is the smallest suitable volume.
+    `sites` lists the distinct node affinities, and `site_of` has each volume's index in that list.
+    """
 
     def __init__(self, volumes: Mapping[str, VolumeFacts]) -> None:
         self.names = sorted(volumes, key=lambda name: (volumes[name].offer.size, name))
@@ -48,8 +55,11 @@ class FreeVolumes:
         self._suitable: dict[tuple[Storage, Selector], NDArray[np.bool_]] = {}
 
     def suitable(self, claim: ClaimFacts) -> NDArray[np.bool_]:
-        """Return a new mask of the free volumes that satisfy the claim, wherever they are."""
-        key = request, selector = replace(claim.request, size=0), claim.selector
+        """Return a new mask, by position, of the free volumes that satisfy the claim on some Node or other."""
+        # The size is compared last, so that claims which differ only in size share a cached mask.
+        request = replace(claim.request, size=0)
+        selector = claim.selector
+        key = request, selector
         if key not in self._suitable:
             if len(self._suitable) >= _MAX_CACHED:
                 self._suitable.clear()
@@ -72,7 +82,7 @@ def serves(offer: Storage, request: Storage) -> bool:
 
 
 class StorageIndex:
-    """Follows the related objects of `KINDS`. Its attributes may be read, but only `apply` changes them."""
+    """Follows the related objects of `KINDS`. Callers may read the attributes, but only `apply` changes them."""
 
     KINDS: ClassVar[frozenset[str]] = frozenset({CLAIM, VOLUME, CSI_NODE, StorageClass.kind, CSIStorageCapacity.kind})
 
@@ -87,9 +97,11 @@ class StorageIndex:
         self.reports: dict[str, dict[tuple[str, str], CapacityReport]] = {}
         """By class, then by the report's namespace and name."""
         self.changes = Counter[str]()
-        """How often the objects of each kind have changed, for caches."""
+        """How often the objects of each kind have changed. Caches use the count as a version."""
         self._free: dict[str, dict[str, VolumeFacts]] = {}
+        """The available volumes without a claim, by class and name."""
         self._arrays: dict[str, FreeVolumes] = {}
+        """`_free` as arrays, by class. They are built on first use, and again after a volume was added."""
 
     def free(self, storage_class: str) -> FreeVolumes | None:
         """Return the free volumes of a class, or None if it has none. A new volume results in a new object."""
@@ -135,6 +147,7 @@ class StorageIndex:
                 if value.storage_class not in self._free:
                     self._arrays.pop(value.storage_class, None)
                 elif arrays := self._arrays.get(value.storage_class):
+                    # Each binding takes a volume. Marking the volume is cheaper than building the arrays again.
                     arrays.is_free[arrays.position[related.name]] = False
             case ClaimFacts(volume="", selected_node=str()):
                 _discard(self.provisioning, value.storage_class, (related.namespace, related.name))
@@ -145,6 +158,7 @@ class StorageIndex:
 
 
 def _discard(table: dict[Any, dict[Any, Any]], outer: Hashable, inner: Hashable) -> None:
+    """Delete `table[outer][inner]`, and `table[outer]` if that leaves it empty."""
     del table[outer][inner]
     if not table[outer]:
         del table[outer]

@@ -1,4 +1,8 @@
-"""Checks attach limits and drivers as kube-scheduler's NodeVolumeLimits does. A row is the index of a Node."""
+"""Finds the Nodes that lack a Pod's CSI driver, or on which the Pod's volumes would exceed a driver's attach limit.
+
+The rules are those of kube-scheduler's NodeVolumeLimits. A row is the index of a Node. The argument `wanted` is the
+result of `slots_of`: the Pod's volumes, each with whether it is an in-tree volume.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator
@@ -30,7 +34,7 @@ _NO_LIMIT: Final = 2**62
 
 
 def missing_drivers(view: View, wanted: dict[Slot, bool]) -> dict[str, Mask]:
-    """Return the drivers that demand to be installed, each with the rows that lack it."""
+    """Return each of the Pod's drivers that sets `preventPodSchedulingIfMissing`, with the rows that lack it."""
     by_driver: dict[str, Mask] = {}
     for (driver, _), is_in_tree in wanted.items():
         if driver_named(view, driver).must_be_installed and not view.is_forbidden(CSI_NODE):
@@ -41,10 +45,10 @@ def missing_drivers(view: View, wanted: dict[Slot, bool]) -> dict[str, Mask]:
 
 
 def crowded(view: View, wanted: dict[Slot, bool]) -> Mask:
-    """Return the rows on which the volumes would exceed a driver's attach limit.
+    """Return the rows on which the Pod's volumes would exceed a driver's attach limit.
 
-    `TakenSlots` has the state's count of each row. A row is counted again only if it is near a limit, and this view
-    differs from the state there.
+    Counting every Node would be slow, so this starts from the state's cached counts in `TakenSlots`. A Node is counted
+    exactly only if an upper bound exceeds its limit, and that bound may be too high there.
     """
     needed = Counter(slot.driver for slot in wanted)
     limits = {driver: by_csi_node(view, _limit, driver, default=_NO_LIMIT) for driver in needed}
@@ -65,7 +69,8 @@ def crowded(view: View, wanted: dict[Slot, bool]) -> Mask:
     if not exceeds.any():
         return exceeds
 
-    # 2. Find the rows on which that may be too much.
+    # 2. Find the rows on which that bound may be too high: the view differs from the state, or a Pod there already uses
+    # one of the wanted volumes.
     released = _terms_of_removed(view)
     row_of = view.columns.row_of_name
     differs = (added > 0) | (placed.left_out_by_row(VOLUME_TERMS) > 0)
@@ -87,7 +92,10 @@ def crowded(view: View, wanted: dict[Slot, bool]) -> Mask:
 
 
 def by_csi_node(view: View, value: Callable[[NodeDrivers, str], int], name: str, *, default: int) -> Int64s:
-    """Return `value(csi_node, name)` for each row, or `default` if the Node has no CSINode. Do not change the array."""
+    """Return `value(csi_node, name)` for each row, or `default` if the Node has no CSINode.
+
+    `name` is that of a driver or an in-tree plugin. The array is cached, so the caller must not change it.
+    """
 
     def compute() -> Int64s:
         nodes = (drivers_on(view, node) for node in view.columns.names)
@@ -98,7 +106,10 @@ def by_csi_node(view: View, value: Callable[[NodeDrivers, str], int], name: str,
 
 
 def limit_blockers(item: Item, view: View) -> Iterator[str]:
-    """Yield a caveat if the Pod has CSI volumes and the attach limits are unknown."""
+    """Yield a caveat that keeps the Pod from being bound, if it has CSI volumes and the attach limits are unknown.
+
+    They are unknown if Berth cannot list CSINodes, or if a failure (not a missing right) hides a kind that it counts.
+    """
     counted_from = CSIDriver.kind, VolumeAttachment.kind, CLAIM, VOLUME
     unknown = CSI_NODE if view.is_forbidden(CSI_NODE) else next(filter(view.is_unavailable, counted_from), "")
     if unknown and slots_of(view, needs_of(item).terms):
@@ -106,11 +117,14 @@ def limit_blockers(item: Item, view: View) -> Iterator[str]:
 
 
 def limit_caveats(item: Item, view: View) -> Iterator[str]:
-    """Yield the caveats that do not stop a binding, so that a Berth with an older ClusterRole keeps scheduling."""
+    """Yield a caveat if Berth lacks the right to list CSIDrivers or VolumeAttachments.
+
+    This caveat does not stop a binding, so that a Berth with an older ClusterRole keeps scheduling.
+    """
     kinds = CSIDriver.kind, VolumeAttachment.kind
-    unseen = [f"{kind.lower()}s" for kind in kinds if view.is_forbidden(kind) and not view.is_unavailable(kind)]
-    if unseen and slots_of(view, needs_of(item).terms):
-        yield f"{_PLUGIN} (cannot list {' or '.join(unseen)})"
+    unlisted = [f"{kind.lower()}s" for kind in kinds if view.is_forbidden(kind) and not view.is_unavailable(kind)]
+    if unlisted and slots_of(view, needs_of(item).terms):
+        yield f"{_PLUGIN} (cannot list {' or '.join(unlisted)})"
 
 
 def _terms_of_removed(view: View) -> dict[str, list[Hashable]]:

@@ -1,4 +1,4 @@
-"""The objects of the API group storage.k8s.io, as msgspec structs. This module only decodes."""
+"""The objects of the API group storage.k8s.io, as msgspec structs. `facts` translates them for the scheduler."""
 
 from typing import Any, ClassVar, Final
 
@@ -92,6 +92,7 @@ class VolumeAttachment(Resource, frozen=True, rename="camel"):
 def _followed(
     struct: type[Resource], plural: str, limitation: str, *, namespaced: bool = False, has_status: bool = False
 ) -> Followed:
+    """Declare a resource to watch. `limitation` says what Berth cannot do if it may not list the resource."""
     api = Api(struct.kind, "storage.k8s.io", "v1", plural, namespaced=namespaced, has_status=has_status)
     return Followed(api, struct, Role.RELATED, limitation=limitation)
 

@@ -1,12 +1,18 @@
-"""Plans a Pod's claims that wait for their first consumer, on every Node at once. A row is the index of a Node.
+"""Plans the volumes of a Pod's claims that wait for their first consumer, on every Node at once.
 
-As in kube-scheduler, the claims take existing volumes in the order of their sizes, without backtracking. A claim that
-finds none on a row is provisioned there. A position is the index of a volume in `FreeVolumes`.
+This is the work of the VolumeBinding plugin. As in kube-scheduler, there are two passes and no backtracking:
+
+1. From the smallest claim up, each claim takes the smallest free volume that suits it and that the Node can reach.
+2. A claim that finds no volume on a Node must be provisioned there. The Node is rejected if the claim's class has no
+   provisioner, does not allow the Node's topology, or has too little reported capacity.
+
+For example, claims of 5 and 20 GiB on a Node with free volumes of 10 and 15 GiB get the volume of 10 GiB and a newly
+provisioned one. A row is the index of a Node. A position is the index of a volume in `FreeVolumes`.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import count
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
@@ -39,32 +45,37 @@ from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
+# The rejection codes, in the order of `VolumeBinding.REASONS`.
 NO_MATCH: Final = 1
 NO_CAPACITY: Final = 2
-"""The rejection codes."""
 NO_VOLUME: Final = np.iinfo(np.intp).max
+"""The position that means "no volume". It is larger than any other, so that a minimum prefers every real volume."""
 _MANY_NODES: Final = frozenset({"ReadWriteMany", "ReadOnlyMany"})
 
 
 class WaitingClaim(Mutable):
-    """A claim that waits for its first consumer, and what it gets on each row."""
+    """A claim that waits for its first consumer. `VolumePlan` fills in the fields from `selected_node` on."""
 
     name: str
     key: ClaimKey
-    """The key of its assumption."""
+    """The claim's namespace and name, under which its choice is assumed.
+
+    A claim that does not exist gets a made-up name.
+    """
     uid: str
     version: int
     facts: ClaimFacts
     storage_class: ClassFacts
     is_shared: bool = False
-    """Whether the members of a group may use it from different Nodes."""
+    """Whether the members of a group may use the claim from different Nodes."""
     selected_node: str | None = None
-    """The Node for which it is being provisioned, or is about to be."""
+    """The Node for which the claim is being provisioned, or is about to be."""
     assumed: Any = None
     """The VolumeChoice of another Pod that shares the claim."""
     names: Sequence[str] = ()
+    """The existing volumes that the claim may get."""
     positions: Rows | None = None
-    """For each row, the index in `names` of the chosen volume, or NO_VOLUME."""
+    """For each row, the index in `names` of the chosen volume, or NO_VOLUME. None if there is no volume on any row."""
     sizes: Int64s | None = None
     """The size of each volume in `names`."""
 
@@ -74,8 +85,20 @@ class WaitingClaim(Mutable):
         return f"claim {self.name} ({amount(self.facts.request.size)} of class {self.facts.storage_class})"
 
 
+class _Rejection(NamedTuple):
+    """The rows that one check has rejected, for explanations."""
+
+    rows: Mask
+    text: str
+    available: Int64s | None
+    """If the check was about capacity, the size of the largest claim that fits on each row."""
+
+
 def plan_volumes(item: Item, view: View) -> "VolumePlan | None":
-    """Plan a Pod's waiting claims beside the volumes of the holds. Return None if it has no such claim."""
+    """Plan a Pod's waiting claims, or return None if it has no such claim.
+
+    The Pod cannot get the volumes that reservations have chosen, nor those that the owners of holds would get.
+    """
     waiting = list(waiting_claims(item, view))
     if not waiting:
         return None
@@ -83,7 +106,8 @@ def plan_volumes(item: Item, view: View) -> "VolumePlan | None":
 
     def choose(owner: Item, row: int, assumed: Assumed) -> Assumptions:
         claims = [claim for claim in waiting_claims(owner, view) if claim.key not in own]
-        # A claim that finds no volume yet is to be provisioned. So the owner's other claims keep theirs meanwhile.
+        # The plan may reject this row. A claim without a volume then counts as one to provision, so the volumes of the
+        # owner's other claims are still kept.
         return VolumePlan(view, claims, assumed).choices(row) if claims else ()
 
     return VolumePlan(view, waiting, with_held_claims(item, view, VOLUME_BINDING, choose))
@@ -107,7 +131,11 @@ def waiting_claims(item: Item, view: View) -> Iterator[WaitingClaim]:
 
 
 class VolumePlan:
-    """The result for one Pod. `codes` has each row's first rejection."""
+    """What each of a Pod's waiting claims gets on each row. The constructor makes the plan.
+
+    `assumed` has the choices of other Pods, by claim. `codes` has each row's first rejection, or 0 if the row is
+    feasible.
+    """
 
     def __init__(self, view: View, claims: Sequence[WaitingClaim], assumed: Assumed) -> None:
         self._view = view
@@ -117,8 +145,9 @@ class VolumePlan:
         self._capacities: dict[str, ClassCapacity] = {}
         self._provisioned: dict[str, Int64s] = {}
         """The bytes that are charged to capacity reports on each row, by class."""
-        self._rejections: list[tuple[Mask, str, Int64s | None]] = []
+        self._rejections: list[_Rejection] = []
         self.codes = np.zeros(len(view.columns), np.uint8)
+        # For each class, the positions that the Pod's claims have taken so far, so that two never get one volume.
         earlier: dict[FreeVolumes, list[Rows]] = {}
         for claim in self._claims:
             self._match(claim, earlier)
@@ -127,18 +156,16 @@ class VolumePlan:
 
     def explain(self, row: int) -> str:
         """Name the claim for which a row was rejected, and the cause."""
-        text, available = next((text, available) for rows, text, available in self._rejections if rows[row])
-        return (
-            text
-            if available is None
-            else f"{text} exceeds the free storage of {rounded(POD, 'storage', available.item(row))}"
-        )
+        _, text, available = next(rejection for rejection in self._rejections if rejection.rows[row])
+        if available is None:
+            return text
+        return f"{text} exceeds the free storage of {rounded(POD, 'storage', available.item(row))}"
 
     def nearest(self, rows: Rows) -> int:
-        """Return the one of these rejected rows that fits the most claims, and has the most capacity left."""
+        """Return the rejected row that fits the most claims, and among those the one with the most capacity left."""
         for rejected, _, available in reversed(self._rejections):
-            if available is not None and len(some := rows[rejected[rows]]):
-                return int(some[available[some].argmax()])
+            if available is not None and len(short_rows := rows[rejected[rows]]):
+                return int(short_rows[available[short_rows].argmax()])
         return int(rows[0])
 
     def choices(self, row: int) -> Assumptions:
@@ -146,34 +173,50 @@ class VolumePlan:
         return tuple(Assumption(VOLUME_BINDING, claim.key, self._choice(claim, row)) for claim in self._claims)
 
     def scores(self, rows: Rows, by_utilization: Int64s) -> Int64s:
-        """Return the mean score over the classes. `by_utilization` has the score for each percentage of storage in use.
+        """Score each row by how much of the storage the claims would use, as the mean over their classes.
 
-        The chosen volumes count if a row has any, and otherwise the capacity reports.
+        `by_utilization` has the score for each percentage. On a row on which some claim gets an existing volume, the
+        requests are compared with the sizes of those volumes. On other rows they are compared with the capacity
+        reports.
         """
+        # For each class, the three arrays that `_summed` takes.
         chosen: dict[str, Any] = {}
         for claim in self._claims:
             if claim.positions is not None and claim.sizes is not None:
                 positions = claim.positions[rows]
-                has = positions != NO_VOLUME
-                sums = np.array([has * claim.facts.request.size, has * claim.sizes[positions * has], has], np.float64)
+                has_volume = positions != NO_VOLUME
+                requested = has_volume * claim.facts.request.size
+                # NO_VOLUME is not a valid index, so those rows read position 0, and then count as 0.
+                offered = has_volume * claim.sizes[positions * has_volume]
+                sums = np.array([requested, offered, has_volume], np.float64)
                 chosen[claim.facts.storage_class] = chosen.get(claim.facts.storage_class, 0) + sums
-        total, terms = _summed(list(chosen.values()), len(rows), by_utilization)
+        total, class_count = _summed(list(chosen.values()), len(rows), by_utilization)
         if self._provisioned:
             reported = [
                 np.array([sizes[rows], self._capacities[name].scored[rows], sizes[rows]], np.float64)
                 for name, sizes in self._provisioned.items()
             ]
-            total, terms = np.where(terms > 0, (total, terms), _summed(reported, len(rows), by_utilization))
-        rounded: Int64s = (2 * total + terms) // np.maximum(2 * terms, 1)
-        return rounded
+            by_reports = _summed(reported, len(rows), by_utilization)
+            total, class_count = np.where(class_count > 0, (total, class_count), by_reports)
+        # Divide, and round to the nearest integer.
+        mean: Int64s = (2 * total + class_count) // np.maximum(2 * class_count, 1)
+        return mean
 
     def _reject(self, rows: Mask, code: int, text: str, available: Int64s | None = None) -> None:
+        """Reject those of `rows` that are still feasible, so that each row keeps its first rejection."""
         rows = rows & (self.codes == 0)
         self.codes[rows] = code
-        self._rejections.append((rows, text, available))
+        self._rejections.append(_Rejection(rows, text, available))
 
     def _match(self, claim: WaitingClaim, earlier: dict[FreeVolumes, list[Rows]]) -> None:
-        """Find the claim's volume on each row, or restrict the rows to those that an earlier choice allows."""
+        """Find the claim's existing volume on each row. The first of these cases applies.
+
+        1. An earlier claim of the same name still has an assumption: no row is feasible.
+        2. The claim is being provisioned for a Node: only that Node is feasible, unless a group shares the claim.
+        3. Another Pod has chosen a volume for the claim: only the Nodes that reach that volume are feasible.
+        4. A volume's `claimRef` names the claim: the claim gets no other existing volume.
+        5. Otherwise the claim gets the smallest suitable free volume.
+        """
         view = self._view
         facts = claim.facts
         assumed = claim.assumed = self._assumed[claim.key].value if claim.key in self._assumed else None
@@ -183,15 +226,16 @@ class VolumePlan:
         elif node is not None:
             elsewhere = ~self._row_named(node)
             gone = ", which does not exist" if elsewhere.all() else ""
-            # A single Pod can wait for the volume. A gang cannot: nobody asks for it until all members have a Node.
-            # The check before the gang is bound finds out whether they reach it.
+            # A single Pod can wait until the volume exists, and then see which Nodes reach it. A gang cannot: nobody
+            # asks for the volume until all members have a Node. So the members may go to any Node, and the check before
+            # the gang is bound finds out whether they reach the volume.
             if gone or not claim.is_shared:
                 self._reject(elsewhere, NO_MATCH, f"{claim.title} is being provisioned for Node {node}{gone}")
         elif assumed is not None:
-            reached = self._only(claim, assumed.volume, view.related(VOLUME, "", assumed.volume))
+            reached = self._give_volume(claim, assumed.volume, view.related(VOLUME, "", assumed.volume))
             self._reject(~reached, NO_MATCH, f"{claim.title} is being bound to the volume {assumed.volume}")
         elif volume := pre_bound(self._index, ClaimUse(*claim.key), claim.uid, facts):
-            self._only(claim, *volume)
+            self._give_volume(claim, *volume)
         elif (free := self._index.free(facts.storage_class)) is not None:
             taken = [assumption.value.volume for assumption in self._assumed.values()]
             claim.names = free.names
@@ -204,7 +248,7 @@ class VolumePlan:
         is_named: Mask = np.arange(len(columns)) == columns.row_of_name.get(node, -1)
         return is_named
 
-    def _only(self, claim: WaitingClaim, name: str, volume: VolumeFacts | None) -> Mask:
+    def _give_volume(self, claim: WaitingClaim, name: str, volume: VolumeFacts | None) -> Mask:
         """Give the claim one particular volume, and return the rows that reach it."""
         reached = reaching(self._view, () if volume is None else volume.nodes)
         claim.names = [name]
@@ -237,7 +281,11 @@ class VolumePlan:
             self._provisioned[name] = self._provisioned.get(name, 0) + (rows & ~lacking) * size
 
     def _unreported(self, storage_class: str) -> Iterator[Unreported]:
-        """Yield each claim of other Pods that is being provisioned, or whose volume is new."""
+        """Return the storage of a class that other Pods' claims have taken, and that reports may still show as free.
+
+        It belongs to claims that are being provisioned, claims that a reservation will have provisioned, and new
+        volumes.
+        """
         taken = {
             key: Unreported(claim.selected_node or "", claim.request.size)
             for key, claim in self._index.provisioning.get(storage_class, {}).items()
@@ -270,22 +318,26 @@ class VolumePlan:
 
 
 def _summed(classes: Sequence[Any], size: int, by_utilization: Int64s) -> tuple[Int64s, Int64s]:
-    """Return each row's sum of the scores, and the number of classes in that sum.
+    """Return each row's sum of the scores of the classes, and the number of classes in that sum.
 
-    Each class is float64[3, size]: the requested bytes, the capacity, and a value above 0 where the class counts.
+    `size` is the number of rows. Each entry of `classes` has three arrays by row: the requested bytes, the capacity,
+    and a value that is above 0 on the rows on which the class counts.
     """
     total = np.zeros(size, np.int64)
-    terms = np.zeros(size, np.int64)
+    class_count = np.zeros(size, np.int64)
     for requested, capacity, counts in classes:
         used = np.minimum(MAX_NODE_SCORE * requested // np.maximum(capacity, 1), MAX_NODE_SCORE).astype(np.int64)
         utilization = np.where(capacity > 0, np.maximum(used, 0), MAX_NODE_SCORE)
         total += np.where(counts > 0, by_utilization[utilization], 0)
-        terms += counts > 0
-    return total, terms
+        class_count += counts > 0
+    return total, class_count
 
 
 def pre_bound(index: StorageIndex, use: ClaimUse, uid: str, claim: ClaimFacts) -> tuple[str, VolumeFacts] | None:
-    """Return a usable volume whose `claimRef` names the claim, with its name. Such a volume excludes all others."""
+    """Return the name and facts of a usable volume whose `claimRef` names the claim, or None.
+
+    A claim with such a volume gets no other existing volume.
+    """
     for name, volume in sorted(index.named_by.get(use, {}).items()):
         is_usable = volume.storage_class == claim.storage_class and serves(volume.offer, claim.request)
         if is_usable and volume.claim_uid in ("", uid) and not volume.is_deleting:
@@ -294,7 +346,10 @@ def pre_bound(index: StorageIndex, use: ClaimUse, uid: str, claim: ClaimFacts) -
 
 
 def _next_of_site(free: FreeVolumes, positions: Rows) -> Rows:
-    """Map each of the rising `positions` to the next one with the same site, or to NO_VOLUME."""
+    """Return an array that maps each of the ascending `positions` to the next of them with the same node affinity.
+
+    The last position of a site, and every position that is not listed, maps to NO_VOLUME.
+    """
     by_site = positions[np.argsort(free.site_of[positions], kind="stable")]
     has_next = np.diff(free.site_of[by_site]) == 0
     following = np.full(len(free.site_of), NO_VOLUME, np.intp)
@@ -310,15 +365,16 @@ def smallest(view: View, free: FreeVolumes, claim: ClaimFacts, assumed: Iterable
     """
     suitable = free.suitable(claim)
     suitable[[position for position in map(free.position.get, assumed) if position is not None]] = False
-    left = np.flatnonzero(suitable)
+    positions = np.flatnonzero(suitable)
+    # A site is a distinct node affinity. Entry i of these two arrays says that row rows[i] reaches site sites[i].
     sites, rows = cached(view, ("volumes", claim.storage_class), free, lambda: pairs(view, free.sites))
     best = np.full(len(view.columns), NO_VOLUME, np.intp)
     # Each site offers its smallest volume. If an earlier claim has taken that on a row, it offers the next one there.
     first = np.full(len(free.sites), NO_VOLUME, np.intp)
-    np.minimum.at(first, free.site_of[left], left)
+    np.minimum.at(first, free.site_of[positions], positions)
     offers = first[sites]
     if earlier:
-        following = _next_of_site(free, left)
+        following = _next_of_site(free, positions)
         for taken in np.sort(earlier, axis=0):  # in rising order, so that one pass skips all of them
             is_taken = (offers == taken[rows]) & (offers != NO_VOLUME)
             offers[is_taken] = following[offers[is_taken]]

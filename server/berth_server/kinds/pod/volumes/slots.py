@@ -1,4 +1,9 @@
-"""Finds the volumes that count against a CSI driver's attach limit, as kube-scheduler's NodeVolumeLimits does."""
+"""Finds the volumes that count against a CSI driver's attach limit, as kube-scheduler's NodeVolumeLimits does.
+
+A driver can attach only so many volumes to a Node. Each distinct volume takes one *slot*, however many Pods use it. An
+unbound claim takes a slot for the volume that it will get. An *in-tree* volume, such as `awsElasticBlockStore`, counts
+against the CSI driver that replaces its plugin.
+"""
 
 from collections.abc import Hashable, Iterable, Iterator
 from typing import NamedTuple
@@ -23,10 +28,11 @@ class Slot(NamedTuple):
 
     driver: str
     handle: str
+    """The driver's ID of the volume. A volume that does not exist yet gets a made-up one, such as `claim data/db`."""
 
 
 def slots_of(view: View, terms: Iterable[Hashable]) -> dict[Slot, bool]:
-    """Return the volumes of the claims and inline disks among `terms`, each with whether it is an in-tree volume."""
+    """Return the slots of the claims and inline disks among Pods' `terms`. A value is True for an in-tree volume."""
     return dict(filter(None, (_slot(view, term, index) for index, term in enumerate(terms))))
 
 
@@ -45,6 +51,7 @@ def attached_slots(view: View, node: str) -> Iterator[Slot]:
 
 
 def _slot(view: View, term: Hashable, index: int) -> tuple[Slot, bool] | None:
+    """Return a term's slot and whether its volume is in-tree, or None. `index` keeps equal new claims apart."""
     if isinstance(term, NewClaim):
         return _future_slot(view, f"new {index}", new_claim(view, term))
     if isinstance(term, InlineDisk):
@@ -57,6 +64,7 @@ def _slot(view: View, term: Hashable, index: int) -> tuple[Slot, bool] | None:
 
 
 def _future_slot(view: View, handle: str, claim: ClaimFacts) -> tuple[Slot, bool] | None:
+    """Like `_slot`, for a claim whose volume is not known. The provisioner of the claim's class decides the driver."""
     if (storage_class := class_of(view, claim)) is None:
         return None
     driver = DRIVER_OF_PLUGIN.get(storage_class.provisioner, storage_class.provisioner)

@@ -1,4 +1,8 @@
-"""Keeps the number of volumes on each Node, so that a decision counts only the Nodes that have changed."""
+"""Keeps the number of volumes that each CSI driver has on each Node, for the attach limits in `limits`.
+
+Counting a Node means looking up the claims and volumes of all its Pods. So the counts are cached, and a Node is counted
+again only if its Pods have changed, or a storage object that its count has read.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator
@@ -17,34 +21,50 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 
 VOLUME_TERMS: Final = (ClaimUse, NewClaim, InlineDisk)
+"""The types of the entries of `Item.terms` that stand for a volume."""
 _UNUSED: Final = "unused"
 """The key in `TakenSlots._nodes` for a volume that is attached, but that no Pod uses."""
 
 
 class _Count(NamedTuple):
-    """The count of one Node."""
+    """The volumes of one Node."""
 
     terms: list[Hashable]
+    """The volume terms of the Node's Pods, from which the count was made."""
     by_driver: Counter[str]
     keys: tuple[Hashable, ...]
-    """Its entries in `TakenSlots._nodes`."""
+    """The keys of `TakenSlots._nodes` under which the Node is listed."""
 
 
 class TakenSlots:
-    """Counts the volumes that the state's Pods use or that are attached. A volume that is both counts once."""
+    """Counts the volumes on each Node that a Pod uses or that are attached. A volume that is both counts once.
+
+    The counts are those of the state. They do not include the changes of a trial.
+    """
 
     KINDS: ClassVar[frozenset[str]] = frozenset({CLAIM, VOLUME, StorageClass.kind, VolumeAttachment.kind})
 
     def __init__(self) -> None:
         self._counts: dict[str, _Count] = {}
+        """By Node name."""
         self._nodes: dict[Hashable, list[str]] = {}
-        """The Nodes whose Pods use a Slot, and those whose count has read an object, by (kind, namespace, name)."""
+        """A reverse index to Node names, with three types of key.
+
+        - A Slot: the Nodes on which a Pod uses that volume.
+        - The (kind, namespace, name) of a claim or volume: the Nodes whose count has read that object.
+        - _UNUSED: the Nodes with an attached volume that no Pod uses.
+        """
         self._by_row: dict[str, Int64s] = {}
+        """For each driver, the number of its volumes on each row."""
         self._stale: set[str] = set()
         """The Nodes whose entries in `_by_row` may be wrong."""
         self._names: tuple[str, ...] = ()
-        """Each layout of the pool has a new tuple, which its snapshots share."""
+        """The Node names for which `_by_row` was built.
+
+        The pool makes a new tuple whenever it lays its rows out anew.
+        """
         self._position = 0
+        """How far the pool's log of changed rows has been read."""
 
     def apply(self, before: Related | None, after: Related | None) -> None:
         """Forget the counts that depend on an object."""
@@ -61,7 +81,10 @@ class TakenSlots:
                 self._forget(node)
 
     def by_row(self, view: View, driver: str) -> Int64s | int:
-        """Return the number of a driver's volumes on each row. The caller must neither change nor keep the array."""
+        """Return the number of a driver's volumes on each row, or just 0 if it has none anywhere.
+
+        The caller must neither change nor keep the array.
+        """
         for _ in self.refresh(lambda: view):
             pass
         return self._by_row.get(driver, 0)
@@ -86,7 +109,7 @@ class TakenSlots:
                 yield
 
     def _follow_pool(self, view: View) -> None:
-        """Mark the Nodes whose Pods or whose row may have changed."""
+        """Mark as stale the Nodes whose Pods may have changed. If the pool cannot tell which, mark all."""
         columns = view.columns
         changed = view.pool.changed_since(self._position) if columns.names is self._names else None
         if changed is None:
@@ -100,6 +123,7 @@ class TakenSlots:
         self._position = view.pool.position()
 
     def _refresh(self, view: View, node: str) -> None:
+        """Update the Node's entries in `_by_row`. Its volumes are counted again unless its cached count still holds."""
         row = view.columns.row_of_name[node]
         terms: list[Hashable] = [term for term in view.placed_terms().in_state(row) if isinstance(term, VOLUME_TERMS)]
         if node not in self._counts or self._counts[node].terms != terms:

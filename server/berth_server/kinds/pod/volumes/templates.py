@@ -1,4 +1,8 @@
-"""The claims that controllers would create for a Pod that does not exist yet."""
+"""The claims that controllers would create for a Pod that does not exist yet.
+
+Such a Pod comes from a manifest, or is a simulated copy of a real Pod. A StatefulSet's `volumeClaimTemplates` and a
+Pod's ephemeral volumes would give it new claims. Berth evaluates those as unbound claims, and never creates them.
+"""
 
 from dataclasses import replace
 from functools import lru_cache
@@ -14,7 +18,10 @@ from berth_server.state.view import View
 
 
 def existing_claims(item: Item) -> tuple[ClaimUse, ...]:
-    """Return the claims to look up. The copy of a Pod, which has no UID, does not get the original's ephemeral ones."""
+    """Return the Pod's claims that should exist in the cluster.
+
+    The copy of a Pod, which has no UID, does not use the ephemeral claims of the original. See `planned_claims`.
+    """
     needs = needs_of(item)
     if item.uid or not needs.ephemeral:
         return needs.claims
@@ -31,7 +38,10 @@ def planned_claims(item: Item, view: View) -> dict[str, ClaimFacts]:
 
 
 def new_claim(view: View, new: NewClaim) -> ClaimFacts:
-    """Return the claim that would be created."""
+    """Return the unbound claim that would be created, either from a template or like an existing claim.
+
+    As the API server does, give the default class to a template that names none.
+    """
     if new.like is not None:
         like = claim_of(view, new.like) or ClaimFacts("")
         return ClaimFacts("", storage_class=like.storage_class, request=like.request, selector=like.selector)
@@ -40,7 +50,10 @@ def new_claim(view: View, new: NewClaim) -> ClaimFacts:
 
 
 def with_new_claims(copy: Item) -> Item:
-    """Replace the original's ephemeral claims among the terms of a Pod's copy."""
+    """Return the copy of a Pod, with new claims in place of the original's ephemeral claims in its `terms`.
+
+    Once the copy is placed, its volumes then count against the Node's attach limit apart from the original's.
+    """
     ephemeral = needs_of(copy).ephemeral
     terms = (NewClaim(like=term) if isinstance(term, ClaimUse) and term in ephemeral else term for term in copy.terms)
     return replace(copy, terms=tuple(terms))
@@ -48,7 +61,7 @@ def with_new_claims(copy: Item) -> Item:
 
 @lru_cache(maxsize=64)
 def _parsed(template: bytes) -> tuple[ClaimFacts, bool]:
-    """Return the claim of a template, and whether it states its class. A malformed one has no class."""
+    """Return the claim of a template, and False if it should get the default class. A malformed one gets no class."""
     try:
         claim = msgspec.json.decode(template, type=PersistentVolumeClaim)
     except msgspec.ValidationError:
