@@ -1,6 +1,34 @@
-"""The registry of the plugins for Pods, in the order of kube-scheduler's default profile.
+"""The filters and scores for Pods. `PLUGINS` lists them in the order of kube-scheduler's default profile.
 
 In these plugins, the item is the Pod, a row is one Node, and a view presents all Nodes as arrays indexed by row.
+`framework.contracts` describes the methods of a plugin, and `framework.fast_paths` the optional ones.
+
+The plugins:
+
+- `node_name`: `spec.nodeName`.
+- `node_unschedulable`: cordoned and malformed Nodes.
+- `taint_toleration`: taints.
+- `node_affinity`: `nodeSelector` and node affinity.
+- `node_ports`: host ports.
+- `node_resources_fit`: free capacity, and the score by utilization.
+- `node_volumes`: bound claims, inline disks and attach limits.
+- `volume_binding`: claims that wait for their first consumer.
+- `pod_topology_spread`: spread constraints. `default_spread` has those for a Pod that states none.
+- `inter_pod_affinity`: affinity and anti-affinity between Pods.
+- `dynamic_resources`: devices.
+- `node_resources_balanced`: the score for an even use of cpu and memory.
+- `image_locality`: the score for images that a Node has already.
+- `node_declared_features`: features that the kubelet must have.
+- `standing`: capacity that is kept for Pods that have waited long.
+
+What they share:
+
+- `flat`: the base class that gives a filter its messages.
+- `hints`: the events after which a rejected Pod is retried.
+- `arguments`: the arguments that a profile can set.
+- `nodes`: masks of the Nodes that a Pod selects and tolerates.
+- `shares`: the capacity and usage arrays of the two resource scores.
+- `culprits`: names the label, port or term behind a rejection.
 """
 
 from berth_server.framework.profile import Factory

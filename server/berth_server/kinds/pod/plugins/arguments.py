@@ -1,4 +1,7 @@
-"""The schemas of the plugins' arguments. Names and limits are those of kube-scheduler's `pluginConfig`."""
+"""The schemas of the arguments that a profile can give to plugins, and the functions that validate them.
+
+Names and limits are those of kube-scheduler's `pluginConfig`.
+"""
 
 from collections.abc import Sequence
 from itertools import pairwise
@@ -22,11 +25,11 @@ class WeightedResource(Frozen):
 
     name: Text
     weight: Percent = 1
-    """0 means 1."""
+    """As in kube-scheduler, 0 counts as 1."""
 
 
 class ShapePoint(Frozen):
-    """The score of a resource at one utilization."""
+    """One point of a `shape`, which is the curve that maps the utilization of a resource to a score."""
 
     utilization: Percent = 0
     score: Annotated[int, Meta(ge=0, le=10)] = 0
@@ -39,7 +42,7 @@ class Ratio(Frozen):
 
 
 class ScoringStrategy(Frozen):
-    """How NodeResourcesFit scores. No resources means cpu and memory."""
+    """How NodeResourcesFit scores. If `resources` is empty, cpu and memory count."""
 
     type: StrategyType
     resources: tuple[WeightedResource, ...] = ()
@@ -47,7 +50,10 @@ class ScoringStrategy(Frozen):
 
 
 def argument(name: str, value: object, schema: Any) -> Any:
-    """Return the value of an argument as a `schema`. Raises ArgumentError."""
+    """Validate an argument's value, and convert it to the type `schema`.
+
+    Raises ArgumentError with the argument's name.
+    """
     try:
         return convert(value, schema, name)
     except SchemaError as error:
@@ -63,7 +69,11 @@ def timeout_argument(name: str, value: object) -> float:
 
 
 def interpolated(name: str, shape: Sequence[ShapePoint]) -> Int64s:
-    """Return the score, 0 to 100, of each utilization from 0 to 100 percent. Raises ArgumentError."""
+    """Return a table of the score, 0 to 100, for each utilization from 0 to 100 percent. Raises ArgumentError.
+
+    The points of the shape score from 0 to 10, and are joined by straight lines. For example, the points (0, 0) and
+    (100, 10) give the score 40 at 40 percent. Outside the points, the nearest one applies.
+    """
     if not shape or any(left.utilization >= right.utilization for left, right in pairwise(shape)):
         raise ArgumentError(f"{name}: needs points with rising utilization")
     scores = np.full(MAX_NODE_SCORE + 1, 10 * shape[0].score, np.int64)

@@ -1,6 +1,7 @@
 """Names the label, port or term for which Nodes reject a Pod. kube-scheduler's messages name only the filter.
 
-A row is the index of a Node in the view.
+For example, "didn't match Pod's node affinity/selector" gets the note `no Node has disk=sdd (Nodes have hdd, ssd)`. A
+row is the index of a Node in the view.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -17,8 +18,9 @@ from berth_server.kinds.pod.model.spec import HostPort, PodNeeds
 from berth_server.state.view import Rows, View
 
 _MOST: Final = 4
-"""The longest list in a message."""
+"""The most entries of a list in a message."""
 _LONGEST: Final = 400
+"""The most characters of a note."""
 _SIGNS: Final = {NodeOperator.IN: "=", NodeOperator.NOT_IN: "!=", NodeOperator.GT: ">", NodeOperator.LT: "<"}
 
 
@@ -50,21 +52,26 @@ def culprit(needs: PodNeeds, view: View, rows: Rows, reason: str) -> Nearest | N
 
 
 def _missing_labels(needs: PodNeeds, view: View, rows: Rows) -> tuple[int, str]:
-    """Find the row and the affinity term with the fewest unmet conditions. The row is -1 if no Node meets them."""
+    """Return the row that comes closest to the Pod's node selector and affinity, and a text that says what it lacks.
+
+    The affinity's terms are alternatives, so the term with the fewest unmet conditions counts. If no Node at all meets
+    one of those conditions, the row is -1 and the text says so.
+    """
     selector = [NodeTerm((NodeRequirement(key, NodeOperator.IN, (value,)),)) for key, value in needs.selector]
+    # The best row so far, and its unmet conditions, each with the mask of the Nodes that do meet it.
     best: tuple[int, list[tuple[NodeTerm, Mask]]] | None = None
     for alternative in [[]] if needs.nodes is None else filter(None, map(_conditions, needs.nodes)):
-        met = [(requirement, term_rows(view, requirement)) for requirement in (*selector, *alternative)]
-        row = int(rows[np.argmax(sum(mask[rows].astype(np.int64) for _, mask in met))])
-        unmet = [(requirement, mask) for requirement, mask in met if not mask[row]]
+        masks = [(requirement, term_rows(view, requirement)) for requirement in (*selector, *alternative)]
+        row = int(rows[np.argmax(sum(mask[rows].astype(np.int64) for _, mask in masks))])
+        unmet = [(requirement, mask) for requirement, mask in masks if not mask[row]]
         if best is None or len(unmet) < len(best[1]):
             best = row, unmet
     if best is None or not best[1]:
         return int(rows[0]), ""
     row, unmet = best
-    if nowhere := [requirement for requirement, mask in unmet if not mask.any()]:
-        others = _other_values(nowhere[0], view) if len(nowhere) == 1 else ""
-        return -1, f"no Node has {listed(map(_text, nowhere), ' or ')}{others}"
+    if met_nowhere := [requirement for requirement, mask in unmet if not mask.any()]:
+        others = _other_values(met_nowhere[0], view) if len(met_nowhere) == 1 else ""
+        return -1, f"no Node has {listed(map(_text, met_nowhere), ' or ')}{others}"
     return row, f"lacks {listed(_text(requirement) for requirement, _ in unmet)}"
 
 
@@ -82,6 +89,7 @@ def _conditions(term: NodeTerm) -> list[NodeTerm]:
 
 
 def _text(condition: NodeTerm) -> str:
+    """Describe a term that has one condition: `zone=a`."""
     if condition.names:
         name, equal = condition.names[0]
         return f"the name {name}" if equal else f"a name other than {name}"
@@ -105,11 +113,12 @@ def _ports_in_use(wanted: Sequence[HostPort], view: View, row: int) -> Iterator[
 
 
 def _neighbour(term: Term) -> str:
+    """Describe the Pods that an inter-pod term selects: `a Pod with app=db on the same Node`."""
     where = "on the same Node" if term.topology_key == HOSTNAME else f"in the same {term.topology_key}"
     return f"a Pod with {term.selector} {where}"
 
 
 def listed(texts: Iterable[str], separator: str = ", ", most: int = _MOST) -> str:
-    """Join the first distinct texts."""
+    """Join the first `most` distinct texts, followed by "..." if there are more."""
     shown = list(islice(dict.fromkeys(texts), most + 1))
     return separator.join([*shown[:most], "..."] if len(shown) > most else shown)

@@ -1,4 +1,8 @@
-"""Default topology spreading, which applies to a Pod that has no spread constraints of its own."""
+"""Default topology spreading, which applies to a Pod that has no spread constraints of its own.
+
+Default constraints have no selector. As in kube-scheduler, they count the Pods that match the selectors of all of the
+Pod's Services and of its controller. So the replicas of a ReplicaSet spread over Nodes and zones without asking for it.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -25,13 +29,17 @@ def default_selector(item: Item, view: View) -> Selector | None:
             selecting.append(selector)
     if len(selecting) < 2:
         return selecting[0] if selecting else None
-    # One conjunction for all, because each sorts its result. Only the last, the controller's, can be NOTHING.
+    # `&` sorts its result, so join the Services' requirements first and apply it once. Only the last selector, the
+    # controller's, can be NOTHING, which has no list of requirements.
     *services, last = selecting
     return Selector(tuple(rule for service in services for rule in service.requirements or ())) & last
 
 
 def with_required_defaults(item: Item, view: View, required: Sequence[Spread]) -> Item:
-    """Give a Pod without constraints the default DoNotSchedule ones. If their selector is unknown, it is not bound."""
+    """Return the Pod with the profile's default DoNotSchedule constraints, unless it has constraints of its own.
+
+    If Berth may not list the objects that provide the selector, the Pod gets a caveat that keeps it from being bound.
+    """
     needs = needs_of(item)
     if needs.spreads or needs.preferred_spreads:
         return item
@@ -42,7 +50,7 @@ def with_required_defaults(item: Item, view: View, required: Sequence[Spread]) -
 
 
 def spread_caveats(item: Item, view: View) -> Iterator[str]:
-    """Yield the caveats of a Pod that has only default ScheduleAnyway constraints."""
+    """Yield a caveat for each resource that the Pod's default ScheduleAnyway constraints need and Berth cannot list."""
     needs = needs_of(item)
     if not (needs.spreads or needs.preferred_spreads):
         for resource in _forbidden(item, view):

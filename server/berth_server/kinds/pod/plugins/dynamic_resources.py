@@ -1,4 +1,8 @@
-"""Allocates devices to a Pod's ResourceClaims, and to its extended resources that a DeviceClass backs."""
+"""Allocates devices to a Pod's ResourceClaims, and to its extended resources that a DeviceClass backs.
+
+This is kube-scheduler's DynamicResources. The class only connects the extension points to the package `devices`, whose
+`__init__` is a map of the work.
+"""
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import ClassVar, Final
@@ -35,6 +39,7 @@ _EVENTS: Final = CHANGED | {
     QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE),
     QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL),
 }
+"""A Node or its capacity changed, or a related object such as a claim, a class or a ResourceSlice."""
 
 
 class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
@@ -57,7 +62,7 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
 
     @override
     def prepare(self, item: Item, view: View) -> Demand | None:
-        """Find the Pod's claims."""
+        """Find the Pod's claims. Return None if it needs no devices."""
         needs = needs_of(item)
         if not needs.resource_claims and not needs.extended:
             return None
@@ -72,7 +77,7 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
 
     @override
     def class_key(self, item: Item) -> Hashable:
-        """Return the Pod's identity if it may own claims, because their allocations can differ."""
+        """Return the Pod's identity if it may have claims, because two Pods' claims can have different allocations."""
         needs = needs_of(item)
         if not needs.resource_claims and not needs.extended:
             return None
@@ -80,15 +85,19 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
 
     @override
     def signature(self, item: Item, view: View) -> Hashable:
-        """Pods whose claims are their own and still unallocated are alike if the claims have equal specs."""
+        """Return a key that Pods share if their claims are their own, are unallocated, and have equal specs.
+
+        For example, the waiting replicas of a Deployment with a claim template are alike. Any other Pod with claims
+        gets its class key, which no other Pod has.
+        """
         needs = needs_of(item)
         if not needs.resource_claims and not needs.extended:
             return None
-        own = pod_claims(item, view)
+        found = pod_claims(item, view)
         routing = routing_of(item)
-        if isinstance(own, DeviceRefusal) or (item.group and own):
+        if isinstance(found, DeviceRefusal) or (item.group and found):
             return self.class_key(item)
-        claims = [pod_claim.claim for pod_claim in own]
+        claims = [pod_claim.claim for pod_claim in found]
         is_allocated_or_shared = any(claim.allocation or claim.stored.controller != item.uid for claim in claims)
         if is_allocated_or_shared or extended.existing(view.index(DeviceIndex), item):
             return self.class_key(item)

@@ -1,4 +1,8 @@
-"""The base class of the Pod filters, with kube-scheduler's messages and a default nearest miss."""
+"""The base class of the Pod filters, which turns a rejection code into kube-scheduler's message.
+
+"Flat" means that the filter does not rank the Nodes that it rejects: a Node has a taint or it has not. A filter that
+can tell which Node came closest, such as NodeResourcesFit, overrides `nearest`.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar

@@ -19,9 +19,9 @@ from berth_server.state.pool import Int64s, Pool
 from berth_server.state.view import Rows, View
 
 _MIB: Final = 2**20
+# As in kube-scheduler, a total size up to _LEAST scores 0, and one of _MOST for each of the Pod's images scores 100.
 _LEAST: Final = 23 * _MIB
 _MOST: Final = 1000 * _MIB
-"""The total size is clamped to the range from `_LEAST` to `_MOST * number of images`."""
 
 
 class ImageLocality(IncrementalScore):
@@ -66,7 +66,9 @@ class ImageLocality(IncrementalScore):
 
 
 def _scores(pool: Pool, wanted: Sequence[str]) -> Int64s | None:
-    # Look up only these images: an index of all would be large. Many workloads share one, such as that of a sidecar.
+    """Return each row's score for the images `wanted`, or None if no Node has any of them."""
+    # Look up only these images, because an index of all images would be large. Each lookup is cached, because many
+    # workloads share an image, such as that of a sidecar.
     images = [pool.image_facet("holders", (name,), partial(_holders, pool.candidates(), name)) for name in wanted]
     if not any(len(rows) for rows, _ in images):
         return None

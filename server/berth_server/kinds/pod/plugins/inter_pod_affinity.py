@@ -4,8 +4,12 @@ The rules are those of kube-scheduler's InterPodAffinity:
 
 - An existing Pod counts toward the new Pod's required affinity only if it matches all the required terms.
 - If no existing Pod matches those terms but the new Pod does, the new Pod may go to any Node with the topology keys.
+  Otherwise the first of a set of Pods with affinity to each other could never be placed.
 - The required anti-affinity of existing Pods is enforced like the new Pod's own.
-- The owner of a hold counts in anti-affinity, but not in affinity. See `held_domains` for where.
+- A waiting Pod that has a hold counts in anti-affinity, but not in affinity. `held_domains` says on which Nodes.
+
+In `Affinities`, `required` is the required affinity, `repelled` is the required anti-affinity, and `preferred` has the
+preferred terms of both, with a negative weight for anti-affinity.
 """
 
 from collections.abc import Hashable, Iterable, Mapping, Sequence
@@ -35,7 +39,7 @@ from berth_server.state.view import Rows, View
 
 _AFFINITY = 1
 _ANTI_AFFINITY = 2
-_EXISTING = 3
+_EXISTING_ANTI_AFFINITY = 3
 
 
 class _Prepared(Frozen):
@@ -75,7 +79,7 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
         hardPodAffinityWeight: object = 1,  # noqa: N803 -- the names in kube-scheduler's profiles
         ignorePreferredTermsOfExistingPods: object = False,  # noqa: N803
     ) -> None:
-        """The first is the score weight of an existing Pod's required affinity term."""
+        """`hardPodAffinityWeight` is the score weight of an existing Pod's required affinity term."""
         self._hard_weight = argument("hardPodAffinityWeight", hardPodAffinityWeight, Percent)
         self._ignores_existing = argument(
             "ignorePreferredTermsOfExistingPods", ignorePreferredTermsOfExistingPods, bool
@@ -85,27 +89,29 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
     def prepare(self, item: Item, view: View) -> _Prepared | None:
         """Find the Pods that match this Pod's terms, and the terms of existing Pods that match this Pod."""
         own = needs_of(item).affinities
-        bearing = _bearing(item, view) if view.bears_anywhere else []
+        existing_terms = _terms_matching(item, view) if view.bears_anywhere else []
         repelling = _repelling_holds(item, view)
-        if own == _NONE and not bearing and not repelling:
+        if own == _NO_TERMS and not existing_terms and not repelling:
             return None
+        # A later check overwrites the code of an earlier one, so they run in the reverse of kube-scheduler's order.
         codes = np.zeros(len(view.columns), np.uint8)
         for key, holds in repelling.items():
-            codes[held_domains(view, key, holds)] = _EXISTING
-        for bears, counts in bearing:
-            if bears.role is TermRole.REPELS:
-                codes[_in_domains(bears.term.topology_key, counts, view)] = _EXISTING
+            codes[held_domains(view, key, holds)] = _EXISTING_ANTI_AFFINITY
+        for placed, counts in existing_terms:
+            if placed.role is TermRole.REPELS:
+                codes[_in_domains(placed.term.topology_key, counts, view)] = _EXISTING_ANTI_AFFINITY
         for term in own.repelled:
             codes[_in_domains(term.topology_key, _count((term,), view), view)] = _ANTI_AFFINITY
             if holds := _matching_holds((term,), view):
                 codes[held_domains(view, term.topology_key, holds)] = _ANTI_AFFINITY
         if own.required:
-            far = ~_near(own.required, item, view)
-            # A nominated Pod cannot satisfy the terms, but kube-scheduler then reports a conflict on its Node first.
-            far[[row for row, _ in _matching_holds(own.required, view) if codes[row]]] = False
-            codes[far] = _AFFINITY
+            unsatisfied = ~_satisfying(own.required, item, view)
+            # A nominated Pod cannot satisfy the terms. But kube-scheduler first filters with that Pod on its Node, so
+            # it reports an anti-affinity conflict there, if there is one. Keep that code.
+            unsatisfied[[row for row, _ in _matching_holds(own.required, view) if codes[row]]] = False
+            codes[unsatisfied] = _AFFINITY
         # Despite its name, kube-scheduler's argument applies only to a Pod without preferred terms of its own.
-        scoring = [] if self._ignores_existing and not own.preferred else bearing
+        scoring = [] if self._ignores_existing and not own.preferred else existing_terms
         return _Prepared(codes, _sums(own, scoring, self._hard_weight, view))
 
     @override
@@ -116,35 +122,44 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
     @override
     def signature(self, item: Item, view: View) -> Hashable:
         """Return the class key, or None if the Pod has no terms and no other Pod's term selects it."""
-        moot = needs_of(item).affinities == _NONE and not (view.bears_anywhere and _bearing(item, view))
-        return None if moot and not _repelling_holds(item, view) else self.class_key(item)
+        is_unaffected = needs_of(item).affinities == _NO_TERMS and not (
+            view.bears_anywhere and _terms_matching(item, view)
+        )
+        return None if is_unaffected and not _repelling_holds(item, view) else self.class_key(item)
 
     @override
     def exclusions(self, item: Item, view: View) -> list[tuple[Term, str]]:
-        """These are the required anti-affinity terms that match the Pod itself."""
+        """Return the required anti-affinity terms that match the Pod itself. Two such Pods never share a domain."""
         return [(term, term.topology_key) for term in needs_of(item).affinities.repelled if _selects(term, item, view)]
 
     @override
     def copy_key(self, item: Item, view: View) -> Hashable:
-        """Labels count only through the terms that match them, so a Job's Pods are copies."""
+        """Return a key that has, in place of the Pod's labels, the terms that those labels match.
+
+        So the Pods of an indexed Job are copies of each other, although each has a label with its own index.
+        """
         own = needs_of(item).affinities
-        selecting = tuple(_selects(bearing.term, item, view) for bearing in own.bearings)
-        bearing = frozenset(bears for bears, _ in _bearing(item, view))
+        matches_itself = tuple(_selects(placed.term, item, view) for placed in own.bearings)
+        existing_terms = frozenset(placed for placed, _ in _terms_matching(item, view))
         held = tuple((key, row) for key, holds in _repelling_holds(item, view).items() for row, _ in holds)
-        return own, item.namespace, selecting, bearing, held
+        return own, item.namespace, matches_itself, existing_terms, held
 
     @override
     def repulsion(self, prepared: _Prepared, item: Item, view: View) -> tuple[Codes, Codes] | None:
-        """The Pod may match its own terms only if they repel it from domains of one Node each."""
-        beside = np.zeros(len(view.columns), np.uint8)
-        for bearing in needs_of(item).affinities.bearings:
-            if _selects(bearing.term, item, view):
-                domains = view.domains(bearing.term.topology_key)
-                is_mutual = bearing.role is TermRole.REPELS and _looks_at(bearing.term, item.namespace, view)
+        """Return the codes, and the code that each row gets once a copy of the Pod is placed on it.
+
+        This works only if a copy affects no other row. So each term that matches the Pod itself must be a required
+        anti-affinity whose domains are single Nodes, as with `kubernetes.io/hostname`. Otherwise return None.
+        """
+        with_copy = np.zeros(len(view.columns), np.uint8)
+        for placed in needs_of(item).affinities.bearings:
+            if _selects(placed.term, item, view):
+                domains = view.domains(placed.term.topology_key)
+                is_mutual = placed.role is TermRole.REPELS and _covers_namespace(placed.term, item.namespace, view)
                 if not (is_mutual and domains.are_rows):
                     return None
-                beside[domains.present] = _ANTI_AFFINITY
-        return prepared.codes, beside
+                with_copy[domains.present] = _ANTI_AFFINITY
+        return prepared.codes, with_copy
 
     @override
     def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
@@ -170,15 +185,15 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
         return int(prepared.sums[row])
 
 
-_NONE = Affinities()
+_NO_TERMS = Affinities()
 
 
-def _bearing(item: Item, view: View) -> list[tuple[PlacedTerm, Int64s]]:
-    """Return the terms of existing Pods that match this Pod. Each comes with the number of its owners on each Node."""
+def _terms_matching(item: Item, view: View) -> list[tuple[PlacedTerm, Int64s]]:
+    """Return the terms of existing Pods that match this Pod, each with the number of Pods that have it on each Node."""
     labels = item.labels
     namespace = item.namespace
-    around = namespace_labels(view, namespace)
-    return view.terms_selecting(item, lambda placed: placed.term.matches(namespace, around, labels))
+    of_namespace = namespace_labels(view, namespace)
+    return view.terms_selecting(item, lambda placed: placed.term.matches(namespace, of_namespace, labels))
 
 
 def _repelling_holds(item: Item, view: View) -> dict[str, list[HeldRow]]:
@@ -206,13 +221,17 @@ def _selects(term: Term, item: Item, view: View) -> bool:
     return term.matches(item.namespace, namespace_labels(view, item.namespace), item.labels)
 
 
-def _sums(own: Affinities, bearing: Iterable[tuple[PlacedTerm, Int64s]], hard_weight: int, view: View) -> Int64s:
+def _sums(own: Affinities, existing_terms: Iterable[tuple[PlacedTerm, Int64s]], hard_weight: int, view: View) -> Int64s:
+    """Return each row's sum of weights, from the Pod's preferred terms and from the existing Pods' terms that match it.
+
+    A term adds its weight once for each Pod in the row's domain that it matches, or that has it.
+    """
     sums = np.zeros(len(view.columns), np.int64)
     weighted = [(term, weight, _count((term,), view)) for weight, term in own.preferred]
     weighted += [
-        (bears.term, hard_weight if bears.role is TermRole.REQUIRES else bears.weight, counts)
-        for bears, counts in bearing
-        if bears.role is not TermRole.REPELS
+        (placed.term, hard_weight if placed.role is TermRole.REQUIRES else placed.weight, counts)
+        for placed, counts in existing_terms
+        if placed.role is not TermRole.REPELS
     ]
     for term, weight, counts in weighted:
         sums += view.domains(term.topology_key).around(counts) * weight
@@ -224,7 +243,7 @@ def _in_domains(key: str, counts: Int64s, view: View) -> np.ndarray[tuple[int], 
     return view.domains(key).around(counts) > 0
 
 
-def _near(terms: tuple[Term, ...], item: Item, view: View) -> np.ndarray[tuple[int], np.dtype[np.bool_]]:
+def _satisfying(terms: tuple[Term, ...], item: Item, view: View) -> np.ndarray[tuple[int], np.dtype[np.bool_]]:
     """Return a mask of the Nodes that satisfy the required affinity terms.
 
     If no existing Pod matches the terms but this Pod does, every Node that has the topology keys satisfies them.
@@ -240,7 +259,7 @@ def _near(terms: tuple[Term, ...], item: Item, view: View) -> np.ndarray[tuple[i
         labelled &= domains.present
         met &= domains.spread(sums) > 0
     if not is_found and all(
-        _looks_at(term, item.namespace, view) and term.selector.matches(item.labels) for term in terms
+        _covers_namespace(term, item.namespace, view) and term.selector.matches(item.labels) for term in terms
     ):
         return labelled
     return labelled & met
@@ -250,12 +269,13 @@ def _count(terms: tuple[Term, ...], view: View) -> Int64s:
     """Count the Pods on each Node that match all of the terms."""
     selector = reduce(and_, [term.selector for term in terms])
     first = terms[0]
+    # Without a namespace selector, the first term's list bounds the namespaces that all terms cover.
     names = first.namespaces if first.namespace_selector == NOTHING else view.namespaces(selector)
-    covered = [name for name in names if all(_looks_at(term, name, view) for term in terms)]
+    covered = [name for name in names if all(_covers_namespace(term, name, view) for term in terms)]
     return view.counts(selector, *covered)
 
 
-def _looks_at(term: Term, namespace: str, view: View) -> bool:
+def _covers_namespace(term: Term, namespace: str, view: View) -> bool:
     """Whether one of the Pod's own terms covers a namespace.
 
     An unknown namespace is covered only if the term lists it by name or selects all namespaces.

@@ -24,15 +24,20 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 _ADDED = 2
+"""The code of the reason AddedNodeAffinity."""
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 
 
 class _AddedAffinity(Frozen):
+    """The schema of the argument `addedAffinity`. It only checks the names of the two fields."""
+
     required_during_scheduling_ignored_during_execution: Any = None
     preferred_during_scheduling_ignored_during_execution: Any = None
 
 
 class _Prepared(Frozen):
+    """The filter code of each row, and each row's sum of the weights of the preferred terms that it matches."""
+
     codes: Codes
     weights: Int64s
 
@@ -56,7 +61,8 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
     def __init__(self, addedAffinity: Any = None, *, onlyNodeNames: object = False) -> None:  # noqa: N803 -- profile keys
         """`addedAffinity` is a node affinity that applies to every Pod, on top of its own.
 
-        With `onlyNodeNames`, the filter checks only what kube-scheduler's PreFilter does.
+        With `onlyNodeNames`, the filter checks only what kube-scheduler's PreFilter does: the Node names in
+        `matchFields`.
         """
         self._only_names = argument("onlyNodeNames", onlyNodeNames, bool)
         self.disabled_checks = (self.NAME,) if self._only_names else ()
@@ -76,7 +82,7 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
 
     @override
     def prepare(self, item: Item, view: View) -> _Prepared | None:
-        """Match every term."""
+        """Evaluate the selector and all terms on every Node. Return None if there are none."""
         needs = needs_of(item)
         preferred = needs.preferred_nodes + self._preferred
         if not needs.selector and needs.nodes is None and not preferred and self._required is None:
@@ -133,7 +139,7 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
 
 
 def _named(view: View, terms: Sequence[NodeTerm]) -> Mask:
-    """Return the Nodes that the terms name with matchFields, or all Nodes unless every term names one."""
+    """Return the Nodes that the terms name with `matchFields`. If some term names no Node, return all Nodes."""
     by_name = [NodeTerm(names=tuple((name, True) for name, equal in term.names if equal)) for term in terms]
     if by_name and all(term.names for term in by_name):
         return any_term(view, by_name)

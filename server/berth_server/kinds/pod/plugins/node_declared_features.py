@@ -18,6 +18,8 @@ from berth_server.state.view import Rows, View
 
 
 class _Prepared(Frozen):
+    """The features that the Pod needs, and the filter code of each row."""
+
     features: frozenset[str]
     codes: Codes
 

@@ -42,6 +42,7 @@ class NodePorts(Flat, Filter, Excluding):
 
     @override
     def exclusions(self, item: Item, view: View) -> list[tuple[HostPort, str]]:
+        """Return the host ports. Two Pods with an equal host port never share a Node."""
         return [(port, "") for port in needs_of(item).host_ports]
 
     @override

@@ -1,4 +1,11 @@
-"""Prefers Nodes on which the Pod brings the utilizations of resources closer together, so that more Pods fit later."""
+"""Prefers Nodes on which the Pod brings the utilizations of resources closer together, so that more Pods fit later.
+
+This is kube-scheduler's NodeResourcesBalancedAllocation. A Node's *balance* is 100 * (1 - the standard deviation of its
+utilizations), and the score is 50 + (50 + balance with the Pod - balance without it) / 2. For example, a Node at 75 %
+of its cpu and 25 % of its memory has the balance 75. A Pod that brings both to 75 % raises that to 100, and scores 87.
+
+The formula appears three times: for any resources, as a fast path for cpu and memory, and for a single Node.
+"""
 
 from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar
@@ -46,7 +53,10 @@ class NodeResourcesBalancedAllocation(RowScore):
 
     @override
     def prepare(self, item: Item, view: View) -> Int64s | ScoredResources | None:
-        """Return the requests of the resources, or None if the Pod requests none of them."""
+        """Return the Pod's requests, or None if it requests none of the resources.
+
+        For the default resources, the result is cpu and memory as int64[2, 1], which selects the fast path.
+        """
         amounts = dict(item.requests)
         if self._resources != CPU_AND_MEMORY:
             scored = scored_resources(self._resources, amounts, view, {})
@@ -62,18 +72,18 @@ class NodeResourcesBalancedAllocation(RowScore):
 
     @override
     def score(self, prepared: Int64s | ScoredResources, view: View, rows: Rows | slice) -> Int64s:
-        """Return the score."""
+        """Score each row by how the Pod changes its balance."""
         if isinstance(prepared, ScoredResources):
             capacity = prepared.capacity(view, rows)
             before = prepared.used(view, rows)
             gain = _balance_of_many(before + prepared.requested, capacity) - _balance_of_many(before, capacity)
             return _HALF + (_HALF + gain) // 2
-        have = capacities(view)
+        node_capacity = capacities(view)
         # float64 represents any usage up to the capacity exactly. Higher usage may be rounded, which is harmless
         # because utilization is capped at 1.
-        now = by_use(view, "used", _used_now, rows) if have.exact else used(view, have.indexes, rows)
+        now = by_use(view, "used", _used_now, rows) if node_capacity.exact else used(view, node_capacity.indexes, rows)
         # 50 + (50 + after - before) / 2, computed as (after + (150 - before)) / 2.
-        score = _balance(now + prepared.astype(now.dtype), have, rows)
+        score = _balance(now + prepared.astype(now.dtype), node_capacity, rows)
         score += by_use(view, "balance", _offset_now, rows)
         score >>= 1
         return score
@@ -82,11 +92,11 @@ class NodeResourcesBalancedAllocation(RowScore):
     def score_row(self, prepared: Int64s | ScoredResources, view: View, row: int) -> int:
         if isinstance(prepared, ScoredResources):
             return self.raw(prepared, view, row)
-        have = capacities(view)
-        cpu, memory = (used_of(view, index, row) for index in have.indexes)
+        node_capacity = capacities(view)
+        cpu, memory = (used_of(view, index, row) for index in node_capacity.indexes)
         asked_cpu, asked_memory = prepared[:, 0].tolist()
-        after = _balance_of(cpu + asked_cpu, memory + asked_memory, have, row)
-        return _HALF + ((_HALF + after - _balance_of(cpu, memory, have, row)) >> 1)
+        after = _balance_of_row(cpu + asked_cpu, memory + asked_memory, node_capacity, row)
+        return _HALF + ((_HALF + after - _balance_of_row(cpu, memory, node_capacity, row)) >> 1)
 
     @override
     def normalize(self, keys: Int64s) -> Int64s:
@@ -116,12 +126,12 @@ def _balance_of_many(taken: Int64s, capacity: Int64s) -> Int64s:
     return score
 
 
-def _balance_of(cpu: int, memory: int, have: Capacities, row: int) -> int:
+def _balance_of_row(cpu: int, memory: int, node_capacity: Capacities, row: int) -> int:
     """Compute `_balance` for one row, with the same float64 operations."""
-    has_cpu, has_memory = have.amounts[:, row].tolist()
-    if not has_cpu or not has_memory:
+    cpu_capacity, memory_capacity = node_capacity.amounts[:, row].tolist()
+    if not cpu_capacity or not memory_capacity:
         return MAX_NODE_SCORE
-    deviation = abs((min(cpu / has_cpu, 1.0) - min(memory / has_memory, 1.0)) / 2)
+    deviation = abs((min(cpu / cpu_capacity, 1.0) - min(memory / memory_capacity, 1.0)) / 2)
     return int((1.0 - deviation) * MAX_NODE_SCORE)
 
 
@@ -130,14 +140,16 @@ def _used_now(view: View, rows: Rows | slice) -> Float64s:
 
 
 def _offset_now(view: View, rows: Rows | slice) -> Int64s:
-    have = capacities(view)
-    return 3 * _HALF - _balance(used(view, have.indexes, rows), have, rows)
+    """Return 150 minus each row's current balance: the part of the score that does not depend on the Pod."""
+    node_capacity = capacities(view)
+    return 3 * _HALF - _balance(used(view, node_capacity.indexes, rows), node_capacity, rows)
 
 
-def _balance(taken: Int64s | Float64s, have: Capacities, rows: Rows | slice) -> Int64s:
+def _balance(taken: Int64s | Float64s, node_capacity: Capacities, rows: Rows | slice) -> Int64s:
     """Return (1 - standard deviation of the two utilizations) * 100, with kube-scheduler's float64 operations."""
-    amounts = of_rows(have.amounts, rows)
-    if have.complete:
+    amounts = of_rows(node_capacity.amounts, rows)
+    if node_capacity.complete:
+        # The standard deviation of two values is half their difference.
         shares: Float64s = taken / amounts
         np.minimum(shares, 1.0, out=shares)
         deviation = shares[0] - shares[1]
@@ -145,7 +157,7 @@ def _balance(taken: Int64s | Float64s, have: Capacities, rows: Rows | slice) -> 
         np.abs(deviation, out=deviation)
     else:
         shares = np.minimum(np.divide(taken, amounts, out=np.zeros(taken.shape), where=amounts > 0), 1.0)
-        deviation = np.where(have.weights[rows] > 1, np.abs((shares[0] - shares[1]) / 2), 0.0)
+        deviation = np.where(node_capacity.weights[rows] > 1, np.abs((shares[0] - shares[1]) / 2), 0.0)
     np.subtract(1.0, deviation, out=deviation)
     deviation *= MAX_NODE_SCORE
     score: Int64s = deviation.astype(np.int64)

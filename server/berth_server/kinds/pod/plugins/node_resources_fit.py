@@ -1,4 +1,13 @@
-"""Rejects Nodes that lack capacity for a Pod's requests, and scores the rest by the profile's scoring strategy."""
+"""Rejects Nodes that lack capacity for a Pod's requests, and scores the rest by the profile's scoring strategy.
+
+This is kube-scheduler's NodeResourcesFit. The default strategy, LeastAllocated, scores the mean percentage of cpu and
+memory that stays free: a Node with 50 % of its cpu and 70 % of its memory left scores 60.
+
+Scores use *assumed* requests, in which a container that requests no cpu or memory counts with a small default amount.
+Otherwise any number of such Pods would go to the same Node. The filter uses the real requests.
+
+`filter_row` and `score_row` repeat `filter` and `score` for a single Node, without the overhead of numpy.
+"""
 
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from typing import ClassVar, Final
@@ -46,8 +55,13 @@ LEAST: Final = "LeastAllocated"
 MOST: Final = "MostAllocated"
 RATIO: Final = "RequestedToCapacityRatio"
 _ORDER: Final = {PODS: 1, CPU: 2, MEMORY: 3, EPHEMERAL_STORAGE: 4}
+"""The rejection code of each resource, which is also the order of the checks.
+
+Any other resource has the code _OTHER.
+"""
 _OTHER: Final = 5
 _TALLIED_AS: Final = {CPU: ASSUMED_CPU, MEMORY: ASSUMED_MEMORY}
+"""For scoring, the usage of cpu and memory is read from the columns that add up the assumed requests."""
 _LINEAR: Final = (ShapePoint(0, 0), ShapePoint(100, 10))
 
 
@@ -59,17 +73,19 @@ class _Wanted(Frozen):
     indexes: list[int]
     """Each request's index in the capacity matrix, or -1 if no Node has the resource."""
     amounts: Int64s
+    """int64[requests, 1]: the requested amounts."""
     asked: Sequence[tuple[tuple[str, int], int, int]]
-    """Each request with its index and its rejection code."""
+    """For each request: its (name, amount), its index and its rejection code."""
     assumed: Int64s
+    """int64[2, 1]: the cpu and memory that the Pod counts as requesting in the score."""
     delegated: Collection[str]
     """The resources that DynamicResources checks on the Nodes that do not advertise them."""
     scored: ScoredResources | None
-    """None for the default strategy, which needs it only on unusual Nodes."""
+    """The resources to score. None for the default strategy, whose fast path does without them."""
 
 
 class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
-    """Filter: every request must fit. Score: the projected utilization of the strategy's resources."""
+    """Filter: every request must fit. Score: the utilization that the Node would have with the Pod."""
 
     NAME: ClassVar[str] = "NodeResourcesFit"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {
@@ -97,7 +113,7 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
         ignoredResources: object = None,  # noqa: N803
         ignoredResourceGroups: object = None,  # noqa: N803
     ) -> None:
-        """The name of a strategy is short for `{type: NAME}`."""
+        """`scoringStrategy` is an object as in kube-scheduler, or a name, which is short for `{type: NAME}`."""
         given = {"type": scoringStrategy} if scoringStrategy in (LEAST, MOST, RATIO) else scoringStrategy
         strategy: ScoringStrategy = argument("scoringStrategy", given, ScoringStrategy)
         ratio = strategy.requested_to_capacity_ratio
@@ -117,7 +133,7 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
 
     @override
     def ignores(self, resource: str) -> bool:
-        """As in kube-scheduler, only extended resources can be ignored."""
+        """Whether the profile turns off the check of a resource. As in kube-scheduler, it must be an extended one."""
         if resource not in self._ignored and resource.partition("/")[0] not in self._ignored_groups:
             return False
         return "/" in resource and "kubernetes.io/" not in resource
@@ -152,13 +168,15 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
 
     @override
     def filter(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Codes:
-        """Compares requests with free capacity, because usage plus requests could overflow int64."""
+        """Compare the requests with the free capacity. Adding them to the usage instead could overflow int64."""
         free = by_use(view, "free", _free_now, rows)
         if view.nominated is not None:
             free = free - view.nominated[:, rows]
         codes = np.zeros(free.shape[-1], np.uint8)
+        # Iterate in reverse, so that the first insufficient resource sets the code.
         for (name, needs), index, code in reversed(prepared.asked):
             if name in prepared.delegated:
+                # Check only the Nodes that advertise the resource. On the others, it comes from devices.
                 if index >= 0:
                     np.putmask(codes, (free[index] < needs) & (view.columns.capacity[index, rows] > 0), code)
             elif index < 0:
@@ -178,8 +196,8 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
                 continue
             if index < 0:
                 return code
-            kept = 0 if view.nominated is None else view.nominated.item(index, row)
-            if capacity.item(index, row) - taken.item(index, row) - kept < needs:
+            nominated = 0 if view.nominated is None else view.nominated.item(index, row)
+            if capacity.item(index, row) - taken.item(index, row) - nominated < needs:
                 return code
         return 0
 
@@ -209,9 +227,10 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
     @override
     def score(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Int64s:
         """Return the weighted mean of the scores of the resources, from 0 to 100."""
-        have = capacities(view)
-        if self._is_default and have.exact and have.complete:
-            amounts = of_rows(have.amounts, rows)
+        capacity = capacities(view)
+        if self._is_default and capacity.exact and capacity.complete:
+            # The fast path: every Node has cpu and memory, in amounts for which float64 is exact.
+            amounts = of_rows(capacity.amounts, rows)
             # An overcommitted row scores 0, not a negative number.
             scores = by_use(view, "left as assumed", _left_now, rows) - prepared.assumed.astype(np.float64)
             np.maximum(scores, 0.0, out=scores)
@@ -224,6 +243,7 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
         return self._weighted_mean(scored, view, rows)
 
     def _weighted_mean(self, scored: ScoredResources, view: View, rows: Rows | slice) -> Int64s:
+        """Score the rows by any strategy and any resources, in exact integers."""
         capacity = scored.capacity(view, rows)
         weights = np.where(capacity > 0, scored.weights, 0)  # a resource that the Node lacks does not count
         capacity = np.maximum(capacity, 1)
@@ -240,17 +260,17 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
 
     @override
     def score_row(self, prepared: _Wanted, view: View, row: int) -> int:
-        """Uses the same float64 operations as `score`, so that both round alike."""
-        have = capacities(view)
-        if not self._is_default or not (have.exact and have.complete):
+        """Score one row with the same float64 operations as `score`, so that both round alike."""
+        capacity = capacities(view)
+        if not self._is_default or not (capacity.exact and capacity.complete):
             return self.raw(prepared, view, row)
-        lacks = [
+        scores = [
             int(max(amount - (used_of(view, index, row) + asked), 0.0) * MAX_NODE_SCORE / amount)
             for amount, index, asked in zip(
-                have.amounts[:, row].tolist(), have.assumed, prepared.assumed[:, 0].tolist(), strict=True
+                capacity.amounts[:, row].tolist(), capacity.assumed, prepared.assumed[:, 0].tolist(), strict=True
             )
         ]
-        return sum(lacks) >> 1
+        return sum(scores) >> 1
 
     @override
     def normalize(self, keys: Int64s) -> Int64s:
@@ -267,20 +287,25 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
         return int(self.score(prepared, view, slice(row, row + 1))[0])
 
     def _free(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Int64s:
+        """Return the free amount of each requested resource, as int64[requests, rows].
+
+        Where DynamicResources checks a resource instead, exactly the requested amount counts as free.
+        """
         capacity = view.columns.capacity
         taken = view.used
         if view.nominated is not None:
             capacity = capacity - view.nominated
         nothing = np.zeros(len(view.columns), np.int64)
         free = [capacity[index] - taken[index] if index >= 0 else nothing for index in prepared.indexes]
-        for at, (name, needs) in enumerate(prepared.requests):
+        for position, (name, needs) in enumerate(prepared.requests):
             if name in prepared.delegated:
-                free[at] = np.where(lacking(view, name), needs, free[at])
+                free[position] = np.where(lacking(view, name), needs, free[position])
         return np.array(free, np.int64).reshape(len(free), len(nothing))[:, rows]
 
     def _short(
         self, prepared: _Wanted, view: View, rows: Rows | slice
     ) -> np.ndarray[tuple[int, int], np.dtype[np.bool_]]:
+        """Return bool[requests, rows]: whether the row has too little of the resource."""
         # A resource that a Node lacks has capacity -1, so it is insufficient for any request.
         return prepared.amounts > self._free(prepared, view, rows)
 

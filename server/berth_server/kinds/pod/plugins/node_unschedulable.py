@@ -34,6 +34,7 @@ class NodeUnschedulable(Flat, Filter):
     @override
     def prepare(self, item: Item, view: View) -> bool | None:
         """Return whether the Pod tolerates a cordon, or None if no Node is cordoned or malformed."""
+        # A Node's availability is nonzero if Berth could not parse the Node.
         if not np.count_nonzero(view.columns.availability) and not any_unschedulable(view):
             return None
         return tolerated(UNSCHEDULABLE, needs_of(item).tolerations)
@@ -45,6 +46,7 @@ class NodeUnschedulable(Flat, Filter):
 
     @override
     def filter(self, prepared: bool, view: View, rows: Rows | slice) -> Codes:
+        """Return each row's code. `prepared` is True if the Pod tolerates a cordon."""
         codes = np.zeros(len(view.columns), np.uint8)
         if not prepared:
             codes[unschedulable(view)] = _UNSCHEDULABLE

@@ -1,7 +1,14 @@
-"""Filters Nodes by a Pod's claims and inline disks.
+"""Filters Nodes by a Pod's PersistentVolumeClaims and inline disks.
 
-The checks are kube-scheduler's VolumeRestrictions, NodeVolumeLimits, VolumeBinding (for bound claims) and VolumeZone,
-in that order. The VolumeBinding plugin handles the claims that wait for their first consumer.
+This plugin combines four of kube-scheduler's. A Node is rejected for the first that fails:
+
+1. VolumeRestrictions: another Pod uses a disk or a ReadWriteOncePod claim that cannot be shared.
+2. NodeVolumeLimits: the Node lacks a CSI driver, or cannot attach that many volumes.
+3. VolumeBinding: the Node does not match the node affinity of a bound volume.
+4. VolumeZone: the Node does not match the zone and region labels of a bound volume.
+
+Before these, a claim that is missing or unusable rejects all Nodes. Berth's VolumeBinding plugin handles the claims
+that wait for their first consumer.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
@@ -59,7 +66,7 @@ _CHECK_OF: Final = {
     "VolumeNodeAffinity": "VolumeBinding",
     "VolumeZone": "VolumeZone",
 }
-"""The reasons that a profile can turn off. A claim that no Node can use always rejects the Pod."""
+"""The check of kube-scheduler behind each reason that a profile can turn off. The other reasons always apply."""
 _GA_LABELS: Final = {BETA_ZONE: ZONE, BETA_REGION: REGION}
 
 
@@ -68,13 +75,13 @@ class _Filtered(Frozen):
 
     codes: Codes
     causes: Sequence[tuple[int, Mask, str]] = ()
-    """A code, the rows that it applies to, and the claim or driver that causes it."""
+    """For each failed check: its code, the rows that it rejects, and the claim or driver that causes it."""
     refusal: VolumeRefusal | None = None
     """The rejection of all Nodes, if a claim is refused."""
 
     def cause(self, row: int, code: int) -> str:
         """Return the claim or driver that causes a rejection, or an empty string."""
-        names = (name for of, rows, name in self.causes if of == code and rows[row])
+        names = (name for cause_code, rows, name in self.causes if cause_code == code and rows[row])
         return next(names, "") if self.refusal is None else self.refusal.note
 
 
@@ -94,7 +101,7 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"disabledChecks": ()}
 
     def __init__(self, disabledChecks: object = None) -> None:  # noqa: N803 -- an argument's name in a profile
-        """`disabledChecks` names plugins of kube-scheduler that this one combines."""
+        """`disabledChecks` turns off some of the four plugins of kube-scheduler that this one combines."""
         self.disabled_checks = argument("disabledChecks", disabledChecks or [], tuple[_Check, ...])
 
     @override
@@ -108,7 +115,11 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
 
     @override
     def prepare(self, item: Item, view: View) -> _Filtered | None:
-        """Compute the filter result for all Nodes. The checks run backwards, so that the first failure remains."""
+        """Compute the filter result for all Nodes.
+
+        The checks run in reverse order, and each overwrites the codes of the earlier ones. So a Node ends up with the
+        reason that kube-scheduler would find first.
+        """
         needs = needs_of(item)
         if not (needs.claims or needs.disks or needs.claim_templates):
             return None
@@ -182,7 +193,11 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
 
 
 def _in_use(view: View, use: ClaimUse) -> Mask:
-    """Return the rows that a ReadWriteOncePod claim rules out: all, if a Pod uses it or Berth holds it for one."""
+    """Return the rows that a ReadWriteOncePod claim rules out.
+
+    That is every row if another Pod uses the claim, or if a Pod of Berth's that needs it has a hold. The nomination of
+    another scheduler's Pod rules out only its own Node.
+    """
     holds = [(row, owner) for row, owner in view.holds if use in owner.terms]
     is_taken = view.having(use, use.namespace).any() or any(routing_of(owner).is_ours for _, owner in holds)
     rows = np.full(len(view.columns), bool(is_taken))
@@ -196,7 +211,11 @@ def _conflicting(view: View, disks: tuple[InlineDisk, ...]) -> Mask:
 
 
 def _reachable(view: View, volume: VolumeFacts) -> Mask:
-    """Return the Nodes that match a volume's node affinity, in its translated form where the plugin is migrated."""
+    """Return the Nodes that match a volume's node affinity.
+
+    An in-tree volume has a second, translated affinity, which applies on the Nodes that have migrated its plugin to
+    CSI.
+    """
     fits = reaching(view, volume.nodes)
     if volume.plugin and volume.migrated_nodes != volume.nodes:
         migrated = by_csi_node(view, _has_migrated, volume.plugin, default=0)
@@ -225,12 +244,13 @@ def _zoned(view: View, volume: VolumeFacts) -> Mask:
     for beta, stable in _GA_LABELS.items():
         labelled |= view.domains(beta).present | view.domains(stable).present
     for key, values in volume.zones:
-        own = view.domains(key)
-        stable_ = view.domains(_GA_LABELS.get(key, key))
+        exact = view.domains(key)
+        # If the volume has a beta label that a Node lacks, the Node's stable label counts in its place.
+        fallback = view.domains(_GA_LABELS.get(key, key))
         fits &= np.where(
-            own.present,
-            np.isin(own.codes, [own.values[value] for value in values if value in own.values]),
-            np.isin(stable_.codes, [stable_.values[value] for value in values if value in stable_.values]),
+            exact.present,
+            np.isin(exact.codes, [exact.values[value] for value in values if value in exact.values]),
+            np.isin(fallback.codes, [fallback.values[value] for value in values if value in fallback.values]),
         )
     return fits | ~labelled
 

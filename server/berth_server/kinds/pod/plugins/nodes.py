@@ -1,8 +1,8 @@
 """Computes masks of the Nodes that a Pod selects and tolerates, from cached indexes of labels and taints.
 
 A mask has one boolean per row, and a row is one Node. Many Nodes share a label value or a list of taints, so each
-distinct value or list is evaluated once. Tolerations are the only Pod field that appears in a cache key, and most Pods
-have the same tolerations.
+distinct value or list is evaluated once. `view.facet` caches a result until the labels or status of a Node change.
+Tolerations are the only Pod field in a cache key here, and most Pods have the same tolerations.
 """
 
 from collections.abc import Callable, Sequence
@@ -68,6 +68,7 @@ def selected(view: View, needs: PodNeeds) -> Mask:
     mask = np.ones(len(view.columns), np.bool_)
     for key, value in needs.selector:
         domains = view.domains(key)
+        # If no Node has the value, compare with -2, which is no Node's code. A Node without the label has -1.
         mask &= domains.codes == domains.values.get(value, -2)
     if needs.nodes is not None:
         mask &= any_term(view, needs.nodes)
@@ -75,7 +76,10 @@ def selected(view: View, needs: PodNeeds) -> Mask:
 
 
 def conflicting(view: View, term_type: type[T], conflicts: Callable[[T], bool]) -> Mask:
-    """Return the rows on which a placed Pod or a hold has a conflicting term of this type."""
+    """Return the rows on which a placed Pod or the owner of a hold has a term for which `conflicts` is true.
+
+    Only the entries of `Item.terms` of the type `term_type` are checked, such as host ports or inline disks.
+    """
     taken = np.zeros(len(view.columns), np.bool_)
     for _, counts in view.terms(term_type, conflicts):
         taken |= counts > 0

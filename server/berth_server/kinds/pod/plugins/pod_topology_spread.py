@@ -1,7 +1,14 @@
-"""Spreads matching Pods across topology domains such as zones. A row is one Node.
+"""Spreads matching Pods across topology domains such as zones, as kube-scheduler's PodTopologySpread does.
 
-This follows kube-scheduler's PodTopologySpread: the node inclusion policies, the global minimum, minDomains, and the
-score weight that grows with the number of domains of a topology key.
+A *hard* constraint (DoNotSchedule) filters. With the Pod added, the Node's domain may have at most `maxSkew` more
+matching Pods than the emptiest domain. With 2, 2 and 1 Pods in three zones and `maxSkew: 1`, only the third zone is
+feasible. If there are fewer domains than `minDomains`, the emptiest counts as 0.
+
+A *soft* constraint (ScheduleAnyway) scores. A Node's penalty is the number of matching Pods in its domain times
+log(number of domains + 2), plus `maxSkew` - 1.
+
+The constraint's `nodeAffinityPolicy` and `nodeTaintsPolicy` decide which Nodes are *included* in the counts. A Pod
+without constraints gets the defaults of `default_spread`. A row is one Node.
 """
 
 import math
@@ -34,6 +41,7 @@ from berth_server.state.view import Rows, View
 _MISSING_LABEL = 1
 _SKEWED = 2
 _IGNORED = -1
+"""In place of a penalty: the Node lacks a topology key, or the Pod has no soft constraint. It scores 0."""
 _WORDS = "node(s) didn't match pod topology spread constraints"
 
 
@@ -43,6 +51,7 @@ class _Spreading(Frozen):
     codes: Codes
     """The filter results of the DoNotSchedule constraints."""
     needs: PodNeeds
+    """The Pod's needs, with the profile's default DoNotSchedule constraints if those apply."""
     soft: tuple[Spread, ...]
     """The ScheduleAnyway constraints: the Pod's own, or the defaults, whose selectors are placeholders."""
     needs_every_key: bool
@@ -62,19 +71,21 @@ class _Scope(Frozen):
 
 
 class _ScoredDomains(Frozen):
-    """The domains of a topology key. As in kube-scheduler, a missing label counts as the empty value."""
+    """The domains of a topology key, for scoring. As in kube-scheduler, a missing label counts as the empty value."""
 
     codes: Rows
+    """The number of each row's domain."""
     size: int
+    """An upper bound: every code is below it."""
     present: Mask | None
     """The Nodes that have the label, or None if all have it."""
     count: int
     """The number of domains that have a Node."""
     smallest: int
-    """The number of Nodes in the smallest of them."""
+    """The number of Nodes in the smallest of those domains."""
 
     def count_among(self, codes: Rows) -> int:
-        """Return how many domains occur in the codes of some distinct Nodes."""
+        """Return the number of different domains in `codes`, which has one entry for each Node of a subset."""
         if len(self.codes) - len(codes) < self.smallest:
             return self.count  # too few Nodes are left out to empty a domain
         occurs = np.zeros(self.size, np.bool_)
@@ -96,6 +107,7 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"defaultConstraints": ()}
 
     def __init__(self, defaultConstraints: object = None) -> None:  # noqa: N803 -- the name in kube-scheduler's profiles
+        """`defaultConstraints` replaces the built-in constraints for the Pods that have none of their own."""
         self._hard, self._soft = (
             ((), SYSTEM_DEFAULTS) if defaultConstraints is None else _configured(defaultConstraints)
         )
@@ -119,7 +131,8 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
             needs = replace(needs, spreads=tuple(replace(spread, selector=selector) for spread in self._hard))
         soft = self._soft
         counts = (_count(selector, item, view),) * len(soft) if soft else ()
-        return _Spreading(_filter_codes(needs, item, view), needs, soft, soft is not SYSTEM_DEFAULTS, counts)
+        needs_every_key = soft is not SYSTEM_DEFAULTS
+        return _Spreading(_filter_codes(needs, item, view), needs, soft, needs_every_key, counts)
 
     @override
     def class_key(self, item: Item) -> Hashable:
@@ -152,22 +165,26 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
             return np.full(len(rows), _IGNORED, np.int64)
         keys = tuple(spread.topology_key for spread in spreads)
         labelled = view.facet(("labelled", keys), lambda _: _labelled(spreads, view))
-        is_partial = prepared.needs_every_key and not labelled.all()
-        known = rows[labelled[rows]] if is_partial else rows
-        sums = np.zeros(len(known), np.float64)
+        ignores_some = prepared.needs_every_key and not labelled.all()
+        scored_rows = rows[labelled[rows]] if ignores_some else rows
+        sums = np.zeros(len(scored_rows), np.float64)
         for spread, counts in zip(spreads, prepared.counts, strict=True):
             domains = _scored_domains(view, spread.topology_key)
             if spread.topology_key == HOSTNAME:
-                penalties = counts.take(known) * math.log(len(known) + 2)
+                # Each Node is its own domain, so the counts need not be added up.
+                penalties = counts.take(scored_rows) * math.log(len(scored_rows) + 2)
                 penalties += spread.max_skew - 1
             else:
                 counted = _included(spread, prepared.needs, view)
-                penalties = _by_domain(spread, domains, counts, counted & labelled if is_partial else counted, known)
+                if ignores_some:
+                    counted = counted & labelled
+                penalties = _by_domain(spread, domains, counts, counted, scored_rows)
             if domains.present is not None:
-                penalties *= domains.present[known]
+                # With the built-in defaults, a Node that lacks this key gets no penalty for it.
+                penalties *= domains.present[scored_rows]
             sums += penalties
-        sums += 0.5
-        if not is_partial:
+        sums += 0.5  # the conversion to integers then rounds to the nearest
+        if not ignores_some:
             return sums.astype(np.int64)
         scores = np.full(len(rows), _IGNORED, np.int64)
         scores[labelled[rows]] = sums
@@ -180,10 +197,10 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
         high = keys.item(keys.argmax())
         if low == _IGNORED:
             known = keys != _IGNORED
-            counts = np.zeros(len(keys), np.int64)
+            scores = np.zeros(len(keys), np.int64)
             if high != _IGNORED:
-                counts[known] = self.normalize(keys[known])
-            return counts
+                scores[known] = self.normalize(keys[known])
+            return scores
         if low == high:
             return np.full(len(keys), MAX_NODE_SCORE, np.int64)
         return (high + low - keys) * MAX_NODE_SCORE // high
@@ -208,27 +225,33 @@ def domain_counts(spread: Spread, item: Item, view: View) -> dict[str, int]:
 
 
 def _filter_codes(needs: PodNeeds, item: Item, view: View) -> Codes:
+    """Return each row's code under the DoNotSchedule constraints."""
     codes = np.zeros(len(view.columns), np.uint8)
     # Iterate in reverse, so that the Pod's first failing constraint sets the reason.
     for spread in reversed(needs.spreads):
         domains = view.domains(spread.topology_key)
         scope = _scope(spread, needs, view)
         sums = domains.sums(_count(spread.selector, item, view), scope.included)
-        has_enough = len(scope.domains) >= spread.min_domains
-        least = _least(sums, scope) if has_enough else 0
+        has_min_domains = len(scope.domains) >= spread.min_domains
+        least = _least(sums, scope) if has_min_domains else 0
+        # Give each row the count of its domain.
         counts = domains.spread(sums)
         for row, count in _held(spread, item, view).items():
             if scope.included[row]:
-                # The owners of holds count only while their own Node is filtered. They can also raise the minimum.
+                # As with nominated Pods in kube-scheduler, the owners of holds count only when their own Node is
+                # evaluated. They can also raise the minimum, which is subtracted from this row's count.
                 raised = sums.copy()
                 raised[domains.codes[row]] += count
-                counts[row] += count - (_least(raised, scope) - least if has_enough else 0)
+                counts[row] += count - (_least(raised, scope) - least if has_min_domains else 0)
+        # The Pod itself adds 1 to its domain if it matches the selector.
         np.putmask(codes, counts > spread.max_skew + least - spread.selector.matches(item.labels), _SKEWED)
         codes[scope.unlabelled] = _MISSING_LABEL
     return codes
 
 
 def _scope(spread: Spread, needs: PodNeeds, view: View) -> _Scope:
+    """Return the Nodes that a DoNotSchedule constraint counts. They must have the keys of all such constraints."""
+
     def compute(_candidates: object) -> _Scope:
         domains = view.domains(spread.topology_key)
         included = _labelled(needs.spreads, view) & _included(spread, needs, view)
@@ -240,12 +263,13 @@ def _scope(spread: Spread, needs: PodNeeds, view: View) -> _Scope:
 
 
 def _least(sums: Int64s, scope: _Scope) -> int:
+    """Return the number of matching Pods in the emptiest counted domain. `sums` has that number for each domain."""
     counted = sums.take(scope.domains)
     return counted.item(counted.argmin())
 
 
 def _held(spread: Spread, item: Item, view: View) -> Mapping[int, int]:
-    """Count the matching owners of holds by row."""
+    """Count, by row, the waiting Pods that have a hold there and match the constraint's selector."""
     rows = [
         row for row, other in view.holds if other.namespace == item.namespace and spread.selector.matches(other.labels)
     ]
@@ -253,6 +277,7 @@ def _held(spread: Spread, item: Item, view: View) -> Mapping[int, int]:
 
 
 def _count(selector: Selector, item: Item, view: View) -> Int64s:
+    """Count the matching Pods of the Pod's namespace on each row. Terminating Pods do not count."""
     return view.counts(selector, item.namespace, leaving=False)
 
 
@@ -287,16 +312,16 @@ def _scored_domains(view: View, key: str) -> _ScoredDomains:
 def _by_domain(
     spread: Spread, domains: _ScoredDomains, counts: Int64s, counted: Mask, rows: Rows
 ) -> NDArray[np.floating[Any]]:
-    """Return the penalty of each row's domain, from the Pods on the `counted` Nodes."""
+    """Return the penalty of each of `rows`, from the matching Pods on the `counted` Nodes of its domain."""
     occupied = ((counts != 0) & counted).nonzero()[0]
     sums = np.bincount(domains.codes[occupied], counts[occupied], domains.size)
-    here = domains.codes.take(rows)
-    weight = math.log(domains.count_among(here) + 2)
-    return (sums * weight + (spread.max_skew - 1)).take(here)
+    row_domains = domains.codes.take(rows)
+    weight = math.log(domains.count_among(row_domains) + 2)
+    return (sums * weight + (spread.max_skew - 1)).take(row_domains)
 
 
 def _configured(raw: object) -> tuple[tuple[Spread, ...], tuple[Spread, ...]]:
-    """Parse the argument `defaultConstraints` as `parse_spreads` does. Raises ArgumentError."""
+    """Parse the argument `defaultConstraints` into its hard and its soft constraints. Raises ArgumentError."""
     faults = Faults()
     hard, soft = parse_spreads(raw, TermOwner("", {}), faults, "defaultConstraints")
     if fault := faults.first():

@@ -1,4 +1,7 @@
-"""Helpers for resource scores: the cpu and memory capacity and usage of Nodes, as float64 where that is exact.
+"""The capacity and usage arrays from which NodeResourcesFit and NodeResourcesBalancedAllocation compute their scores.
+
+Both score the share of a Node's resources that is in use. `Capacities` serves the usual case of cpu and memory, in
+float64 where that is exact. `ScoredResources` serves any other list of resources, in integers.
 
 A row is one Node, and the pool is the set of all Nodes. As in kube-scheduler, a Node's score ignores any resource that
 the Node does not have. Capacities rarely change, so values derived from them are cached in `Pool.derived`.
@@ -45,7 +48,10 @@ class Capacities(Frozen):
     indexes: tuple[int, int]
     """The indexes of cpu and memory in `Columns.used`, or -1 if no Node has the resource."""
     assumed: tuple[int, int]
-    """The indexes of ASSUMED_CPU and ASSUMED_MEMORY in `Columns.used`, or -1 if absent."""
+    """The indexes of ASSUMED_CPU and ASSUMED_MEMORY in `Columns.used`, or -1 if absent.
+
+    These columns count a container that requests no cpu or memory with a default amount.
+    """
 
 
 def capacities(view: View) -> Capacities:
@@ -56,7 +62,7 @@ def capacities(view: View) -> Capacities:
     return cached
 
 
-class _Kept(Mutable):
+class _CachedRows(Mutable):
     """A cached array whose last axis is the rows, as of `position` in the pool's change log."""
 
     values: NDArray[Any]
@@ -70,25 +76,27 @@ def by_use(view: View, name: str, compute: Callable[[View, Rows | slice], NDArra
     read-only and valid until the next await.
     """
     if not view.shared:
+        # This view has its own usage or nominations, as in a trial, so its result must not be cached for others.
         return compute(view, rows)
     pool = view.pool
-    kept: _Kept | None = pool.derived.get(name)
-    changed = None if kept is None else pool.changed_since(kept.position)
-    if kept is None or changed is None:
-        kept = pool.derived[name] = _Kept(compute(view, slice(None)), pool.position())
+    cached: _CachedRows | None = pool.derived.get(name)
+    changed = None if cached is None else pool.changed_since(cached.position)
+    if cached is None or changed is None:
+        cached = pool.derived[name] = _CachedRows(compute(view, slice(None)), pool.position())
     elif changed:
         first = changed[0]
-        some = slice(first, first + 1) if len(changed) == 1 else np.array(sorted(set(changed)), np.intp)
-        kept.values[..., some] = compute(view, some)
-        kept.position = pool.position()
-    return of_rows(kept.values, rows)
+        changed_rows = slice(first, first + 1) if len(changed) == 1 else np.array(sorted(set(changed)), np.intp)
+        cached.values[..., changed_rows] = compute(view, changed_rows)
+        cached.position = pool.position()
+    return of_rows(cached.values, rows)
 
 
 def used(view: View, indexes: tuple[int, int], rows: Rows | slice) -> Int64s:
-    """Return the cpu and memory usage as int64[2, rows]."""
+    """Return the cpu and memory usage as int64[2, rows]. `indexes` are their indexes in `view.used`, or -1."""
     if min(indexes) >= 0:
         first, second = indexes
         if second == first + 1:
+            # A slice avoids the copy that indexing with a list makes.
             return view.used[first : second + 1, rows]
         return view.used[list(indexes)][:, rows]
     whole = [view.used[index] if index >= 0 else np.zeros(len(view.columns), np.int64) for index in indexes]
@@ -105,25 +113,28 @@ class ScoredResources(Frozen):
 
     capacity_indexes: list[int]
     used_indexes: list[int]
-    """The indexes in `Columns`, or -1 for a resource that has no column."""
+    """The index of each resource in the usage matrix, as above in the capacity matrix. -1 if it has no column."""
     requested: Int64s
-    """int64[resources, 1]."""
+    """int64[resources, 1]: what the Pod requests."""
     weights: Int64s
-    """int64[resources, 1]."""
+    """int64[resources, 1]: each resource's weight in the profile."""
 
     def capacity(self, view: View, rows: Rows | slice) -> Int64s:
-        """Return int64[resources, rows]. It is 0 where a Node lacks the resource."""
-        return np.maximum(_lines(view.columns.capacity, self.capacity_indexes, rows), 0)
+        """Return the capacity as int64[resources, rows]. It is 0 where a Node lacks the resource."""
+        return np.maximum(_select_resources(view.columns.capacity, self.capacity_indexes, rows), 0)
 
     def used(self, view: View, rows: Rows | slice) -> Int64s:
-        """Return int64[resources, rows], without the Pod."""
-        return _lines(view.used, self.used_indexes, rows)
+        """Return the usage without the Pod, as int64[resources, rows]."""
+        return _select_resources(view.used, self.used_indexes, rows)
 
 
 def scored_resources(
     resources: Sequence[WeightedResource], requests: Mapping[str, int], view: View, tallied_as: Mapping[str, str]
 ) -> ScoredResources:
-    """Select the resources that count for a Pod. `tallied_as` names the columns that replace the usage of some."""
+    """Select those of the profile's `resources` that count for a Pod with these requests.
+
+    `tallied_as` maps a resource to another column from which its usage is read, such as CPU to ASSUMED_CPU.
+    """
     # As in kube-scheduler, a Pod without GPUs is not drawn to, or kept from, the Nodes whose GPUs are in use.
     counted = [
         resource
@@ -141,12 +152,13 @@ def scored_resources(
     )
 
 
-def _lines(matrix: Int64s, indexes: Sequence[int], rows: Rows | slice) -> Int64s:
-    some = of_rows(matrix, rows)
-    lines = np.zeros((len(indexes), some.shape[-1]), np.int64)
+def _select_resources(matrix: Int64s, indexes: Sequence[int], rows: Rows | slice) -> Int64s:
+    """Return `matrix[indexes, rows]`, with zeros for an index of -1."""
+    of_these_rows = of_rows(matrix, rows)
+    lines = np.zeros((len(indexes), of_these_rows.shape[-1]), np.int64)
     for line, index in zip(lines, indexes, strict=True):
         if index >= 0:
-            line[:] = some[index]
+            line[:] = of_these_rows[index]
     return lines
 
 

@@ -1,4 +1,7 @@
-"""Keeps the capacity of standing reservations from other Pods."""
+"""Keeps other Pods from the capacity that a standing reservation has gathered for a Pod that has waited long.
+
+`framework.standing` has the logic. This subclass gives the filter its name and message for Pods.
+"""
 
 from typing import ClassVar
 

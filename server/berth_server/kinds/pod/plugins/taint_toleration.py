@@ -31,9 +31,9 @@ class _Prepared(Frozen):
     """The Pod's tolerations, evaluated on every row."""
 
     tolerations: tuple[Toleration, ...]
-    entered: Mask
+    tolerated: Mask
     """True for the rows whose NoSchedule and NoExecute taints are all tolerated."""
-    disliked: Int64s
+    penalties: Int64s
     """int64[N]: the number of untolerated PreferNoSchedule taints."""
 
 
@@ -53,9 +53,10 @@ class TaintToleration(Flat, Filter, IncrementalScore):
     def prepare(self, item: Item, view: View) -> _Prepared:
         """Evaluate each distinct list of taints once."""
         tolerations = tolerations_of(item)
-        mild = tuple(toleration for toleration in tolerations if toleration.effect in ("", PREFER_NO_SCHEDULE))
-        disliked = view.facet(("disliked", mild), lambda _: by_taints(view, lambda taints: _disliked(taints, mild)))
-        return _Prepared(tolerations, tolerated_rows(view, tolerations), disliked)
+        # Only these tolerations can match a PreferNoSchedule taint. Without the others, more Pods share a cache key.
+        soft = tuple(toleration for toleration in tolerations if toleration.effect in ("", PREFER_NO_SCHEDULE))
+        penalties = view.facet(("disliked", soft), lambda _: by_taints(view, lambda taints: _penalty(taints, soft)))
+        return _Prepared(tolerations, tolerated_rows(view, tolerations), penalties)
 
     @override
     def class_key(self, item: Item) -> Hashable:
@@ -64,7 +65,7 @@ class TaintToleration(Flat, Filter, IncrementalScore):
 
     @override
     def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
-        return (~prepared.entered[rows]).astype(np.uint8)
+        return (~prepared.tolerated[rows]).astype(np.uint8)
 
     @override
     def detail(self, prepared: _Prepared, view: View, row: int, code: int) -> str:
@@ -76,7 +77,7 @@ class TaintToleration(Flat, Filter, IncrementalScore):
     @override
     def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:
         """Return the number of untolerated PreferNoSchedule taints."""
-        return prepared.disliked[rows]
+        return prepared.penalties[rows]
 
     @override
     def normalize(self, keys: Int64s) -> Int64s:
@@ -90,8 +91,9 @@ class TaintToleration(Flat, Filter, IncrementalScore):
     @override
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:
         """Return the number of untolerated PreferNoSchedule taints."""
-        return int(prepared.disliked[row])
+        return int(prepared.penalties[row])
 
 
-def _disliked(taints: tuple[Taint, ...], tolerations: tuple[Toleration, ...]) -> int:
+def _penalty(taints: tuple[Taint, ...], tolerations: tuple[Toleration, ...]) -> int:
+    """Count the PreferNoSchedule taints that are not tolerated."""
     return sum(taint.effect == PREFER_NO_SCHEDULE and not tolerated(taint, tolerations) for taint in taints)

@@ -1,7 +1,8 @@
 """Finds or provisions the volumes of claims that wait for their first consumer, as kube-scheduler's VolumeBinding does.
 
-The NodeVolumes plugin checks all other claims. Nothing is rolled back: the volume controller or a provisioner may
-already have acted on a write, so it stays, and restricts the Pod's next attempt.
+`volumes.planning` makes the choices, and `volumes.choices` writes them. The NodeVolumes plugin checks all other claims.
+Nothing is rolled back after a failed bind: the volume controller or a provisioner may already have acted on a write, so
+the write stays, and restricts the Pod's next attempt.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -29,7 +30,10 @@ from berth_server.state.view import Rows, View
 
 
 class VolumeBinding(Flat, Reserve, Score):
-    """Filter, Score, Reserve and PreBind: Nodes on which each waiting claim can get a volume, the roomiest first."""
+    """Filter: Nodes on which each waiting claim can get a volume.
+
+    Score: by default, more storage to spare is better.
+    """
 
     NAME: ClassVar[str] = VOLUME_BINDING
     DEFAULT_WEIGHT: ClassVar[int] = 1
@@ -43,7 +47,10 @@ class VolumeBinding(Flat, Reserve, Score):
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"shape": ()}
 
     def __init__(self, shape: object = None) -> None:
-        """`shape` gives the score for a utilization of storage. By default, less is better."""
+        """`shape` maps the percentage of the storage that the claims would use to a score.
+
+        By default, less is better.
+        """
         points = argument("shape", shape or [], tuple[ShapePoint, ...])
         self._score_by_utilization = interpolated("shape", points or (ShapePoint(0, 10), ShapePoint(100, 0)))
 
@@ -82,7 +89,7 @@ class VolumeBinding(Flat, Reserve, Score):
 
     @override
     def normalize(self, keys: Int64s) -> Int64s:
-        """Return the keys, which are percentages."""
+        """Return `keys` unchanged, because `score` already returns values from 0 to 100."""
         return keys
 
     @override
