@@ -42,6 +42,10 @@ RAY = pods("Ray/a", 4, phase="Running")
 ALL = declares(wants_all=True)
 CASES = {
     "1: the next Job of a CronJob": ([job("CronJob/c > Job/a", 2), job("CronJob/c > Job/b", 2, at=9)], "a b"),
+    "1: the first Job has ended since": (
+        [job("CronJob/c > Job/a", 2, ended=9), job("CronJob/c > Job/b", 2, at=8)],
+        "a b",
+    ),
     "1: only a service is left": (
         [job("CronJob/c > Job/a", 2, ended=5), pods("StatefulSet/s"), job("CronJob/c > Job/b", 2, at=9)],
         "abs",

@@ -127,6 +127,7 @@ async def test_giving_up_what_is_gone_releases_nothing(caller):
 async def test_a_wait_counts_the_members_that_join_its_gang():
     h = await full(Gang())
     await waiting(h)
+    await h.rest()  # the call has nothing else to wake up for
     h.put(member_pod("third", **MINE))
     h.pump()
     await h.rest()

@@ -220,8 +220,15 @@ async def test_a_failed_attempt_gathers_at_once_and_the_next_check_adds_the_plan
 
 
 async def test_a_gang_gathers_in_the_domain_in_which_most_members_fit():
-    harness = await started(*nodes("a1", cpu="1"), *nodes("b1", cpu="2500m"), *gang(4, key=RACK), config=SOFT)
-    assert gathered(harness) == [("g0", "b1"), ("g1", "b1")]
+    """The scores prefer a1, which four members fill."""
+    large = node_json("b1", cpu="100", pods="5", labels={RACK: "b"})
+    harness = await started(*nodes("a1"), large, *gang(6, key=RACK), config=SOFT)
+    assert [node for _, node in gathered(harness)] == ["b1"] * 5
+
+
+async def test_one_check_gives_each_waiting_gang_its_soft_reservation():
+    harness = await started(*nodes("a", "b"), on("a"), on("b"), *gang(7), *gang(8, "h"), config=SOFT)
+    assert [each.name for each in harness.service.state.holds.all_standings if each.is_soft] == ["g", "h"]
 
 
 @pytest.mark.parametrize("is_composite", [False, True], ids=["one group", "a composite"])
