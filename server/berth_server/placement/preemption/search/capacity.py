@@ -4,6 +4,7 @@ A row is one candidate. Amounts are float64, which is exact up to 2^53; the real
 """
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 from math import inf
 from typing import NamedTuple
 
@@ -13,8 +14,9 @@ from berth_server.framework.profile import Profile
 from berth_server.framework.standing import unkept
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.bounds import least_costs
+from berth_server.placement.preemption.search.cost import NO_PRIORITY
 from berth_server.placement.preemption.search.index import Floats, Occupants
-from berth_server.placement.preemption.search.units import Unit
+from berth_server.placement.preemption.search.units import ITEM_LEVEL, POD_GROUP_LEVEL, Unit
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -52,11 +54,20 @@ class FreeCapacity:
         indexes = [view.columns.resources[resource] for resource in resources]
         self.free: Floats = unkept(profile, view)[indexes].astype(np.float64)
         self._reach = self._largest = self.free
+        self.has_whole_groups = occupants.has_whole_groups
+        self._admitted: int | Int64s = NO_PRIORITY
+        self._in_groups: list[Floats] = []
+        """The part of `_reach` that groups of mode `all` free, and the part that composites free, or nothing yet."""
         self._amounts: dict[int, list[float]] = {}
         self._freed: dict[Unit, dict[int, list[float]]] = {}
 
-    def admit(self, priority: int, only: Iterable[Unit] | None = None) -> None:
-        """Let the bounds assume that the items up to `priority` can go, or `only` these units."""
+    def admit(self, priority: int | Int64s, only: Iterable[Unit] | None = None) -> None:
+        """Let the bounds assume that the items up to `priority` can go, or `only` these units.
+
+        `priority` is one for all rows, or one for each.
+        """
+        self._admitted = priority
+        self._in_groups = []
         sums, self._largest = self._occupants.up_to(priority, self._resources)
         if only is not None:
             sums[:] = 0
@@ -105,6 +116,26 @@ class FreeCapacity:
         for unit in victims:
             for at, amounts in self.freed_by(unit).items():
                 self.free[:, at] += np.multiply(amounts, sign)
+
+    def least_levels(self, requests: Floats, rows: Rows, members: int, starts: Rows) -> Int64s:
+        """Estimate the highest `Unit.level` that must go for `members`, for each run of rows that begins at `starts`.
+
+        The search compares only a few ties. So it must come to a Node with lone Pods before a thousand Nodes that cost
+        as much, but would each lose a whole gang.
+        """
+        levels = np.zeros(len(starts), np.int64)
+        if not self.has_whole_groups:
+            return levels
+        if not self._in_groups:
+            above = partial(self._occupants.above_level, priority=self._admitted, resources=self._resources)
+            self._in_groups = [above(ITEM_LEVEL), above(POD_GROUP_LEVEL)]
+        for kept in self._in_groups:
+            most = np.full(len(rows), float(members))
+            for index in np.flatnonzero(requests).tolist():
+                reach = np.maximum(self._reach[index] - kept[index], self.free[index])
+                most = np.minimum(most, reach.take(rows) / requests[index])
+            levels += np.add.reduceat(np.floor(np.maximum(most, 0.0)), starts) < members
+        return levels
 
     def prospects(self, requests: Floats, rows: Rows, members: int) -> Prospects:
         """Evaluate rows for up to `members` members that each request at least `requests`."""

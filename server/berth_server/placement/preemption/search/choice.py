@@ -9,6 +9,7 @@ from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search import upstream
 from berth_server.placement.preemption.search.cost import Solution, cost_of
+from berth_server.placement.preemption.search.fullness import scored_resources
 from berth_server.placement.preemption.search.index import Occupants, occupants
 from berth_server.placement.preemption.search.item_search import ItemSearch
 from berth_server.placement.preemption.search.problem import Problem, resources_of
@@ -35,7 +36,7 @@ async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: 
     trial = context.trial
     generation = units.state.generation
     try:
-        indexes = await _indexes(context, units, members)
+        indexes = await _indexes(context, units, tree, members)
         if not any(len(index.columns) for index in indexes):
             return None
         leaving = _leaving(units, indexes)
@@ -136,12 +137,20 @@ def _required(tree: Tree, placeable: Container[str] = ()) -> Iterator[Item]:
         yield from members
 
 
-async def _indexes(context: PlacementContext, units: Units, members: Sequence[Item]) -> list[Occupants]:
+async def _indexes(context: PlacementContext, units: Units, tree: Tree, members: Sequence[Item]) -> list[Occupants]:
     indexes = []
     for item in {member.pool: member for member in members}.values():
         view = units.state.view(item)
-        indexes.append(await occupants(units, view.pool, resources_of(context, members, view), context.pause))
+        resources = resources_of(context, members, view)
+        if _has_key(tree):
+            resources += scored_resources(context, members, view)
+        indexes.append(await occupants(units, view.pool, resources, context.pause))
     return indexes
+
+
+def _has_key(tree: Tree) -> bool:
+    """Whether any group of a tree has a topology key."""
+    return bool(tree.key) or (not isinstance(tree, Leaf) and any(map(_has_key, tree.children)))
 
 
 def _leaving(units: Units, indexes: Iterable[Occupants]) -> list[Item]:

@@ -38,6 +38,16 @@ def cost_of(units: Units, victims: Collection[Unit]) -> Cost:
     return Cost(units.violations(covered), priority, sum(len(unit.items) for unit in victims))
 
 
+def whole_groups(victims: Collection[Unit], priority: int = NO_PRIORITY) -> tuple[tuple[int, int], ...]:
+    """Rank victims by their groups of mode `all` that have at least `priority`. The lowest result is the best.
+
+    The order is kube-scheduler's: single items go before a PodGroup, a PodGroup before a CompositePodGroup, and two
+    small groups before a large one.
+    """
+    groups = (unit for unit in victims if unit.group is not None and unit.priority >= priority)
+    return tuple(sorted(((unit.level, len(unit.items)) for unit in groups), reverse=True))
+
+
 def broken_gangs(units: Units, victims: Collection[Unit]) -> int:
     """Count the gangs that lose single members and then have fewer than their minimum."""
     state = units.state

@@ -85,4 +85,4 @@ def _class_of(unit: Unit) -> Hashable:
     if len(unit.items) > 1:
         return unit
     (item,) = unit.items
-    return id(item.spec), item.requests, item.group, item.owners, item.unready, unit.priority, unit.budgets
+    return id(item.spec), item.requests, item.group, item.owners, item.unready, unit.priority, unit.budgets, unit.exempt

@@ -1,12 +1,12 @@
 """An index of what each candidate could free by priority, so that a search can rank thousands of candidates at once.
 
 The index is built by the first preemption in a pool, and later updated only for the candidates that changed. It ignores
-groups, and the budgets that still allow an eviction, so it gives only bounds: the search reads the real units of the
-candidates that it tries.
+the size of groups, and the budgets that still allow an eviction, so it gives only bounds: the search reads the real
+units of the candidates that it tries.
 """
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
-from berth_server.placement.preemption.search.units import Units
+from berth_server.placement.preemption.search.units import ITEM_LEVEL, Units, highest_whole, level_of
 from berth_server.state.cluster import ClusterState
 from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.selecting import BySelector
@@ -41,6 +41,14 @@ class SlotTable(NamedTuple):
     """Whether a budget that allows no further eviction covers the item."""
     amounts: list[Floats]
     """The requests, for each of some resources."""
+
+
+class _GroupRank(NamedTuple):
+    """What the slots assume of the members of a PodGroup."""
+
+    priority: int
+    level: int
+    """See `Unit.level`."""
 
 
 class _SpentBudgets:
@@ -94,10 +102,12 @@ class Occupants:
         self._position: int | None = None
         self._stale = set(range(len(columns)))
         self._items: list[list[Item]] = [[] for _ in columns.uids]
-        self._groups: dict[tuple[str, str], tuple[int | None, set[int]]] = {}
-        """For each PodGroup with a member here: the priority that the slots assume, and the rows."""
+        self._groups: dict[tuple[str, str], tuple[_GroupRank | None, set[int]]] = {}
+        """For each PodGroup with a member here: its rank, or None if it is missing, and the rows."""
         self._groups_version = -1
         self._priority = np.full((0, len(columns)), _EMPTY, np.int64)
+        self._level = np.zeros((0, len(columns)), np.int8)
+        """The `Unit.level` of the item in each slot."""
         self._sums: dict[str, Floats] = {}
         """Resource -> float64[slots + 1, N]: the sum of the requests in the first k slots."""
         self._largest: dict[str, Floats] = {}
@@ -125,6 +135,7 @@ class Occupants:
             return {moved[row] for row in rows if row in moved}
 
         self._priority = rearranged(old._priority, _EMPTY)
+        self._level = rearranged(old._level)
         self._protected = rearranged(old._protected)
         self._sums = {resource: rearranged(table) for resource, table in old._sums.items()}
         self._largest = {resource: rearranged(table) for resource, table in old._largest.items()}
@@ -133,7 +144,7 @@ class Occupants:
             self._uids[target] = old._uids[source]
         self.priorities = Counter(self._priority[self._priority != _EMPTY].tolist())
         self.terminating = {moved[row]: items for row, items in old.terminating.items() if row in moved}
-        self._groups = {key: (priority, renumbered(rows)) for key, (priority, rows) in old._groups.items()}
+        self._groups = {key: (rank, renumbered(rows)) for key, (rank, rows) in old._groups.items()}
         self._evicting = old._evicting
         self._spent = old._spent
         self._unmarked = renumbered(old._unmarked)
@@ -156,8 +167,8 @@ class Occupants:
             self._outdate(everything)
         known = [] if self._groups_version == state.groups.version else list(self._groups.items())
         self._groups_version = state.groups.version
-        for key, (priority, rows) in known:
-            if _priority_of(state, key) != priority:
+        for key, (rank, rows) in known:
+            if _rank_of(state, key) != rank:
                 del self._groups[key]
                 self._outdate(rows)
         self._unmarked.update(row_of[uid] for uid in self._spent.update(units, pool.key.kind) if uid in row_of)
@@ -178,8 +189,25 @@ class Occupants:
         amounts = [np.diff(self._sums[resource].take(rows, axis=1), axis=0) for resource in resources]
         return SlotTable(self._priority.take(rows, axis=1), self._protected.take(rows, axis=1), amounts)
 
-    def up_to(self, priority: int, resources: Sequence[str]) -> tuple[Floats, Floats]:
-        """Return the sum and the largest of the requests of the items up to `priority`, each as float64[R, N]."""
+    @property
+    def has_whole_groups(self) -> bool:
+        """Whether any item is evicted only together with its group."""
+        return bool(self._level.any())
+
+    def above_level(self, level: int, priority: int | Int64s, resources: Sequence[str]) -> Floats:
+        """Return the part of the sums of `up_to` that is in units above a level, as float64[R, N]."""
+        slots, rows = np.nonzero((self._level > level) & (self._priority <= priority))
+        totals = np.zeros((len(resources), len(self.columns)))
+        for line, resource in enumerate(resources):
+            sums = self._sums[resource]
+            totals[line] = np.bincount(rows, sums[slots + 1, rows] - sums[slots, rows], len(self.columns))
+        return totals
+
+    def up_to(self, priority: int | Int64s, resources: Sequence[str]) -> tuple[Floats, Floats]:
+        """Return the sum and the largest of the requests of the items up to `priority`, each as float64[R, N].
+
+        `priority` is one for all rows, or one for each.
+        """
         size = len(self.columns)
         slots = (self._priority <= priority).sum(axis=0, dtype=np.int32) * size + np.arange(size)
         sums = np.array([self._sums[resource].take(slots) for resource in resources])
@@ -197,8 +225,8 @@ class Occupants:
 
     def _forget_missing_groups(self) -> None:
         """Drop each missing PodGroup whose members have gone. No change of its priority will ever do that."""
-        for key, (priority, rows) in list(self._groups.items()):
-            if priority is None and all((one.namespace, one.group) != key for row in rows for one in self._items[row]):
+        for key, (rank, rows) in list(self._groups.items()):
+            if rank is None and all((one.namespace, one.group) != key for row in rows for one in self._items[row]):
                 del self._groups[key]
 
     def _read(self, state: ClusterState, row: int) -> None:
@@ -210,10 +238,14 @@ class Occupants:
         self.terminating.pop(row, None)
         if terminating := [item for item in items if item.terminating]:
             self.terminating[row] = terminating
+        levels = {}
         for key in {(item.namespace, item.group) for item in items if item.group}:
-            self._groups.setdefault(key, (_priority_of(state, key), set()))[1].add(row)
+            rank = _rank_of(state, key)
+            self._groups.setdefault(key, (rank, set()))[1].add(row)
+            if rank is not None and rank.level:
+                levels[key] = rank.level
         staying = (item for item in items if not item.terminating and item.uid not in self._evicting)
-        self._write(row, [(state.groups.priority_of(item), item) for item in staying])
+        self._write(row, [(state.groups.priority_of(item), item) for item in staying], levels)
         self._mark(state, row)
 
     def _mark(self, state: ClusterState, row: int) -> None:
@@ -221,11 +253,13 @@ class Occupants:
         uids = self._uids[row]
         self._protected[: len(uids), row] = list(map(self._spent.cover, map(state.items.get, uids)))
 
-    def _write(self, row: int, slots: list[tuple[int, Item]]) -> None:
+    def _write(self, row: int, slots: list[tuple[int, Item]], levels: Mapping[Any, int]) -> None:
+        """Fill the slots of a row. `levels` has the PodGroups whose members go whole, by namespace and name."""
         slots.sort(key=lambda slot: slot[0])
         self._uids[row] = [item.uid for _, item in slots]
         if (more := len(slots) - len(self._priority)) > 0:
             self._priority = np.pad(self._priority, ((0, more), (0, 0)), constant_values=_EMPTY)
+            self._level = np.pad(self._level, ((0, more), (0, 0)))
             self._protected = np.pad(self._protected, ((0, more), (0, 0)))
             for table in (self._sums, self._largest):
                 table.update({name: np.pad(values, ((0, more), (0, 0))) for name, values in table.items()})
@@ -238,6 +272,9 @@ class Occupants:
                 del self.priorities[before]
         column[:] = _EMPTY
         column[: len(slots)] = priorities
+        self._level[:, row] = ITEM_LEVEL
+        if levels:
+            self._level[: len(slots), row] = [levels.get((item.namespace, item.group), ITEM_LEVEL) for _, item in slots]
         requests = [dict(item.requests) for _, item in slots]
         for resource, sums in self._sums.items():
             amounts = np.array([request.get(resource, 0) for request in requests], np.float64)
@@ -259,6 +296,6 @@ async def occupants(units: Units, pool: Pool, resources: Iterable[str], pause: P
     return index
 
 
-def _priority_of(state: ClusterState, key: tuple[str, str]) -> int | None:
+def _rank_of(state: ClusterState, key: tuple[str, str]) -> _GroupRank | None:
     group = state.groups.named(POD_GROUP, *key)
-    return None if group is None else group.priority
+    return None if group is None else _GroupRank(group.priority, level_of(highest_whole(state, group)))

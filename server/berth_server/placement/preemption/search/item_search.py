@@ -16,7 +16,7 @@ import numpy as np
 from berth_server.groups.model.outcome import Placed
 from berth_server.placement.preemption.search.cost import Cost, Solution, cost_of
 from berth_server.placement.preemption.search.covers import Covers, worth
-from berth_server.placement.preemption.search.problem import STEP_WORK, Problem
+from berth_server.placement.preemption.search.problem import STEP_WORK, Harm, Problem
 from berth_server.placement.preemption.search.units import Unit
 from berth_server.placement.preemption.search.victim_search import (
     MAX_ALIKE_ROWS,
@@ -46,7 +46,7 @@ class ItemSearch:
         shape = problem.shapes[self._member.item.uid]
         self._is_blocked = np.logical_or.reduce(~np.isin(shape.verdicts, [0, *shape.capacity_codes]))
         """For each row, whether something other than capacity rejects the item."""
-        self._harm: tuple[float, ...] | None = None
+        self._harm: Harm | None = None
         """That of `best`. It takes runs of the filters, so it is computed at the first tie."""
         self._tie_work = self._searched = 0
 
@@ -210,8 +210,8 @@ class ItemSearch:
         self.best = Solution((here,), tuple(victims), cost)
         self._harm = harm
 
-    def _harm_of(self, victims: Sequence[Unit]) -> tuple[float, ...]:
-        harm, work = self._problem.harm(victims)
+    def _harm_of(self, victims: Sequence[Unit]) -> Harm:
+        harm, work = self._problem.harm(victims, ())
         self._tie_work += work
         return harm
 

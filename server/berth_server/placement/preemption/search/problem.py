@@ -1,6 +1,6 @@
 """The input of a search: the members to place, the rows that each may use, and the victims that a row requires."""
 
-from collections.abc import Collection, Container, Hashable, Sequence
+from collections.abc import Collection, Container, Hashable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from math import inf
 from typing import Final, NamedTuple
@@ -13,8 +13,9 @@ from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Tree
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.capacity import FreeCapacity, whole_items
-from berth_server.placement.preemption.search.cost import NO_PRIORITY, broken_gangs
+from berth_server.placement.preemption.search.cost import NO_PRIORITY, broken_gangs, whole_groups
 from berth_server.placement.preemption.search.covers import Cover, Covers
+from berth_server.placement.preemption.search.fullness import Fullness
 from berth_server.placement.preemption.search.index import Floats, Occupants
 from berth_server.placement.preemption.search.scenario import Scenario, needed
 from berth_server.placement.preemption.search.steps import (
@@ -26,6 +27,7 @@ from berth_server.placement.preemption.search.steps import (
     steps_of,
 )
 from berth_server.placement.preemption.search.units import Unit
+from berth_server.state.domains import topology_value
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -52,6 +54,41 @@ class RowCovers(NamedTuple):
     covers: list[Cover]
     complete: bool
     work: int
+
+
+class Harm(NamedTuple):
+    """What decides between solutions of equal cost. Harms compare as tuples, and the lowest is best."""
+
+    top_groups: tuple[tuple[int, int], ...]
+    """The `whole_groups` of the highest victim priority. A group of lower priority is no reason to evict a higher."""
+    broken_gangs: int
+    """A gang below its minimum wastes its other members."""
+    tied: int
+    """The victims that cannot come back, not even on a new candidate."""
+    ready: int
+    """The victims that are serving."""
+    stranded: int
+    """The victims that must wait, because no other candidate can take them now."""
+    priorities: int
+    groups: tuple[tuple[int, int], ...]
+    """The `whole_groups` of all priorities."""
+    exempt: int
+    """The victims that a budget will protect once they are ready. Their owner has asked for few disruptions."""
+    emptiness: tuple[float, ...]
+    """The negated `Fullness` of the domain of each group with a topology key, from the root down."""
+    age: float
+    """The negated start of the oldest victim. The youngest loses the least work."""
+
+
+class _Domains(NamedTuple):
+    """The domains that a group may use."""
+
+    regions: list[Region]
+    rows: Rows
+    """The possible rows of all regions, in their order."""
+    starts: Rows
+    """Where the rows of each region begin."""
+    fullness: Floats
 
 
 class Problem:
@@ -88,7 +125,9 @@ class Problem:
         self._possible = np.logical_or.reduce([shape.possible for shape in set(shapes.values())])
         self._least: dict[SearchScope, Floats] = {}
         self._rows: dict[Region, Rows] = {}
-        self._places: dict[tuple[SearchScope, Region], tuple[list[Region], Rows, Rows]] = {}
+        self._places: dict[tuple[SearchScope, Region], _Domains] = {}
+        in_domains = [member.item for member in self.members if member.scope.group is not None]
+        self._fullness = Fullness(scenario.context, in_domains, view, occupants, scenario.units.priority)
         self._covers: dict[Hashable, RowCovers] = {}
 
     @classmethod
@@ -113,7 +152,10 @@ class Problem:
         *_, whole = self.members[0].scope.outwards()
         first = self.steps[0]
         need = self._need(whole, 0)
-        return max(need, min(self.domains(first), default=(inf,))[0]) if isinstance(first, SearchScope) else need
+        if not isinstance(first, SearchScope):
+            return need
+        domains = self._domains_in(first, ())
+        return inf if domains is None else max(need, self._needs_in(first, domains).min().item())
 
     def need(self, member: MemberStep) -> float:
         """Return a lower bound on the further items that this member and the later ones evict."""
@@ -126,21 +168,35 @@ class Problem:
 
     def domains(self, scope: SearchScope) -> list[tuple[float, Region]]:
         """Return the domains that could hold a group, with a lower bound on the evicted items, the lowest first."""
-        assert scope.group is not None
         assert scope.parent is not None
-        key = (scope, scope.parent.region)
-        if key not in self._places:
-            every = self.scenario.context.placements(scope.group, scope.parent.region)
-            places = [place for place in every if len(self._rows_of(place))]
-            rows = [self._rows_of(place) for place in places]
-            starts = np.cumsum([0, *map(len, rows)])[:-1]
-            self._places[key] = places, np.concatenate(rows) if rows else _START[:0], starts
-        places, inside, starts = self._places[key]
-        if not places:
+        domains = self._domains_in(scope, scope.parent.region)
+        if domains is None:
             return []
+        requests = self._least_from(scope, 0)
         count = len(scope.members)
-        needs = self.capacity.prospects(self._least_from(scope, 0), inside, count).victims(count, starts)
-        return sorted((need, place) for need, place in zip(needs.tolist(), places, strict=True) if need < inf)
+        needs = self._needs_in(scope, domains)
+        levels = self.capacity.least_levels(requests, domains.rows, count, domains.starts)
+        # Only a few ties are compared, so the domains that would win one come first.
+        order = np.lexsort((-domains.fullness, levels, needs))
+        return [(needs.item(at), domains.regions[at]) for at in order.tolist() if needs[at] < inf]
+
+    def _needs_in(self, scope: SearchScope, domains: _Domains) -> Floats:
+        count = len(scope.members)
+        return self.capacity.prospects(self._least_from(scope, 0), domains.rows, count).victims(count, domains.starts)
+
+    def _domains_in(self, scope: SearchScope, outer: Region) -> _Domains | None:
+        """Return a group's domains within a region, or None if no row there is possible."""
+        assert scope.group is not None
+        if (scope, outer) not in self._places:
+            context = self.scenario.context
+            regions = [region for region in context.placements(scope.group, outer) if len(self._rows_of(region))]
+            if not regions:
+                return None
+            rows, starts = _joined([self._rows_of(region) for region in regions])
+            # A row that the members cannot use still belongs to its domain.
+            fullness = self._fullness.of(scope.members, *_joined([context.rows(self._view, one) for one in regions]))
+            self._places[scope, outer] = _Domains(regions, rows, starts, fullness)
+        return self._places[scope, outer]
 
     def ranked(self, member: MemberStep) -> tuple[Rows, Floats]:
         """Return the rows that could take a member, each with a lower bound on the evicted items, the lowest first."""
@@ -149,7 +205,10 @@ class Problem:
         free, most, price = self.capacity.prospects(self.requests_of(member.item), rows, 1)
         rows = rows[most > 0]
         price = np.where(free > 0, 0.0, price)[most > 0]
-        order = np.argsort(price, kind="stable")
+        if self.capacity.has_whole_groups:
+            order = np.lexsort((self._least_levels(member, rows), price))
+        else:
+            order = np.argsort(price, kind="stable")
         return rows[order], whole_items(price[order])
 
     async def least_costs(self, member: MemberStep) -> tuple[Rows, Int64s]:
@@ -167,21 +226,56 @@ class Problem:
         _, priorities, items = bounds
         priorities[fits & (items == 0)] = NO_PRIORITY
         items[~fits & (items == 0)] = 1
-        order = np.lexsort(bounds[::-1])
+        if self.capacity.has_whole_groups:
+            # A lone item is no alternative to a group on a row where it has a higher priority than that group.
+            by_row = np.full(len(self.capacity.columns), NO_PRIORITY)
+            by_row[rows] = priorities
+            self.capacity.admit(by_row)
+        order = np.lexsort((self._least_levels(member, rows), *bounds[::-1]))
         return rows[order], bounds[:, order]
 
-    def harm(self, victims: Collection[Unit]) -> tuple[tuple[float, ...], int]:
-        """Rank victims of equal cost by the harm that they do, the lowest best. Also return the work that this took."""
+    def _least_levels(self, member: MemberStep, rows: Rows) -> Int64s:
+        return self.capacity.least_levels(self.requests_of(member.item), rows, 1, np.arange(len(rows)))
+
+    def harm(self, victims: Collection[Unit], placed: Sequence[Placed]) -> tuple[Harm, int]:
+        """Return the harm of a solution, and the work that it took to compute."""
         scenario = self.scenario
         before = scenario.templates_filtered
         tied, stranded = scenario.immobile(victims)
         work = STEP_WORK + (scenario.templates_filtered - before) * (1 + len(self.capacity.columns) // 100)
+        highest = max((unit.priority for unit in victims), default=NO_PRIORITY)
         ready = sum(not item.unready for unit in victims for item in unit.items)
         priorities = sum(unit.priority * len(unit.items) for unit in victims)
         started = min((unit.started for unit in victims), default=inf)
-        # A gang below its minimum wastes its other members. A tied item cannot come back, not even on a new candidate.
-        # A ready item is serving, and a stranded one has to wait. The youngest loses the least work.
-        return (broken_gangs(scenario.units, victims), tied, ready, stranded, priorities, -started), work
+        harm = Harm(
+            top_groups=whole_groups(victims, highest),
+            broken_gangs=broken_gangs(scenario.units, victims),
+            tied=tied,
+            ready=ready,
+            stranded=stranded,
+            priorities=priorities,
+            groups=whole_groups(victims),
+            exempt=sum(unit.exempt for unit in victims),
+            emptiness=tuple(self._emptiness(placed)),
+            age=-started,
+        )
+        return harm, work
+
+    def _emptiness(self, placed: Sequence[Placed]) -> Iterator[float]:
+        """Yield the negated fullness of the domain in which a solution places each group with a topology key."""
+        state = self.scenario.units.state
+        homes = {member.item.uid: member.candidate for member in placed}
+        regions: dict[SearchScope | None, Region] = {}
+        for scope in self.steps:
+            if not isinstance(scope, SearchScope) or scope.group is None:
+                continue
+            key = scope.group.key
+            candidate = state.candidates.get(homes.get(scope.members[0].uid, ""))
+            value = None if candidate is None else topology_value(candidate, key, state.related)
+            regions[scope] = (*regions.get(scope.parent, ()), (key, value or ""))
+            rows = self.scenario.context.rows(self._view, regions[scope])
+            # The candidate may have gone during the search.
+            yield -self._fullness.of(scope.members, rows, _START).item() if len(rows) else 0.0
 
     async def covers(
         self,
@@ -297,6 +391,11 @@ class Problem:
             rows = self.scenario.context.rows(self._view, region)
             self._rows[region] = rows[self._possible[rows]]
         return self._rows[region]
+
+
+def _joined(runs: Sequence[Rows]) -> tuple[Rows, Rows]:
+    """Return some runs of rows as one array, and the position at which each begins."""
+    return np.concatenate(runs), np.cumsum([0, *map(len, runs)])[:-1]
 
 
 def resources_of(context: PlacementContext, members: Sequence[Item], view: View) -> list[str]:

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.choice import budget_uses
-from berth_server.placement.preemption.search.cost import Cost, broken_gangs, cost_of
+from berth_server.placement.preemption.search.cost import broken_gangs, cost_of, whole_groups
 from berth_server.placement.preemption.search.covers import Cover, Covers
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.units import Unit, Units
@@ -44,9 +44,11 @@ def choose_for_resize(units: Units, item: Item) -> Preemption | None:
         here = _granted(member for member, at in zip(unit.items, unit.candidates, strict=True) if at == candidate)
         return [here[name] for name in resources]
 
-    def rank(cover: Cover) -> tuple[Cost, int, int]:
+    def rank(cover: Cover) -> tuple[object, ...]:
         tied = sum(member.is_daemon for unit in cover for member in unit.items)
-        return cost_of(units, cover), broken_gangs(units, cover), tied
+        cost = cost_of(units, cover)
+        exempt = sum(unit.exempt for unit in cover)
+        return cost, whole_groups(cover, cost.priority), broken_gangs(units, cover), tied, whole_groups(cover), exempt
 
     offers = [(unit, frees(unit)) for unit in reversed(units.on(candidate))]
     covers = _covers(units, [lacking[name] for name in resources], offers)

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from math import inf
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -22,7 +23,9 @@ from berth_server.state.cluster import ClusterState
 from berth_server.state.reservations import Reservation
 from berth_server.state.view import View
 
-_ITEM, _POD_GROUP, _COMPOSITE = range(3)
+ITEM_LEVEL: Final = 0
+POD_GROUP_LEVEL: Final = 1
+COMPOSITE_LEVEL: Final = 2
 
 
 class InFlight(Frozen):
@@ -78,6 +81,8 @@ class Unit(Struct, frozen=True, eq=False):
     """0 for a single item, 1 for a PodGroup, 2 for a CompositePodGroup."""
     started: float
     """When its first item started. The creation time stands in for an unknown start."""
+    exempt: int
+    """How many items a budget selects but does not charge for, because they have not started or are not ready."""
 
 
 def importance(unit: Unit) -> tuple[int, int, int, float, str]:
@@ -87,7 +92,11 @@ def importance(unit: Unit) -> tuple[int, int, int, float, str]:
 
 def disruption_root(state: ClusterState, item: Item) -> Group | None:
     """Return the highest group of mode `all` above an item, or None if the item is evicted alone."""
-    group = state.groups.named(POD_GROUP, item.namespace, item.group) if item.group else None
+    return highest_whole(state, state.groups.named(POD_GROUP, item.namespace, item.group)) if item.group else None
+
+
+def highest_whole(state: ClusterState, group: Group | None) -> Group | None:
+    """Return the highest group of mode `all` among a group and its ancestors, or None."""
     top = None
     for _ in range(MAX_DEPTH):
         if group is None:
@@ -95,6 +104,13 @@ def disruption_root(state: ClusterState, item: Item) -> Group | None:
         top = group if group.all_together else top
         group = state.groups.parent(group)
     return top
+
+
+def level_of(root: Group | None) -> int:
+    """Return the `Unit.level` of the items that have this `disruption_root`."""
+    if root is None:
+        return ITEM_LEVEL
+    return POD_GROUP_LEVEL if root.kind == POD_GROUP else COMPOSITE_LEVEL
 
 
 class Units:
@@ -164,6 +180,7 @@ class Units:
         started = inf
         homes = []
         budgets = []
+        exempt = 0
         for item in items:
             # Any other reserved item is being bound, so its unit is not complete yet.
             is_seated = item.holds_capacity or item.uid in self.rules.in_flight.revocable
@@ -174,12 +191,11 @@ class Units:
             homes.append(seat_of(state, item) or "")
             if covering := self.budgets_of(item):
                 budgets.append(covering)
+            elif item.unready or item.phase == "Pending":
+                exempt += any(budget.value.selector.matches(item.labels) for budget in self._budgets_near(item))
         if not items or priority >= self.priority:
             return None
-        level = _ITEM
-        if group is not None:
-            level = _POD_GROUP if group.kind == POD_GROUP else _COMPOSITE
-        unit = Unit(tuple(items), tuple(homes), priority, tuple(budgets), group, level, started)
+        unit = Unit(tuple(items), tuple(homes), priority, tuple(budgets), group, level_of(group), started, exempt)
         return None if self.rules.hard_budgets and self.violations([unit]) else unit
 
     def budgets_of(self, item: Item) -> tuple[RelatedKey, ...]:

@@ -7,7 +7,7 @@ Its work is limited, so on a large problem it returns the best solution found so
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import AsyncGenerator, Collection, Hashable, Sequence
+from collections.abc import AsyncGenerator, Hashable, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import aclosing
 from math import inf
@@ -18,9 +18,9 @@ import numpy as np
 
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.related import RelatedKey
-from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost, Solution, cost_of
+from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost, Solution, cost_of, whole_groups
 from berth_server.placement.preemption.search.covers import Cover
-from berth_server.placement.preemption.search.problem import STEP_WORK, Problem
+from berth_server.placement.preemption.search.problem import STEP_WORK, Harm, Problem
 from berth_server.placement.preemption.search.steps import MemberShape, MemberStep, SearchScope
 from berth_server.placement.preemption.search.units import Unit
 
@@ -48,7 +48,6 @@ _VIOLATION_PRICE: Final = 2.0**30
 """The price of an eviction beyond a budget. It exceeds any count of items, so one float orders rows as Cost does."""
 _HOPELESS: Final = Cost(2**62, 0, 0)
 """The bound of a branch that has no solution."""
-_NO_TIE: Final = (inf,)
 _Undo = tuple[int, int, dict[RelatedKey, int]]
 
 
@@ -71,7 +70,8 @@ class VictimSearch:
         self._level = NO_PRIORITY
         self._greedy = False
         self._work = self._tie_work = self._completed = 0
-        self._tie: tuple[float, ...] = _NO_TIE
+        self._harm: Harm | None = None
+        """That of `best`. It takes runs of the filters, so it is computed at the first tie."""
         self._floor = Cost(0, NO_PRIORITY, 0)
         """No solution of the current run costs less."""
         self._victims: dict[Unit, None] = {}
@@ -175,7 +175,7 @@ class VictimSearch:
                 of_row = await problem.covers(member, row, self._level, self._only, self._victims, self._placed)
                 self._spend(of_row.work)
                 self.exact &= of_row.complete
-                if covers := sorted(of_row.covers, key=self._with):
+                if covers := sorted(of_row.covers, key=self._cost_then_groups):
                     priced.append((self._with(covers[0]), len(priced), row, covers))
             for _, _, row, covers in sorted(priced):
                 yield row, covers
@@ -214,7 +214,8 @@ class VictimSearch:
             self._spend(of_row.work)
             prices[row] = inf
             if of_row.covers:
-                cost = self._with(cover := min(of_row.covers, key=self._with))
+                cover = min(of_row.covers, key=self._cost_then_groups)
+                cost = self._with(cover)
                 prices[row] = (cost.violations - now.violations) * _VIOLATION_PRICE + cost.items - now.items
                 best = min(best or (inf, row, cover), (prices.item(row), row, cover), key=itemgetter(0))
             await problem.scenario.context.pause()
@@ -237,19 +238,19 @@ class VictimSearch:
         cost = cost_of(scenario.units, victims)
         if scenario.units.rules.hard_budgets and cost.violations:
             return
+        solution = Solution(placed, tuple(victims), cost)
         if self.best is None or cost < self.best.cost:
-            self.best = Solution(placed, tuple(victims), cost)
-            self._tie = _NO_TIE
+            self.best = solution
+            self._harm = None
             self._tie_work = 0
         elif cost == self.best.cost:
-            if self._tie is _NO_TIE:
-                self._tie = self._tie_breakers(self.best.victims)
-            if (tie := self._tie_breakers(victims)) < self._tie:
-                self.best = Solution(placed, tuple(victims), cost)
-                self._tie = tie
+            self._harm = self._harm or self._harm_of(self.best)
+            if (harm := self._harm_of(solution)) < self._harm:
+                self.best = solution
+                self._harm = harm
 
-    def _tie_breakers(self, victims: Collection[Unit]) -> tuple[float, ...]:
-        harm, work = self._problem.harm(victims)
+    def _harm_of(self, solution: Solution) -> Harm:
+        harm, work = self._problem.harm(solution.victims, solution.placed)
         self._spend(work)
         return harm
 
@@ -267,6 +268,10 @@ class VictimSearch:
             spent = dict(self._spent)
             violations += sum(units.charge(unit, spent) for unit in covered)
         return self._bound(violations, self._items, sum(len(unit.items) for unit in cover))
+
+    def _cost_then_groups(self, cover: Cover) -> tuple[Cost, object]:
+        """Order the covers of a row. A large gang has no work left to correct the choice of each member in ties."""
+        return self._with(cover), whole_groups(cover, self._level)
 
     def _promising(self, bound: Cost) -> bool:
         """Whether a branch with this lower bound could beat the best solution, or is still worth a tie."""
