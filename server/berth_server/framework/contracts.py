@@ -15,7 +15,6 @@ A plugin implements `Filter`, `Score` or both. The other protocols here are opti
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from enum import Enum, auto
 from typing import Any, ClassVar, Protocol, runtime_checkable
 
 import numpy as np
@@ -110,20 +109,12 @@ class Filter(Plugin, Protocol):
         ...
 
 
-class Lifted(Enum):
-    """How soon a rejection ends after the items that cause it are gone."""
-
-    AT_ONCE = auto()
-    LATER = auto()
-    """A controller must act first, for example detach a volume. A preemptor waits for it instead of evicting more."""
-
-
 @runtime_checkable
 class ResolvableFilter(Protocol):
     """A filter whose rejections other items can cause. Preemption looks for victims only for the reasons it lists."""
 
-    RESOLVABLE: ClassVar[Mapping[str, Lifted]]
-    """The reasons that an eviction can end, each with how soon."""
+    RESOLVABLE: ClassVar[tuple[str, ...]]
+    """The reasons that an eviction can end."""
 
 
 class Refusal(Frozen):

@@ -24,7 +24,6 @@ from berth_server.framework.contracts import (
     Custom,
     CustomFilter,
     Filter,
-    Lifted,
     Plugin,
     QueueOrder,
     RefusingFilter,
@@ -212,14 +211,11 @@ class Profile:
         return frozenset(range(1, len(self.reasons) + 1)).difference(self.resolvable)
 
     @cached_property
-    def resolvable(self) -> Mapping[int, Lifted]:
-        """The codes of the rejections that an eviction can end, each with how soon."""
+    def resolvable(self) -> frozenset[int]:
+        """The codes of the rejections that an eviction can end."""
         declared = {plugin.NAME: plugin.RESOLVABLE for plugin in self.filters if _implements(plugin, ResolvableFilter)}
-        return {
-            code: declared[plugin][reason]
-            for code, (plugin, reason) in enumerate(self.reasons, 1)
-            if reason in declared.get(plugin, ())
-        }
+        numbered = enumerate(self.reasons, 1)
+        return frozenset(code for code, (plugin, reason) in numbered if reason in declared.get(plugin, ()))
 
     @property
     def hints(self) -> QueueingHints:

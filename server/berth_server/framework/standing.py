@@ -11,7 +11,7 @@ from typing import ClassVar, Final
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Lifted, Nearest
+from berth_server.framework.contracts import Codes, Nearest
 from berth_server.framework.fast_paths import Alike
 from berth_server.framework.profile import Profile
 from berth_server.objects.changes import ChangeKind
@@ -43,7 +43,7 @@ class StandingReservations(Alike):
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
     ROW_LOCAL: ClassVar[bool] = True
     REASONS: ClassVar[tuple[str, ...]] = (REASON,)
-    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {REASON: Lifted.AT_ONCE}
+    RESOLVABLE: ClassVar[tuple[str, ...]] = (REASON,)
     HINTS: ClassVar[QueueingHints] = {
         REASON: frozenset({ADDED, *(QueueingHint(change, Scope.POOL) for change in _FREED)})
     }

@@ -12,7 +12,7 @@ from typing import Any, Final
 import numpy as np
 
 from berth import plugins
-from berth_server.framework.contracts import Codes, Lifted, Nearest, PluginError, PluginObserver
+from berth_server.framework.contracts import Codes, Nearest, PluginError, PluginObserver
 from berth_server.framework.custom.answers import Answers, ArrayAnswers, SimpleAnswers
 from berth_server.framework.custom.calls import PluginCaller, code_of, codes_of, score_of, scores_of, sort_key_of
 from berth_server.framework.custom.views import Values, Views, item_values
@@ -59,7 +59,7 @@ class FilterAdapter(Adapter):
         self.REASONS = reasons = tuple(plugin.reasons)
         self.HINTS = dict.fromkeys(reasons, _hints(reads))
         # An eviction changes only a candidate's usage, so it can help only if the plugin reads that.
-        self.RESOLVABLE = dict.fromkeys(reasons if reads.candidate_used else (), Lifted.AT_ONCE)
+        self.RESOLVABLE = reasons if reads.candidate_used else ()
         # Gangs and preemption assume that a row-local filter depends on usage only as a capacity limit does. A custom
         # plugin may do anything with the usage, so the members of a gang are then tried one by one.
         self.ROW_LOCAL = not reads.candidate_used

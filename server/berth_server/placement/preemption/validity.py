@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from berth_server.framework.contracts import Lifted, PluginError
+from berth_server.framework.contracts import PluginError
 from berth_server.framework.eligibility import Ineligible
 from berth_server.framework.recheck import recheck
 from berth_server.groups.algorithm.context import Pause, chunks
@@ -50,12 +50,10 @@ async def misfit(
     gone: Iterable[str],
     pause: Pause,
     departed: Departed = None,
-    *,
-    is_patient: bool = False,
 ) -> str:
     """Describe the first member that a filter rejects once the items with the UIDs `gone` are gone, or return "".
 
-    With `is_patient`, the rejections that outlast their cause for a while are ignored.
+    With `departed`, the devices and attach slots of items that have ended count as released.
     """
     trial = Trial(reader.state, departed=departed)
     for some in chunks(list(gone)):
@@ -66,16 +64,13 @@ async def misfit(
         await pause()
         try:
             cycle = reader.new_cycle(member.item, profile, trial)
-            lingering = [code for code, lifted in cycle.profile.resolvable.items() if lifted is Lifted.LATER]
-            why = recheck(reader.kind(member.item), cycle, member.candidate, lingering if is_patient else ())
+            why = recheck(reader.kind(member.item), cycle, member.candidate)
             if isinstance(why, Ineligible):
                 return f"{member.item.title} has constraints that are {why.detail}"
             if why is not None:
                 return f"{member.item.title} no longer fits where it was to go"
             row = cycle.view.columns.row_of_uid[member.candidate]
-            trial.place(
-                member.item, member.candidate, cycle.reserve_if_possible(row) if is_patient else cycle.reserve(row)
-            )
+            trial.place(member.item, member.candidate, cycle.reserve(row))
         except PluginError as error:
             return str(error)
     return ""
@@ -143,13 +138,9 @@ class Validator(Frozen):
         self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause, without: Iterable[str] = ()
     ) -> str:
         """Return why the waiting members will not fit once their victims and the items `without` are gone, or ""."""
-        state = self.reader.state
         waiting = self._still_waiting(plan)
-        # The volumes and devices of a victim that has gone are released later, and no trial can show that.
-        expected = (state.items.get(item.uid) for item in (*plan.items, *plan.awaited))
-        has_departures = not all(item is not None and item.holds_capacity for item in expected)
         gone = (self.gone(preemptor, plan) - self.departures.stuck).union(without)
-        return await misfit(self.reader, profile, waiting, gone, pause, plan.departed, is_patient=has_departures)
+        return await misfit(self.reader, profile, waiting, gone, pause, self._departed(plan))
 
     async def lingers(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause) -> bool:
         """Whether the members are kept out only by what victims release after they have gone, such as devices.
@@ -160,7 +151,22 @@ class Validator(Frozen):
         gone = self.gone(preemptor, plan) - self.departures.stuck
         if not await misfit(self.reader, profile, waiting, gone, pause):
             return False
-        return not await misfit(self.reader, profile, waiting, gone, pause, is_patient=True)
+        return not await misfit(self.reader, profile, waiting, gone, pause, self._departed(plan))
+
+    def _departed(self, plan: Preemption) -> Departed:
+        """Return what a plan may count on being released soon, now that some of its victims may have gone.
+
+        A controller frees a victim's devices a while after the victim has gone. Only those devices are worth waiting
+        for: one that a higher priority has taken meanwhile does not come back.
+        """
+        state = self.reader.state
+        # Another preemptor on the same candidate may have taken this plan's devices, and left its own victims'.
+        ended = departed_for(self.reader, (member.item for member in plan.placed))
+        if ended is None:
+            return None
+        # An item that has only lost its reservation has not ended, but Berth is about to free its claims.
+        expected = (state.items.get(item.uid) for item in (*plan.items, *plan.awaited))
+        return ended.union(item.uid for item in expected if item is not None and is_waiting(item))
 
     def _still_waiting(self, plan: Preemption) -> list[Placed]:
         state = self.reader.state

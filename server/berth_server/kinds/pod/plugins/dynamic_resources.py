@@ -11,7 +11,7 @@ import numpy as np
 from typing_extensions import override
 
 from berth_server.framework.binding import PreBindStep, Releaser
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lifted, Nearest, Refusal, Score, WarmsUp
+from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Nearest, Refusal, Score, WarmsUp
 from berth_server.framework.fast_paths import Alike
 from berth_server.kinds.pod.devices import claim_writes, explain, extended
 from berth_server.kinds.pod.devices.demand import Demand
@@ -50,7 +50,7 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
     DEFAULT_WEIGHT: ClassVar[int] = 2
     REASONS: ClassVar[tuple[str, ...]] = REASONS
     MESSAGES: ClassVar[tuple[str, ...]] = tuple(message for _, message, _ in WORDS.values())
-    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {WORDS[DeviceReason.INSUFFICIENT][0]: Lifted.LATER}
+    RESOLVABLE: ClassVar[tuple[str, ...]] = (WORDS[DeviceReason.INSUFFICIENT][0],)
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, _EVENTS) | {
         WORDS[DeviceReason.INSUFFICIENT][0]: _EVENTS | GONE
     }

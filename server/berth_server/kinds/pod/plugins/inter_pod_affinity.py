@@ -20,7 +20,7 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lifted, Score
+from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Score
 from berth_server.framework.fast_paths import Alike, Excluding, Repeatable
 from berth_server.kinds.pod.holds import held_domains
 from berth_server.kinds.pod.model.affinity import Affinities, PlacedTerm, Term, TermRole
@@ -63,10 +63,7 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
         "node(s) didn't match pod anti-affinity rules",
         "node(s) didn't satisfy existing pods anti-affinity rules",
     )
-    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {
-        "PodAntiAffinity": Lifted.AT_ONCE,
-        "ExistingPodAntiAffinity": Lifted.AT_ONCE,
-    }
+    RESOLVABLE: ClassVar[tuple[str, ...]] = ("PodAntiAffinity", "ExistingPodAntiAffinity")
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, TARGETS)
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {
         "hardPodAffinityWeight": (),

@@ -1,12 +1,12 @@
 """Rejects Nodes on which another Pod already uses one of the Pod's host ports."""
 
-from collections.abc import Hashable, Mapping
+from collections.abc import Hashable
 from typing import ClassVar
 
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Filter, Lifted
+from berth_server.framework.contracts import Codes, Filter
 from berth_server.framework.fast_paths import Excluding
 from berth_server.kinds.pod.model.spec import HostPort, needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
@@ -24,7 +24,7 @@ class NodePorts(Flat, Filter, Excluding):
     ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = ("PortsTaken",)
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't have free ports for the requested pod ports",)
-    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {"PortsTaken": Lifted.AT_ONCE}
+    RESOLVABLE: ClassVar[tuple[str, ...]] = ("PortsTaken",)
     HINTS: ClassVar[QueueingHints] = {"PortsTaken": GONE}
 
     @override

@@ -24,7 +24,6 @@ from berth_server.framework.contracts import (
     Codes,
     Configurable,
     Lack,
-    Lifted,
     Nearest,
 )
 from berth_server.framework.fast_paths import RowFilter, RowScore
@@ -104,7 +103,7 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
         "InsufficientEphemeralStorage",
         "InsufficientResource",
     )
-    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = dict.fromkeys(REASONS, Lifted.AT_ONCE)
+    RESOLVABLE: ClassVar[tuple[str, ...]] = REASONS
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, ROOM)
 
     def __init__(

@@ -17,7 +17,7 @@ from typing import ClassVar, Final, Literal
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Configurable, Filter, Lifted, Nearest, Refusal, WarmsUp
+from berth_server.framework.contracts import Codes, Configurable, Filter, Nearest, Refusal, WarmsUp
 from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.disks import BETA_REGION, BETA_ZONE, REGION, ZONE, InlineDisk
 from berth_server.kinds.pod.model.node_selectors import names_its_nodes
@@ -92,11 +92,7 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
     ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = tuple(_MESSAGES)
     MESSAGES: ClassVar[tuple[str, ...]] = tuple(_MESSAGES.values())
-    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {
-        "TooManyVolumes": Lifted.LATER,
-        "ClaimInUse": Lifted.AT_ONCE,
-        "DiskConflict": Lifted.AT_ONCE,
-    }
+    RESOLVABLE: ClassVar[tuple[str, ...]] = ("TooManyVolumes", "ClaimInUse", "DiskConflict")
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, VOLUMES)
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"disabledChecks": ()}
 

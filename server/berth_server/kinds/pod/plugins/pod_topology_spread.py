@@ -21,7 +21,7 @@ import numpy as np
 from numpy.typing import NDArray
 from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Configurable, Lifted, Score
+from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Configurable, Score
 from berth_server.framework.fast_paths import Skippable
 from berth_server.kinds.pod.model.affinity import HOSTNAME, Spread, TermOwner, parse_spreads
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
@@ -101,7 +101,7 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
     DEFAULT_WEIGHT: ClassVar[int] = 2
     REASONS: ClassVar[tuple[str, ...]] = ("MissingTopologyLabel", "TopologySpread")
     MESSAGES: ClassVar[tuple[str, ...]] = (f"{_WORDS} (missing required label)", _WORDS)
-    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {"TopologySpread": Lifted.AT_ONCE}
+    RESOLVABLE: ClassVar[tuple[str, ...]] = ("TopologySpread",)
     HINTS: ClassVar[QueueingHints] = {"MissingTopologyLabel": SELECTORS, "TopologySpread": TARGETS}
 
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"defaultConstraints": ()}

@@ -9,7 +9,7 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Lifted, Nearest
+from berth_server.framework.contracts import Codes, Nearest
 from berth_server.framework.fast_paths import Alike
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
@@ -25,7 +25,7 @@ class ExistingRunAntiAffinity(Alike):
     ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = ("ExistingRunAntiAffinity",)
 
-    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = dict.fromkeys(REASONS, Lifted.AT_ONCE)
+    RESOLVABLE: ClassVar[tuple[str, ...]] = REASONS
     HINTS: ClassVar[QueueingHints] = {
         "ExistingRunAntiAffinity": frozenset({ADDED, QueueingHint(ChangeKind.TARGET_REMOVED, Scope.NAMESPACE)})
     }

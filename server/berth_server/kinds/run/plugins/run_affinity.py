@@ -13,7 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Filter, Lifted, Nearest
+from berth_server.framework.contracts import Codes, Filter, Nearest
 from berth_server.kinds.run.spec import parsed
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.frozen import Frozen
@@ -45,7 +45,7 @@ class RunAffinity(Filter):
     ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = ("UnsatisfiedRunAffinity", "UnsatisfiedRunAntiAffinity")
 
-    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = dict.fromkeys(REASONS, Lifted.AT_ONCE)
+    RESOLVABLE: ClassVar[tuple[str, ...]] = REASONS
     HINTS: ClassVar[QueueingHints] = {
         # Adding or removing a Pod in any pool of the namespace can add or remove targets. Removing the last target
         # allows seeding.

@@ -11,7 +11,7 @@ from msgspec import Struct
 from typing_extensions import override
 
 from berth.amounts import shortage
-from berth_server.framework.contracts import CapacityFilter, Codes, Lack, Lifted, Nearest
+from berth_server.framework.contracts import CapacityFilter, Codes, Lack, Nearest
 from berth_server.framework.fast_paths import RowFilter
 from berth_server.kinds.run.messages import UNAVAILABLE, Availability
 from berth_server.objects.changes import ChangeKind
@@ -45,7 +45,7 @@ class RuntimePodAvailability(CapacityFilter, RowFilter):
         "InsufficientCapacity",
     )
 
-    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {"InsufficientCapacity": Lifted.AT_ONCE}
+    RESOLVABLE: ClassVar[tuple[str, ...]] = ("InsufficientCapacity",)
     HINTS: ClassVar[QueueingHints] = {
         **dict.fromkeys(REASONS[:5], frozenset({ADDED, QueueingHint(ChangeKind.CANDIDATE_AVAILABLE, Scope.POOL)})),
         "ResourceNotAdvertised": frozenset({ADDED, _CAPACITY}),
