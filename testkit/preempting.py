@@ -57,10 +57,14 @@ class Events(NoEvents):
     """Implements `Recorder`. Keeps the name, note and related object of each Preempted Event."""
 
     preempted: list[tuple[str, str, str]] = field(default_factory=list)
+    failed: list[tuple[str, str]] = field(default_factory=list)
+    """The name and note of each FailedScheduling Event."""
 
     def record(self, regarding: ObjectRef, reason: str, note: str, *, related: Any = None, **_: object) -> None:
         if reason == "Preempted":
             self.preempted.append((regarding.name, note, "" if related is None else related.name))
+        elif reason == "FailedScheduling":
+            self.failed.append((regarding.name, note))
 
 
 class Preempting(Harness):

@@ -16,7 +16,7 @@ plugins:
   NodeAffinity: {evaluated: Node selectors and node affinity., filter: NodeAffinity, score: NodeAffinity, weight: 2}
   NodePorts: {evaluated: Host ports., filter: NodePorts}
   DeferredPodScheduling:
-    evaluated: Preemption for a deferred resize. Berth does not set the condition SchedulerEvaluationCompleted.
+    evaluated: Preemption for a deferred resize, with its condition and Events, if preemption is enabled.
   NodeResourcesFit: {evaluated: Resource requests., filter: NodeResourcesFit, score: NodeResourcesFit, weight: 1}
   VolumeRestrictions: {evaluated: ReadWriteOncePod claims and conflicts of inline disks., filter: NodeVolumes}
   NodeVolumeLimits: {evaluated: Attach limits and required CSI drivers., filter: NodeVolumes}

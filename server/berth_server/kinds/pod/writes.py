@@ -11,7 +11,7 @@ import msgspec
 from typing_extensions import override
 
 from berth_server.framework.kind import KindWrites
-from berth_server.kinds.pod.model.objects import POD, PodCondition
+from berth_server.kinds.pod.model.objects import EVALUATION_COMPLETED, POD, PodCondition
 from berth_server.kinds.pod.model.pod import GROUP_EVICTION, routing_of
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.conditions import FALSE, SCHEDULER_ERROR, TRUE, OwnCondition
@@ -25,6 +25,9 @@ RECORD_PREFIX: Final = "a controller has reserved its Node: "
 """In the message of that reason, this precedes the record of the reservation."""
 DISRUPTION_TARGET: Final = "DisruptionTarget"
 _PREEMPTION: Final = "PreemptionByScheduler"
+_EVALUATED: Final = OwnCondition(EVALUATION_COMPLETED, TRUE, "DeferredPodResize", observes=True)
+RESIZE_EVALUATED: Final = StatusPatch({}, [_EVALUATED])
+"""Says that the deferred resize of a Pod fits its Node, so that nobody else needs to be evicted for it."""
 _CONDITIONS: Final = msgspec.json.Decoder(list[PodCondition])
 
 
@@ -74,6 +77,14 @@ class PodWrites(KindWrites):
             OwnCondition(condition_type.type, FALSE, "PreemptionCancelled", called_off) for condition_type in announced
         ]
         return EvictionWrites(StatusPatch({}, announced), Deletion(), StatusPatch({}, withdrawn))
+
+
+def shows_resize_evaluated(item: Item) -> bool:
+    """Whether a Pod with a deferred resize has `RESIZE_EVALUATED`, for the current generation of its spec."""
+    shown = _CONDITIONS.decode(item.conditions or b"[]")
+    own = (condition for condition in shown if (condition.type, condition.status) == (_EVALUATED.type, TRUE))
+    # An older API server drops `observedGeneration`. Writing the condition again would not help.
+    return any(condition.observed_generation in (None, item.generation) for condition in own)
 
 
 def shows_rejection(item: Item) -> bool:

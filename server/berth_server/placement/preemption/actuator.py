@@ -200,6 +200,15 @@ class Actuator:
         self._taint(ongoing)
         return ongoing
 
+    def explain(self, item: Item, message: str) -> None:
+        """Replace the message of a nominated item, because it now waits for something else."""
+
+        async def write() -> None:
+            await self._reporter.confirm(item.uid)  # if it fails, the reporter retries it
+
+        self._reporter.nominate(item.uid, item.nominated, message)
+        self._tasks.start(write(), f"explain the wait of {item.uid}")
+
     def _taint(self, ongoing: Ongoing) -> None:
         if self._tainter is not None and self._tainter.is_allowed:
             ongoing.tainted = frozenset(member.candidate for member in ongoing.plan.placed)

@@ -5,7 +5,7 @@ The rules of eligibility and the messages are those of kube-scheduler 1.38. `pla
 """
 
 import asyncio
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterable
 from typing import Final
 
 from typing_extensions import override
@@ -14,10 +14,12 @@ from berth_server.api.decisions import Basis, Placement, Preempted, RecordedVict
 from berth_server.api.ports import ObjectRef
 from berth_server.api.results import Diagnosis
 from berth_server.framework.contracts import PluginError
+from berth_server.framework.profile import Profile
 from berth_server.framework.recheck import Rejected, refilter
 from berth_server.groups.model.assembly import MAX_DEPTH, ReadyTree, members_below
 from berth_server.groups.model.declared import is_unreadable
 from berth_server.groups.model.outcome import Placed
+from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item, is_waiting
@@ -33,6 +35,7 @@ from berth_server.placement.preemption.evicted_priority import evicted_priority
 from berth_server.placement.preemption.evictor import EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
 from berth_server.placement.preemption.planner import POLICY_NEVER, PreemptionPlanner
+from berth_server.placement.preemption.resize_reporter import ResizeReporter
 from berth_server.placement.preemption.resizes import Resizes
 from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
@@ -41,7 +44,8 @@ from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.status.victim_note import VictimNote
-from berth_server.placement.writes.dispatcher import Dispatcher, Lane
+from berth_server.placement.writes.dispatcher import Lane
+from berth_server.placement.writes.parts import WriteParts
 from berth_server.queue.wait import PREEMPTION_LEAD, WaitReason
 
 MAX_VIEW_AGE_SECONDS: Final = 60.0
@@ -51,6 +55,11 @@ RECHECK_SECONDS: Final = 15.0
 """When to plan again if time, a budget's status or the end of a rival can make a victim available."""
 LATER_SECONDS: Final = 300.0
 """When to plan again otherwise. Queueing hints cover only the first filter that rejects each candidate."""
+_OLD_VIEW: Final = "the view of the cluster is too old"
+_AWAITS_DEVICES: Final = (
+    "not eligible while ResourceClaims of preempted pods on the nominated node are being deallocated"
+)
+_AWAITS_VOLUMES: Final = "not eligible while volumes of preempted pods on the nominated node are being detached"
 _NEVER: Final = "not eligible due to preemptionPolicy=Never."
 
 
@@ -72,7 +81,7 @@ class DefaultPreemption(PostFilter):
         context: ContextParts,
         planner: PreemptionPlanner,
         tainter: Tainter,
-        dispatcher: Dispatcher,
+        writes: WriteParts,
         reporter: Reporter,
         health: BindHealth,
     ) -> None:
@@ -88,7 +97,7 @@ class DefaultPreemption(PostFilter):
         self._tainter = tainter
         self._lock = asyncio.Lock()
         """Held from planning until the victims are condemned, so that each plan sees the earlier ones."""
-        self._dispatcher = dispatcher
+        self._dispatcher = dispatcher = writes.dispatcher
         tasks = dispatcher.tasks
         self._bind_check = BindCheck(reader, dispatcher, health, context.queue)
         self._limits = limits = EvictionLimits(config)
@@ -99,7 +108,11 @@ class DefaultPreemption(PostFilter):
         self.actuator = Actuator(context, tasks, self._bind_check, reporter, evictor, validator, limits, taints)
         ingest.subscribe(departures.updated)
         ingest.subscribe(self.actuator.updated)
-        resizes = Resizes(planner, telemetry, tasks, evictor, validator, limits, self._lock, self._may_evict, timers)
+        resize_reporter = ResizeReporter(reader, ingest, writes.reconciler, telemetry)
+        objection = self._objection_to_resize
+        resizes = Resizes(
+            planner, telemetry, resize_reporter, tasks, evictor, validator, limits, self._lock, objection, timers
+        )
         ingest.subscribe(resizes.updated)
 
     @property
@@ -119,10 +132,15 @@ class DefaultPreemption(PostFilter):
             stuck=departures.stuck,
         )
 
-    def _may_evict(self, kind: str) -> bool:
+    def _objection_to_resize(self, kind: str) -> str:
         self.resume()
-        is_current = self._ingest.synced and self._reader.view_age() <= MAX_VIEW_AGE_SECONDS
-        return self._reader.replica.leader and is_current and self._planner.knows_budgets(kind)
+        return self._lacking_knowledge([kind]) if self._ingest.synced else _OLD_VIEW
+
+    def _lacking_knowledge(self, kinds: Iterable[str]) -> str:
+        """Return why Berth knows too little to evict items of these kinds, or ""."""
+        if self._reader.view_age() > MAX_VIEW_AGE_SECONDS:
+            return _OLD_VIEW
+        return "" if all(map(self._planner.knows_budgets, kinds)) else "Berth cannot list poddisruptionbudgets"
 
     def _victim_left(self, uid: str) -> None:
         self.actuator.left(uid)
@@ -178,9 +196,22 @@ class DefaultPreemption(PostFilter):
             return None
         if not (is_draining or await self._validator.lingers(preemptor, ongoing.plan, request.profile, request.pause)):
             return None
-        if isinstance(preemptor, Item):
+        if not isinstance(preemptor, Item):
+            return _while(ongoing, "ongoing preemption on nominated nodes")
+        if is_draining:
             return _while(ongoing, "not eligible due to a terminating pod on the nominated node.")
-        return _while(ongoing, "ongoing preemption on nominated nodes")
+        return _while(ongoing, self._explain_lingering(request, ongoing, waiting[0]))
+
+    def _explain_lingering(self, request: PostFilterRequest, ongoing: Ongoing, placed: Placed) -> str:
+        """Return what an item waits for now that its victims have gone, and show that in its status."""
+        profile, code = self._rejection(placed, request.profile)
+        lacks_devices = code and profile.reasons[code - 1][0] == DYNAMIC_RESOURCES
+        text = _AWAITS_DEVICES if lacks_devices else _AWAITS_VOLUMES
+        item = self._reader.state.items.get(placed.item.uid)
+        # The preemption may have ended while its devices were checked.
+        if item is not None and self.actuator.ongoing.get(ongoing.uid) is ongoing and text not in item.message:
+            self.actuator.explain(item, request.message + _suffix(request, text))
+        return text
 
     async def _plan_again(self, request: PostFilterRequest) -> _Ending | None:
         """Plan, and only then end an earlier preemption, so that its hold has no gap.
@@ -211,12 +242,17 @@ class DefaultPreemption(PostFilter):
 
     def _is_unresolvable(self, placed: Placed, profile: str) -> bool:
         """Whether a member's nominated candidate rejects it for a reason that no eviction lifts."""
+        plugins, code = self._rejection(placed, profile)
+        return code in plugins.unresolvable
+
+    def _rejection(self, placed: Placed, profile: str) -> tuple[Profile, int]:
+        """Return a member's profile, and the code with which its nominated candidate rejects it now, or 0."""
         cycle = self._reader.new_cycle(self._reader.state.items.get(placed.item.uid, placed.item), profile)
         try:
             why = refilter(cycle, placed.candidate)
         except PluginError:
-            return False
-        return isinstance(why, Rejected) and why.code not in cycle.profile.resolvable
+            why = None
+        return cycle.profile, why.code if isinstance(why, Rejected) else 0
 
     def _has_lower_priority(self, request: PostFilterRequest) -> bool:
         """Whether a victim may exist at all. Most failed attempts end here, without a search and without a message."""
@@ -255,10 +291,8 @@ class DefaultPreemption(PostFilter):
         planner = self._planner
         profile = request.profile
         pause = request.pause
-        if self._reader.view_age() > MAX_VIEW_AGE_SECONDS:
-            return _Ending("the view of the cluster is too old", WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS)
-        if not all(map(planner.knows_budgets, {item.kind for item in pending_of(preemptor)})):
-            return _Ending("Berth cannot list poddisruptionbudgets", WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS)
+        if why := self._lacking_knowledge({item.kind for item in pending_of(preemptor)}):
+            return _Ending(why, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS)
         if isinstance(preemptor, Item):
             plan = await planner.for_item(preemptor, profile=profile, pause=pause)
         else:
@@ -322,13 +356,12 @@ class DefaultPreemption(PostFilter):
         if uid in self.actuator.giving_way:
             text = "a higher priority has taken over its victims, and plans first"
             return _Ending(text, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, own=True)
+        text = self._limits.objection(uid, now)
         if (at := self._limits.repeat_allowed_at(uid)) > now:
             self._telemetry.metrics.preemptions_limited["repeats"].inc()
-            text = f"paused, because it has preempted {self._limits.repeats(uid)} times and was not scheduled"
             return _Ending(text, WaitReason.PREEMPTION_LIMITED, at - now, own=True)
         if (at := self._limits.rate_allows_at()) > now:
             self._telemetry.metrics.preemptions_limited["rate"].inc()
-            text = f"delayed by the limit of {self._config.evictions_per_minute} evictions a minute"
             return _Ending(text, WaitReason.PREEMPTION_LIMITED, at - now)
         return None
 

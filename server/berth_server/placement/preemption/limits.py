@@ -52,6 +52,14 @@ class EvictionLimits:
             return -inf
         return self._repeats[uid][1] + self.config.repeat_pause * 2.0 ** min(beyond, _MAX_DOUBLINGS)
 
+    def objection(self, uid: str, now: float) -> str:
+        """Describe the limit that keeps a preemptor from evicting now, or return ""."""
+        if self.repeat_allowed_at(uid) > now:
+            return f"paused, because it has preempted {self.repeats(uid)} times and was not scheduled"
+        if self.rate_allows_at() > now:
+            return f"delayed by the limit of {self.config.evictions_per_minute} evictions a minute"
+        return ""
+
     def count_repeat(self, uid: str, now: float) -> None:
         """Count one preemption by a preemptor."""
         self._repeats[uid] = self.repeats(uid) + 1, now

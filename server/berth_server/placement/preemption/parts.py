@@ -26,9 +26,7 @@ class PreemptionParts:
         self.planner = PreemptionPlanner(context.reader, config, self._in_flight, rivals=rivals)
         self.post_filter: DefaultPreemption | None = None
         if config.enabled:
-            self.post_filter = DefaultPreemption(
-                context, self.planner, self.tainter, writes.dispatcher, reporter, health
-            )
+            self.post_filter = DefaultPreemption(context, self.planner, self.tainter, writes, reporter, health)
 
     def resume(self) -> None:
         """Take over the taints and evictions of the previous leader, once this replica leads."""

@@ -1,7 +1,7 @@
 """Preempts for running items whose resize is deferred, as kube-scheduler 1.38 does.
 
 Such an item is not queued and gets no nomination. The ledger already counts its new size, which holds what the victims
-free, and the kubelet retries the resize when they have gone.
+free, and the kubelet retries the resize when they have gone. `resize_reporter` shows the result.
 """
 
 import asyncio
@@ -18,8 +18,9 @@ from berth_server.placement.preemption.actuator import eviction_of
 from berth_server.placement.preemption.evictor import Eviction, EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
 from berth_server.placement.preemption.planner import PreemptionPlanner
+from berth_server.placement.preemption.resize_reporter import ResizeReporter
 from berth_server.placement.preemption.search.resize import shortage
-from berth_server.placement.preemption.search.result import Preemption
+from berth_server.placement.preemption.search.result import NoPreemption, Preemption
 from berth_server.placement.preemption.validity import Validator
 from berth_server.placement.writes.dispatcher import for_each
 
@@ -33,16 +34,19 @@ class Resizes:
 
     _planner: PreemptionPlanner
     _telemetry: Telemetry
+    _reporter: ResizeReporter
     _tasks: Tasks
     _evictor: Evictor
     _validator: Validator
     _limits: EvictionLimits
     _lock: asyncio.Lock
     """The lock of all plans."""
-    _may_evict: Callable[[str], bool]
-    """Whether this replica may evict items of a kind now."""
+    _objection: Callable[[str], str]
+    """Returns why the leader may not evict items of a kind now, or ""."""
     timers: InitVar[Timers]
     _running: set[str] = field(default_factory=set)
+    _deferred: dict[str, set[str]] = field(default_factory=dict)
+    """The UIDs of the items whose resize is deferred, by the name of their candidate."""
 
     def __post_init__(self, timers: Timers) -> None:
         self._reader = self._planner.reader
@@ -53,13 +57,30 @@ class Resizes:
         before = change.before
         after = change.after
         if after is not None and after.resizing_from is not None:
-            if after.uid not in self._due and self._reader.kind(after).eligibility.is_ours(after):
-                self._due.set(after.uid, self._reader.clock.monotonic())
+            self._follow(after)
         elif before is not None and before.resizing_from is not None:
-            self._due.cancel(before.uid)
-            self._limits.forget(before.uid)
+            self._forget(before)
+        if before is not None and before.assigned_name in self._deferred and _may_free_capacity(before, after):
+            for uid in self._deferred[before.assigned_name]:
+                self._reporter.may_fit(uid)
+
+    def _follow(self, item: Item) -> None:
+        if item.uid in self._due or not self._reader.kind(item).eligibility.is_ours(item):
+            return
+        if self._reader.profile_of(item).preempts_to_resize:
+            self._deferred.setdefault(item.assigned_name, set()).add(item.uid)
+            self._due.set(item.uid, self._reader.clock.monotonic())
+
+    def _forget(self, item: Item) -> None:
+        self._due.cancel(item.uid)
+        self._limits.forget(item.uid)
+        neighbours = self._deferred.get(item.assigned_name, set())
+        neighbours.discard(item.uid)
+        if not neighbours:
+            self._deferred.pop(item.assigned_name, None)
 
     def _start(self, uid: str) -> None:
+        self._reporter.may_fit(uid)
         self._due.set(uid, self._reader.clock.monotonic() + RECHECK_SECONDS)
         if uid not in self._running:
             self._running.add(uid)
@@ -79,14 +100,22 @@ class Resizes:
             self._limits.give_back(sum(map(self._evictor.conclude, evictions)))
 
     async def _plan(self, uid: str) -> Preemption | None:
-        """Return a plan that has victims and may be carried out now."""
+        """Return a plan that has victims and may be carried out now. Report why the resize waits."""
         item = self._reader.state.items.get(uid)
-        if item is None or self._is_leaving(item) or not self._may_evict(item.kind):
+        if item is None or self._is_leaving(item) or not self._reader.replica.leader:
             return None
-        if max(self._limits.repeat_allowed_at(uid), self._limits.rate_allows_at()) > self._reader.clock.monotonic():
+        if why := self._objection(item.kind) or self._limits.objection(uid, self._reader.clock.monotonic()):
+            self._reporter.lacks_capacity(item, why)
             return None
         plan = await self._planner.for_resize(item)
-        return plan if isinstance(plan, Preemption) and plan.victims else None
+        if isinstance(plan, NoPreemption):
+            self._reporter.lacks_capacity(item, plan.message)
+            return None
+        if not plan.victims:
+            self._reporter.lacks_capacity(item, "not eligible due to a terminating pod on the node.")
+            return None
+        self._reporter.lacks_capacity(item, f"preempting {len(plan.items)} victims")
+        return plan
 
     def _condemn(self, plan: Preemption) -> list[Eviction]:
         item = plan.placed[0].item
@@ -125,3 +154,10 @@ class Resizes:
     def _count(self, item: Item) -> None:
         if item.uid in self._due:  # otherwise nothing would forget the count
             self._limits.count_repeat(item.uid, self._reader.clock.monotonic())
+
+
+def _may_free_capacity(before: Item, after: Item | None) -> bool:
+    """Whether an item has left its candidate, or has changed its size there."""
+    if after is None or not after.holds_capacity:
+        return True
+    return (before.requests, before.resizing_from) != (after.requests, after.resizing_from)

@@ -152,3 +152,86 @@ async def test_a_standby_replica_evicts_only_once_it_leads():
     harness.service.reader.replica.leader = True
     await harness.run_for(RECHECK_SECONDS)
     assert harness.evicted == ["low"]
+
+
+EVALUATED = "SchedulerEvaluationCompleted"
+LACKS = "the resize lacks cpu on node n1. preemption: "
+REPORTS = {
+    "it fits now": "",
+    "the lowest priority": "preempting 1 victims",
+    "a Pod is leaving": "not eligible due to a terminating pod on the node.",
+    "no victims would do": "no evictions below priority 100 would make it fit",
+    "equal priority": "nothing runs with a priority below 1",
+    "policy Never": "its preemptionPolicy is Never",
+    "its group is unknown": "the priority and policy of its group are unknown",
+    "the Node opts out": "preemption for a resize is turned off",
+}
+
+
+@pytest.mark.parametrize(("case", "want_why"), REPORTS.items(), ids=REPORTS)
+async def test_a_resize_gets_the_condition_if_it_fits_and_otherwise_an_event(case, want_why):
+    harness = await Preempting(*CASES[case][0]).start()
+    await harness.run_for(1)
+    assert harness.events.failed == ([("high", LACKS + want_why)] if want_why else [])
+    assert bool(harness.condition("high", EVALUATED)) is not bool(want_why)
+    assert (harness.condition("high"), harness.condition("high", "PodResizePending")["reason"]) == ({}, "Deferred")
+
+
+@pytest.mark.parametrize(
+    "case", ["infeasible", "the kubelet has not seen the spec", "another scheduler", "terminating"]
+)
+@pytest.mark.parametrize("fits", [True, False], ids=["fits", "full"])
+async def test_other_resizes_get_no_report(case, fits):
+    *_, pod = CASES[case][0]
+    harness = await Preempting(*([NODE] if fits else FULL), pod).start()
+    await harness.run_for(1)
+    assert (harness.events.failed, harness.condition("high", EVALUATED)) == ([], {})
+
+
+async def test_a_resize_that_a_limit_delays_says_so():
+    harness = await Preempting(*FULL, growing(), max_repeats=1).start()
+    await harness.run_for(RECHECK_SECONDS + 1)
+    assert harness.events.failed[-1][1].startswith(f"{LACKS}paused, because it has preempted 1 times")
+
+
+@pytest.mark.parametrize(
+    "free",
+    [
+        pytest.param(lambda harness: harness.delete("Pod", "mid"), id="deleted"),
+        pytest.param(lambda harness: harness.set_status("Pod", "mid", phase="Succeeded"), id="finished"),
+        pytest.param(lambda harness: harness.change("Pod", "mid", {"spec": pod_json("mid")["spec"]}), id="shrunk"),
+    ],
+)
+async def test_the_condition_is_set_as_soon_as_the_resize_fits(free):
+    pod = growing(preemptionPolicy="Never")
+    pod["metadata"]["generation"] = 7
+    harness = await Preempting(*FULL, pod).start()
+    await harness.run_for(1)
+    await free(harness)
+    await harness.run_for(1)
+    condition = harness.condition("high", EVALUATED)
+    assert (condition["status"], condition["reason"], condition["observedGeneration"]) == (
+        "True",
+        "DeferredPodResize",
+        7,
+    )
+
+
+@pytest.mark.parametrize(("shown_for", "want_writes"), [(None, 1), (1, 1), (2, 0)], ids=["none", "outdated", "current"])
+async def test_the_condition_is_written_once_for_each_generation(shown_for, want_writes):
+    pod = growing()
+    pod["metadata"]["generation"] = 2
+    if shown_for:
+        pod["status"]["conditions"].append({"type": EVALUATED, "status": "True", "observedGeneration": shown_for})
+    harness = await Preempting(NODE, pod).start()
+    await harness.run_for(2 * RECHECK_SECONDS, step=5)
+    assert (harness.store.written, harness.condition("high", EVALUATED)["observedGeneration"]) == (want_writes, 2)
+
+
+async def test_a_condition_that_an_old_kubelet_leaves_does_not_stop_a_preemption():
+    harness = await Preempting(NODE, growing()).start()
+    await harness.run_for(1)
+    for pod in FULL[1:]:
+        harness.put(pod)
+    await harness.run_for(RECHECK_SECONDS + 1)
+    assert (bool(harness.condition("high", EVALUATED)), harness.evicted) == (True, ["low"])

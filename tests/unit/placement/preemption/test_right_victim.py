@@ -127,6 +127,7 @@ async def test_nobody_is_evicted_for_what_is_about_to_be_released(objects, lefto
     h = await Preempting(*NODES, *objects).start()
     await h.run_for(HOLD_SECONDS - 10, step=5)
     assert (h.evicted, h.nominated("high")) == ([], "n1")
+    assert h.condition("high")["message"].endswith("deallocated" if leftover[0] == "ResourceClaim" else "detached")
     if is_released:
         await h.delete(*leftover)
     await h.run_for(25, step=5)

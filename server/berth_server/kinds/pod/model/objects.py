@@ -214,6 +214,7 @@ def _without_history(containers: list[ContainerStatus] | None) -> list[Container
     return containers
 
 
+EVALUATION_COMPLETED: Final = "SchedulerEvaluationCompleted"
 RESIZE_PENDING: Final = "PodResizePending"
 _NO_RESOURCES: Final = PodStatus()
 
@@ -257,8 +258,14 @@ class Pod(resources.BasePod, frozen=True, rename="camel"):
         return b"" if scheduled is None else msgspec.json.encode([scheduled])
 
 
+def resize_evaluation(status: PodStatus) -> bytes:
+    """Return the condition SchedulerEvaluationCompleted in a JSON list, or empty bytes if the Pod lacks it."""
+    found = [condition for condition in status.conditions or () if condition.type == EVALUATION_COMPLETED]
+    return msgspec.json.encode(found) if found else b""
+
+
 def pod_scheduled(status: PodStatus) -> PodCondition | None:
-    """Return the PodScheduled condition, which is the only one that Berth writes."""
+    """Return the PodScheduled condition, or None."""
     return next((condition for condition in status.conditions or () if condition.type == "PodScheduled"), None)
 
 

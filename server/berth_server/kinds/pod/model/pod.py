@@ -21,6 +21,7 @@ from berth_server.kinds.pod.model.objects import (
     PodSpec,
     PodStatus,
     pod_scheduled,
+    resize_evaluation,
 )
 from berth_server.kinds.pod.model.owners import owner_uid_of, owners_of
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
@@ -114,6 +115,8 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
     ended = _ended_outside_job(status, stage, owners)
     owner_uid = owner_uid_of(metadata) if grouped else ""
     resizing_from = _resizing_from(spec, metadata, status) if stage is Stage.ACTIVE else None
+    if resizing_from is not None:
+        conditions = resize_evaluation(status)
     eviction_mark = _eviction_mark(status.conditions) if grouped and node and status.conditions else ""
     return Item(
         uid=metadata.uid,
