@@ -21,6 +21,7 @@ from typing import Final
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.recheck import recheck
 from berth_server.groups.model.assembly import IncompleteReason
+from berth_server.kinds.pod.devices.reasons import WORDS, DeviceReason
 from berth_server.kinds.pod.eligibility import why_declined
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.writes import RESERVED_BY_CALLER, shows_reason, shows_rejection
@@ -43,6 +44,7 @@ from berth_server.state.trial import Trial
 
 _WHAT: Final = "a status message"
 WAITING_FOR_CLAIMS: Final = "WaitingForClaims"
+_NO_CLAIM: Final = WORDS[DeviceReason.NOT_FOUND][1]
 _WITHDRAWN: Final = Hold("", HoldCause.WITHDRAWN)
 NOTE_PAUSE_SECONDS: Final = 60.0
 _URGENT_PAUSE_SECONDS: Final = 1.0
@@ -169,6 +171,10 @@ class Reporter:
         has_new_reason = not shows_reason(item, waiting.reason)
         has_new_turn = item.message.endswith(NO_CALLER) != self._text(item, waiting).endswith(NO_CALLER)
         rules_out_nomination = bool(item.nominated and waiting.reason) and waiting.reason not in _WAITS_FOR_GROUP
+        # A claim from a template follows its Pod within moments. "Not found" must not then stay for a minute.
+        has_found_claim = _NO_CLAIM in item.message and _NO_CLAIM not in waiting.message
+        if has_found_claim:
+            return True
         return is_first or has_new_reason or has_new_turn or waiting.is_owed or rules_out_nomination
 
     def _text(self, item: Item, waiting: _Waiting) -> str:

@@ -67,6 +67,17 @@ async def test_a_pod_says_once_that_it_waits_for_the_devices():
     assert (harness.store.written, harness.nominated("high")) == (written, "n1")
 
 
+async def test_a_pod_whose_claim_comes_late_says_at_once_that_no_device_is_left_for_it():
+    harness = await half_released(wanting("high", 2, 10))
+    claim, pod = wanting("lower", 1, 2)
+    harness.put(pod)
+    await harness.run_for(1)
+    assert "resourceclaim not found" in harness.condition("lower")["message"]
+    harness.put(claim)
+    await harness.run_for(3)
+    assert "cannot allocate all claims" in harness.condition("lower")["message"]
+
+
 async def _higher_priority(harness):
     add(harness, wanting("highest", 1, 20))
 
