@@ -4,11 +4,11 @@ A row is one candidate. Amounts are float64, which is exact up to 2^53; the real
 """
 
 from collections.abc import Iterable, Sequence
-from functools import partial
 from math import inf
 from typing import NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from berth_server.framework.profile import Profile
 from berth_server.framework.standing import unkept
@@ -16,9 +16,11 @@ from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.bounds import least_costs
 from berth_server.placement.preemption.search.cost import NO_PRIORITY
 from berth_server.placement.preemption.search.index import Floats, Occupants
-from berth_server.placement.preemption.search.units import ITEM_LEVEL, POD_GROUP_LEVEL, Unit
+from berth_server.placement.preemption.search.units import Unit
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
+
+Levels = NDArray[np.int8]
 
 
 def whole_items(bound: Floats) -> Floats:
@@ -54,10 +56,10 @@ class FreeCapacity:
         indexes = [view.columns.resources[resource] for resource in resources]
         self.free: Floats = unkept(profile, view)[indexes].astype(np.float64)
         self._reach = self._largest = self.free
-        self.has_whole_groups = occupants.has_whole_groups
+        self.top_level = occupants.top_level()
         self._admitted: int | Int64s = NO_PRIORITY
         self._in_groups: list[Floats] = []
-        """The part of `_reach` that groups of mode `all` free, and the part that composites free, or nothing yet."""
+        """For each level below the top, the part of `_reach` that only higher levels free. It is filled on demand."""
         self._amounts: dict[int, list[float]] = {}
         self._freed: dict[Unit, dict[int, list[float]]] = {}
 
@@ -117,24 +119,26 @@ class FreeCapacity:
             for at, amounts in self.freed_by(unit).items():
                 self.free[:, at] += np.multiply(amounts, sign)
 
-    def least_levels(self, requests: Floats, rows: Rows, members: int, starts: Rows) -> Int64s:
-        """Estimate the highest `Unit.level` that must go for `members`, for each run of rows that begins at `starts`.
+    def least_levels(self, requests: Floats, rows: Rows, members: int = 1, starts: Rows | None = None) -> Levels:
+        """Estimate the highest `Unit.level` that must go for `members`, on each row or on the runs from `starts`.
 
         The search compares only a few ties. So it must come to a Node with lone Pods before a thousand Nodes that cost
         as much, but would each lose a whole gang.
         """
-        levels = np.zeros(len(starts), np.int64)
-        if not self.has_whole_groups:
+        levels = np.zeros(len(rows if starts is None else starts), np.int8)
+        if not len(rows):
             return levels
         if not self._in_groups:
-            above = partial(self._occupants.above_level, priority=self._admitted, resources=self._resources)
-            self._in_groups = [above(ITEM_LEVEL), above(POD_GROUP_LEVEL)]
+            below_top = range(self.top_level)
+            self._in_groups = [self._occupants.above_level(one, self._admitted, self._resources) for one in below_top]
         for kept in self._in_groups:
             most = np.full(len(rows), float(members))
             for index in np.flatnonzero(requests).tolist():
                 reach = np.maximum(self._reach[index] - kept[index], self.free[index])
                 most = np.minimum(most, reach.take(rows) / requests[index])
-            levels += np.add.reduceat(np.floor(np.maximum(most, 0.0)), starts) < members
+            if starts is not None:
+                most = np.add.reduceat(np.floor(np.maximum(most, 0.0)), starts)
+            levels += most < members
         return levels
 
     def prospects(self, requests: Floats, rows: Rows, members: int) -> Prospects:

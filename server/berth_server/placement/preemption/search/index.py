@@ -189,10 +189,9 @@ class Occupants:
         amounts = [np.diff(self._sums[resource].take(rows, axis=1), axis=0) for resource in resources]
         return SlotTable(self._priority.take(rows, axis=1), self._protected.take(rows, axis=1), amounts)
 
-    @property
-    def has_whole_groups(self) -> bool:
-        """Whether any item is evicted only together with its group."""
-        return bool(self._level.any())
+    def top_level(self) -> int:
+        """Return the highest `Unit.level` of any item. It is 0 if all items can be evicted one by one."""
+        return int(self._level.max(initial=ITEM_LEVEL))
 
     def above_level(self, level: int, priority: int | Int64s, resources: Sequence[str]) -> Floats:
         """Return the part of the sums of `up_to` that is in units above a level, as float64[R, N]."""

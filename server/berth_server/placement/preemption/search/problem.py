@@ -200,21 +200,22 @@ class Problem:
 
     def ranked(self, member: MemberStep) -> tuple[Rows, Floats]:
         """Return the rows that could take a member, each with a lower bound on the evicted items, the lowest first."""
+        rows, price = self._priced(member)
+        levels = self.capacity.least_levels(self.requests_of(member.item), rows)
+        order = np.lexsort((levels, price))
+        return rows[order], whole_items(price[order])
+
+    def _priced(self, member: MemberStep) -> tuple[Rows, Floats]:
+        """Return the rows that could take a member, and the `Prospects.price` of each."""
         rows = self._rows_of(member.scope.region)
         rows = rows[self.shapes[member.item.uid].possible[rows]]
         free, most, price = self.capacity.prospects(self.requests_of(member.item), rows, 1)
-        rows = rows[most > 0]
-        price = np.where(free > 0, 0.0, price)[most > 0]
-        if self.capacity.has_whole_groups:
-            order = np.lexsort((self._least_levels(member, rows), price))
-        else:
-            order = np.argsort(price, kind="stable")
-        return rows[order], whole_items(price[order])
+        return rows[most > 0], np.where(free > 0, 0.0, price)[most > 0]
 
     async def least_costs(self, member: MemberStep) -> tuple[Rows, Int64s]:
         """Return the rows that could take the only member, the cheapest first, and lower bounds on their Costs."""
         self.capacity.admit(self.levels[-1])
-        rows, _ = self.ranked(member)
+        rows, price = self._priced(member)
         fits = ~self.shapes[member.item.uid].verdicts[:, rows].any(axis=0)
         bounds = np.zeros((3, len(rows)), np.int64)
         requests = self.requests_of(member.item)
@@ -226,16 +227,13 @@ class Problem:
         _, priorities, items = bounds
         priorities[fits & (items == 0)] = NO_PRIORITY
         items[~fits & (items == 0)] = 1
-        if self.capacity.has_whole_groups:
+        if self.capacity.top_level and len(rows):
             # A lone item is no alternative to a group on a row where it has a higher priority than that group.
             by_row = np.full(len(self.capacity.columns), NO_PRIORITY)
             by_row[rows] = priorities
             self.capacity.admit(by_row)
-        order = np.lexsort((self._least_levels(member, rows), *bounds[::-1]))
+        order = np.lexsort((price, self.capacity.least_levels(requests, rows), *bounds[::-1]))
         return rows[order], bounds[:, order]
-
-    def _least_levels(self, member: MemberStep, rows: Rows) -> Int64s:
-        return self.capacity.least_levels(self.requests_of(member.item), rows, 1, np.arange(len(rows)))
 
     def harm(self, victims: Collection[Unit], placed: Sequence[Placed]) -> tuple[Harm, int]:
         """Return the harm of a solution, and the work that it took to compute."""
