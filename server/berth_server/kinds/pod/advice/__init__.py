@@ -1,11 +1,35 @@
-"""Says why a Pod waits, and proposes changes that may help."""
+"""Says why a Pod waits, and proposes changes that may help. `berth why` shows both.
+
+The result is a `Cause` or a `Proposal`. `inspection.remedies` simulates each proposal before a user sees it.
+
+Why a Pod fits on no Node, in reading order:
+
+- `rejections`: the results of all filters, as sets of Nodes.
+- `obstacles`: picks one cause, and one Node as its example.
+- `wording`: puts that cause into words.
+- `evidence`: adds what is costly to find, such as the Pod that has the host port.
+- `volumes`: the sentences about claims and PersistentVolumes.
+
+What may help:
+
+- `proposals`: changes to the cluster, such as more Nodes.
+- `edits`: changes to the Pod, such as a toleration.
+- `node_groups`: what a new Node would be like.
+- `autoscaling`: warns that an autoscaler may not help a group.
+
+Other reasons to wait:
+
+- `stalls`: a provisioner, a scheduler or a controller has yet to act.
+- `unready`: the Pod has a Node but is not ready, has failed, or is being deleted.
+- `held_volumes`: the Pod's volume is attached to another Node.
+"""
 
 from berth_server.framework.advice import KindAdvice
 from berth_server.kinds.pod.advice import evidence, obstacles, proposals, wording
 
 
 class PodAdvice(KindAdvice):
-    """The advice for Pods."""
+    """The advice for Pods. `KindAdvice` describes the methods."""
 
     proposes = True
     obstacle = staticmethod(obstacles.obstacle)

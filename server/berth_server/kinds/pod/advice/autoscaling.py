@@ -1,4 +1,8 @@
-"""Warns that an autoscaler, which looks at each Pod alone, does not know the topology key of a group."""
+"""Warns that an autoscaler may not help a group that must fit into one topology domain.
+
+An autoscaler looks at each Pod alone. Say a gang of four needs one rack, and two racks have capacity for two members
+each. The gang waits, but the autoscaler finds a Node for every Pod, and so adds none.
+"""
 
 from collections.abc import Iterable, Sequence
 
@@ -9,13 +13,21 @@ from berth_server.objects.item import Item
 
 
 def may_be_autoscaled(nodes: Sequence[Candidate], *, runs_autoscaler: bool) -> bool:
-    """Whether a user may count on an autoscaler. That of a cloud runs outside the cluster, and scales node groups."""
+    """Whether a user may expect an autoscaler to add Nodes like these.
+
+    `runs_autoscaler` says whether one was seen in the cluster. A cloud's autoscaler runs outside the cluster, so a Node
+    that is in a node group counts as a sign of one too.
+    """
     has_autoscaler = runs_autoscaler or any(is_of_karpenter(node) or node_group_of(node) for node in nodes)
     return any(is_autoscaled(node, has_autoscaler=has_autoscaler) for node in nodes)
 
 
 def of_topology_key(key: str, members: Iterable[Item], *, fits_without_key: bool) -> list[str]:
-    """Return what to expect of an autoscaler for the pending members of a group that needs one value of `key`."""
+    """Return the warning and its advice, for the pending members of a group that needs one value of the label `key`.
+
+    `fits_without_key` says whether the members would fit on the existing Nodes in several domains. If they would not,
+    and each member's own spec has the key, an autoscaler knows enough, and the list is empty.
+    """
     if fits_without_key:
         finding = (
             f"An autoscaler will ask for no further Node: it does not know that the group needs a single {key},"

@@ -1,4 +1,8 @@
-"""Proposes changes to Pods with which they may fit: a toleration, a corrected label, or lower requests."""
+"""Proposes changes to Pods with which they may fit: a toleration, a corrected label, or lower requests.
+
+`proposals` calls the three public functions. Each yields `Ladder`s: a list of parts, and a function that turns some of
+the parts into a `Proposal`. `inspection.remedies` simulates the proposals, and reports the mildest that helps.
+"""
 
 import json
 import re
@@ -32,36 +36,47 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 
 _ALTERNATIVES: Final = 4
+"""The most labels of a Pod that are checked for a mistake, and the most corrections proposed for each."""
 _MAX_COMPARED: Final = 200
 """The most labels whose spelling is compared. A key such as the host name has thousands of values."""
 _SIMILAR_KEY: Final = 0.6
+"""The similarity, from 0 to 1, at which one label key may be a misspelling of another."""
 _PLATFORMS: Final = {
     OS: ("linux", "windows"),
     ARCHITECTURE: ("amd64", "arm64", "arm", "ppc64le", "s390x", "riscv64"),
 }
-"""These are no typing errors. On another platform the Pod would be bound, but its images might not run."""
+"""Values that are never taken for typing errors.
+
+With `amd64` in place of `arm64` the Pod would be bound, but its images might not run.
+"""
 _FARGATE: Final = "eks.amazonaws.com/compute-type"
 """The taint of a Node that runs only the Pod for which it was started."""
 _PAGES: Final = "hugepages-"
 _PLAIN: Final = re.compile(r"(?!(true|false|yes|no|on|off|null|y|n)$)[a-z][\w./-]*", re.IGNORECASE)
-_SOON: Final = "TopologySpread"
-"""This may reject a Node only until other Pods of the request are placed."""
+"""Matches the text that YAML reads as a string without quotes."""
+_SPREAD: Final = "TopologySpread"
+"""Proposals ignore this rejection, because it may end once other Pods of the request are placed."""
 
 
 def tolerations(rejections: NodeRejections) -> Iterator[Ladder]:
-    """Propose to tolerate the taints that dedicate Nodes. Any other taint says that a Node must be left alone."""
+    """Propose to tolerate the taints of dedicated Nodes that nothing else keeps the Pod from.
+
+    Any other taint, such as that of an unhealthy Node, says that the Node must be left alone.
+    """
     forbidden = rejections.tainted(*(role for role in TaintRole if role is not TaintRole.DEDICATED))
     starting = rejections.view.facet(
         "being set up", lambda nodes: np.array(list(map(is_being_set_up, nodes)), np.bool_)
     )
     forbidden = forbidden | starting | rejections.tainted_by(lambda taint: taint.key == _FARGATE)
-    rows = np.flatnonzero(rejections.of([TAINT]) & ~forbidden & ~rejections.besides([TAINT, _SOON]))
+    rows = np.flatnonzero(rejections.of([TAINT]) & ~forbidden & ~rejections.besides([TAINT, _SPREAD]))
+    # One part for each distinct set of taints, the smallest set first.
     _, firsts = np.unique(taint_sets(rejections.view).codes[rows], return_index=True)
     if taints := sorted(dict.fromkeys(rejections.taints(row) for row in rows[firsts].tolist()), key=len):
         yield Ladder(taints, _tolerating, is_set=True)
 
 
 def _tolerating(of_nodes: Sequence[tuple[Taint, ...]]) -> Proposal:
+    """Propose tolerations for all taints in `of_nodes`, which has the untolerated taints of some Nodes."""
     taints = dict.fromkeys(taint for of_node in of_nodes for taint in of_node)
     new = [
         NewToleration(taint.key, "Equal" if taint.value else "Exists", taint.value, taint.effect) for taint in taints
@@ -77,10 +92,13 @@ def _tolerating(of_nodes: Sequence[tuple[Taint, ...]]) -> Proposal:
 
 
 def selector_fixes(rejections: NodeRejections) -> Iterator[Ladder]:
-    """Propose, for a label that no Node has, the most similar labels of the Nodes that would take the Pod."""
+    """Propose corrections for a label that the Pod selects and no Node has, such as `disk=ssd` for `disk=sdd`.
+
+    The corrections are the most similar labels of the Nodes that would otherwise take the Pod.
+    """
     needs = rejections.needs
     view = rejections.view
-    rows = np.flatnonzero(rejections.of(["NodeAffinity"]) & ~rejections.besides(["NodeAffinity", _SOON]))
+    rows = np.flatnonzero(rejections.of(["NodeAffinity"]) & ~rejections.besides(["NodeAffinity", _SPREAD]))
     requirements = [rule for term in needs.nodes or () for rule in term.requirements]
     rules = [rule for rule in requirements if rule.operator is NodeOperator.IN]
     wanted = [*((key, (value,)) for key, value in needs.selector), *((rule.key, rule.values) for rule in rules)]
@@ -93,6 +111,10 @@ def selector_fixes(rejections: NodeRejections) -> Iterator[Ladder]:
 
 
 def _similar_labels(rejections: NodeRejections, rows: Rows, key: str, value: str) -> list[tuple[str, str]]:
+    """Return the labels, as (key, value), of the Nodes in `rows` that `key=value` may mean, the most similar first.
+
+    If some Node has the key, the value is taken to be wrong. Otherwise the key is.
+    """
     view = rejections.view
     domains = view.domains(key)
     if domains.values:
@@ -107,7 +129,10 @@ def _similar_labels(rejections: NodeRejections, rows: Rows, key: str, value: str
 
 
 def _is_similar_key(key: str, other: str) -> bool:
-    """A forgotten prefix is as common as a typing error: `zone` for `topology.kubernetes.io/zone`."""
+    """Compare two label keys without their prefixes.
+
+    A forgotten prefix is as common as a typing error: `zone` for `topology.kubernetes.io/zone`.
+    """
     return _similarity(key.rpartition("/")[2], other.rpartition("/")[2]) >= _SIMILAR_KEY
 
 
@@ -116,7 +141,10 @@ def _similarity(text: str, other: str) -> float:
 
 
 def _selecting(fixes: Sequence[SelectorFix]) -> Proposal:
+    """Propose to correct one label, in the Pod's node selector and in its required node affinity."""
     (fix,) = fixes
+    wrong_label = fix.key, fix.value
+    new_label = fix.new_key, fix.new_value
 
     def corrected(rule: NodeRequirement) -> NodeRequirement:
         is_meant = (rule.key, rule.operator) == (fix.key, NodeOperator.IN) and fix.value in rule.values
@@ -125,7 +153,7 @@ def _selecting(fixes: Sequence[SelectorFix]) -> Proposal:
 
     def edit(item: Item) -> Item:
         needs = needs_of(item)
-        selector = tuple(sorted(fix[2:] if label == fix[:2] else label for label in needs.selector))
+        selector = tuple(sorted(new_label if label == wrong_label else label for label in needs.selector))
         terms = needs.nodes and tuple(NodeTerm(tuple(map(corrected, t.requirements)), t.names) for t in needs.nodes)
         return replace(item, spec=replace(needs, selector=selector, nodes=terms))
 
@@ -134,13 +162,21 @@ def _selecting(fixes: Sequence[SelectorFix]) -> Proposal:
 
 
 def lower_requests(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladder]:
-    """Propose to lower one request, or else all that one Node has too little of."""
+    """Propose lower requests, with which all missing copies of the Pod may fit.
+
+    1. Take the Nodes that only capacity keeps the Pod from, and those that have a copy already.
+    2. For each resource, find the largest request at which enough copies fit, if the other requests stay.
+    3. Add one option that lowers several requests at once, to what the nearest Node has free.
+    4. Subtract the Pod's overhead, round down, and stay at or above the minimums of the LimitRanges.
+
+    For example, three Pods request 4 cpu each, and two Nodes have 4 and 5 cpu free. The proposal starts at 2.5 cpu.
+    """
     view = rejections.view
     item = rejections.item
     placed = np.zeros(len(view.columns), np.int64)
     for name, count in shortage.placed.items():
         placed[view.columns.row_of_name[name]] = count
-    usable = ~rejections.besides([*CAPACITY, _SOON]) | (placed > 0)
+    usable = ~rejections.besides([*CAPACITY, _SPREAD]) | (placed > 0)
     if not (usable & rejections.of(CAPACITY)).any() and shortage.missing == 1:
         return
     requests = dict(rejections.counted)
@@ -148,43 +184,56 @@ def lower_requests(rejections: NodeRejections, shortage: Shortage) -> Iterator[L
     if not requests.keys() <= view.columns.resources.keys():
         return
     # The copies that are placed already would get the lower request too.
-    now = view.free()
-    free = {name: (now[view.columns.resources[name]] + placed * amount)[usable] for name, amount in requests.items()}
+    free_now = view.free()
+    free = {
+        name: (free_now[view.columns.resources[name]] + placed * amount)[usable] for name, amount in requests.items()
+    }
     copies = {name: np.clip(free[name] // amount, 0, wanted) for name, amount in requests.items()}
     options = []
     for name in sorted(requests.keys() - {PODS}):
-        room = np.minimum.reduce([count for other, count in copies.items() if other != name])
-        largest = _largest(free[name], room, wanted, requests[name])
+        max_copies = np.minimum.reduce([count for other, count in copies.items() if other != name])
+        largest = _largest(free[name], max_copies, wanted, requests[name])
         # Counting ignores the topology of a group and the rules between its Pods, so it is only an upper bound.
         options.append({name: min(largest, requests[name] - 1) if wanted > 1 else largest})
     options.append(_of_nearest_node(requests, free))
     overhead = dict(rejections.needs.asked.overhead)
     for option in options:
-        own = {name: amount - overhead.get(name, 0) for name, amount in option.items()}
-        most = {name: amount - amount % _unit(name) for name, amount in own.items()}
+        without_overhead = {name: amount - overhead.get(name, 0) for name, amount in option.items()}
+        most = {name: amount - amount % _unit(name) for name, amount in without_overhead.items()}
         if most and all(0 < option[name] < requests[name] for name in most):
             yield from _lowering(most, _minimums(item, shortage))
 
 
 def _unit(resource: str) -> int:
-    """Nobody writes a request in single bytes, and the API server takes only whole huge pages."""
+    """Return the step by which a request is lowered.
+
+    Nobody writes memory in single bytes, and the API server takes only whole huge pages.
+    """
     if resource.startswith(_PAGES):
         return max(int(parse_quantity(resource.removeprefix(_PAGES)) or 1), 1)
     return 2**20 if resource in (MEMORY, EPHEMERAL_STORAGE) else 1
 
 
-def _largest(free: Int64s, room: Int64s, wanted: int, request: int) -> int:
-    """Return the largest amount up to `request` of which `wanted` pieces are free, with at most `room` on each Node."""
-    free = free[room > 0]
-    room = room[room > 0]
+def _largest(free: Int64s, max_copies: Int64s, wanted: int, request: int) -> int:
+    """Return the largest amount of one resource, up to `request`, with which `wanted` Pods fit.
+
+    `free` has the free amount on each Node, and `max_copies` how many Pods the other resources allow there.
+    """
+    free = free[max_copies > 0]
+    max_copies = max_copies[max_copies > 0]
     if wanted == 1 or not len(free):
         return min(int(free.max(initial=0)), request)
     amounts = range(1, min(int(free.max()), request) + 1)
-    return bisect_left(amounts, True, key=lambda amount: np.clip(free // amount, 0, room).sum() < wanted)
+    # The amounts start at 1, so the index of the first one that is too large equals the last one that fits.
+    return bisect_left(amounts, True, key=lambda amount: np.clip(free // amount, 0, max_copies).sum() < wanted)
 
 
 def _of_nearest_node(requests: Mapping[str, int], free: Mapping[str, Int64s]) -> dict[str, int]:
-    """Return what is free of the short resources on the Node that comes nearest, if several are short there."""
+    """Return the free amount of each resource that is short on the nearest Node, or {} unless several are short.
+
+    The nearest Node is the one whose scarcest resource covers the largest share of the request. If that Node has
+    reached its limit of Pods, no lower request helps, and the result is {} too.
+    """
     shares = np.minimum.reduce([free[name] / amount for name, amount in requests.items()])
     if not len(shares):
         return {}
@@ -198,6 +247,7 @@ def _minimums(item: Item, shortage: Shortage) -> dict[str, int]:
     least: dict[str, int] = {}
     for limit_range in shortage.cycle.view.index(Policies).of(LimitRange, item.namespace).values():
         for rule in entries(at(limit_range, "spec").get("limits")):
+            # A minimum for containers applies to each of them. `images` stands in for their number.
             times = {"Pod": 1, "Container": len(needs_of(item).images)}.get(str(rule.get("type")), 0)
             for name, amount in parsed(at(rule, "min")).items():
                 least[name] = max(least.get(name, 0), ceil(amount) * times)
@@ -205,28 +255,32 @@ def _minimums(item: Item, shortage: Shortage) -> dict[str, int]:
 
 
 def _lowering(most: Mapping[str, int], least: Mapping[str, int]) -> Iterator[Ladder]:
-    """Lower the first resource unit by unit. Any others stay at their largest amount."""
+    """Yield a ladder that lowers the first resource unit by unit, from its amount in `most` to that in `least`.
+
+    Any other resource stays at its amount in `most`. Yields nothing if an amount is already below its minimum.
+    """
     name = next(iter(most))
     if all(amount >= max(least.get(other, 0), 1) for other, amount in most.items()):
         yield Ladder(range(most[name], max(least.get(name, 0), 1) - 1, -_unit(name)), partial(_requesting, most))
 
 
 def _requesting(most: Mapping[str, int], amounts: Sequence[int]) -> Proposal:
-    limits = {**most, next(iter(most)): amounts[-1]}
+    """Propose the requests in `most`, with the last of `amounts` for the first resource."""
+    lowered = {**most, next(iter(most)): amounts[-1]}
 
     def edit(item: Item) -> Item:
         needs = needs_of(item)
         overhead = dict(needs.asked.overhead)
-        totals = {name: amount + overhead.get(name, 0) for name, amount in limits.items()}
+        totals = {name: amount + overhead.get(name, 0) for name, amount in lowered.items()}
         requests = tuple((name, min(amount, totals.get(name, amount))) for name, amount in item.requests)
         return replace(item, requests=requests, spec=replace(needs, asked=replace(needs.asked, requests=requests)))
 
-    shown = " and ".join(f"{_to_write(name, amount)} {name}" for name, amount in limits.items())
-    return Proposal(Remedy(RemedyKind.REQUESTS, f"requests of at most {shown} per Pod", requests=limits), edit)
+    shown = " and ".join(f"{_to_write(name, amount)} {name}" for name, amount in lowered.items())
+    return Proposal(Remedy(RemedyKind.REQUESTS, f"requests of at most {shown} per Pod", requests=lowered), edit)
 
 
 def _to_write(resource: str, units: int) -> str:
-    """A request is copied into a manifest, so it is exact. A long one also gets a size to compare with the others."""
+    """Format a request exactly, because users copy it into a manifest. A long number also gets its rounded size."""
     exact = of_item(POD, resource, units)
     return exact if exact == needed(POD, resource, units) else f"{exact} ({rounded(POD, resource, units)})"
 

@@ -1,4 +1,9 @@
-"""Names what is in a Pod's way on the Node that shows its cause: another Pod, a limit, or its own large request."""
+"""Adds to a cause the facts that name what is in the Pod's way.
+
+`obstacles` has picked the cause and an example Node. For "its host port is in use", this file finds the Pod that has
+the port on that Node. It also names a limit of the Node, a PersistentVolume that nearly matches, or the origin of a
+large request. These facts are costly to find, or differ between Pods that have the same cause.
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -33,12 +38,12 @@ from berth_server.objects.plural import counted
 from berth_server.state.cluster import ClusterState
 
 _NOT_MEANT: Final = (wording.NO_RESOURCE, wording.CONTROL_PLANE, wording.OTHER_PLATFORM, *SELECTION)
-"""With these causes, nothing says that the Pod is meant for the Node."""
+"""With these causes, nothing says that the Pod is meant for the example Node. So facts about the Node do not help."""
 _UNINITIALIZED: Final = "node.cloudprovider.kubernetes.io/uninitialized"
 
 
 def with_evidence(cause: Cause, shortage: Shortage, row: int) -> Cause:
-    """Add the facts to a cause."""
+    """Return the cause with further facts about each rejection of the example Node, which is in `row`."""
     if cause.reason in _NOT_MEANT:
         return cause
     rejections = NodeRejections(shortage.cycle, shortage.verdicts)
@@ -47,9 +52,9 @@ def with_evidence(cause: Cause, shortage: Shortage, row: int) -> Cause:
     mentions = []
     for reason in reasons:
         if found := _pod_in_the_way(rejections, shortage.state, row, reason):
-            other, predicate = found
-            facts.append(f"{other.title} {predicate}.")
-            mentions.append(Mention(other.namespace, other.title))
+            blocker, predicate = found
+            facts.append(f"{blocker.title} {predicate}.")
+            mentions.append(Mention(blocker.namespace, blocker.title))
         elif reason in ("ClaimUnbound", "NoVolumeToBind"):
             facts += unusable_volumes(rejections.item, rejections.view, shortage.state.related.values())
         elif reason == "ClaimDeleting":
@@ -80,14 +85,17 @@ def _of_deleted_resource_claims(rejections: NodeRejections) -> Iterator[str]:
 
 
 def _pod_in_the_way(rejections: NodeRejections, state: ClusterState, row: int, reason: str) -> tuple[Item, str] | None:
-    """Return a Pod for which the Node is rejected with this reason, and what it does."""
+    """Return a Pod that causes this rejection of the Node, and the rest of a sentence about that Pod.
+
+    For example, `(pod, "has the port on node-1")`. None if other Pods do not cause the reason, or none is found.
+    """
     view = rejections.view
     needs = rejections.needs
-    for place in _rows_in_reach(rejections, row, reason):
-        there = (state.items.get(uid) for uid in state.occupancy.ledger.items_on(view.columns.uids[place]))
-        for other in sorted(filter(None, there), key=lambda other: other.title):
+    for other_row in _rows_in_reach(rejections, row, reason):
+        occupants = (state.items.get(uid) for uid in state.occupancy.ledger.items_on(view.columns.uids[other_row]))
+        for other in sorted(filter(None, occupants), key=lambda other: other.title):
             theirs = needs_of(other)
-            on = f"on {view.columns.names[place]}"
+            on = f"on {view.columns.names[other_row]}"
             match reason:
                 case "PortsTaken" if any(own.conflicts(port) for own in needs.host_ports for port in theirs.host_ports):
                     return other, f"has the port {on}"
@@ -96,14 +104,18 @@ def _pod_in_the_way(rejections: NodeRejections, state: ClusterState, row: int, r
                 case "ClaimInUse" if shared := [use.name for use in _exclusive(rejections) if use in theirs.claims]:
                     return other, f"uses claim {shared[0]} {on}"
                 case "ExistingPodAntiAffinity" if any(
-                    _reach(rejections, term, row)[place] for term in theirs.affinities.repelled
+                    _reach(rejections, term, row)[other_row] for term in theirs.affinities.repelled
                 ):
                     return other, f"{on} has such an anti-affinity"
     return None
 
 
 def _rows_in_reach(rejections: NodeRejections, row: int, reason: str) -> list[int]:
-    """Return the Nodes on which to look for a Pod that causes this rejection."""
+    """Return the rows of the Nodes on which to look for a Pod that causes this rejection of `row`.
+
+    A port or a disk conflicts on the Node itself. The user of a ReadWriteOncePod claim can be on any Node, and a Pod
+    with an anti-affinity anywhere in the topology domain. One Node is returned for each such claim or term.
+    """
     view = rejections.view
     counts = []
     if reason in ("PortsTaken", "DiskConflict"):
@@ -117,11 +129,12 @@ def _rows_in_reach(rejections: NodeRejections, row: int, reason: str) -> list[in
 
 
 def _exclusive(rejections: NodeRejections) -> list[ClaimUse]:
+    """Return the Pod's ReadWriteOncePod claims."""
     return [use for use in rejections.needs.claims if (claim := claim_of(rejections.view, use)) and claim.is_once_pod]
 
 
 def _reach(rejections: NodeRejections, term: Term, row: int) -> Mask:
-    """Return the Nodes from which a term of anti-affinity keeps the Pod off this row."""
+    """Return the Nodes on which a Pod with this anti-affinity term would keep the pending Pod off `row`."""
     item = rejections.item
     domains = rejections.view.domains(term.topology_key)
     if not term.matches(item.namespace, namespace_labels(rejections.view, item.namespace), item.labels):
@@ -131,6 +144,7 @@ def _reach(rejections: NodeRejections, term: Term, row: int) -> Mask:
 
 
 def _of_node(rejections: NodeRejections, row: int, reason: str) -> Iterator[str]:
+    """Yield sentences about the Node's own limit or taint, if that is the reason for the rejection."""
     view = rejections.view
     needs = rejections.needs
     node = view.pool.candidates()[row]
@@ -147,6 +161,7 @@ def _of_node(rejections: NodeRejections, row: int, reason: str) -> Iterator[str]
 
 
 def _of_tainted_node(rejections: NodeRejections, row: int) -> Iterator[str]:
+    """Yield sentences on who removes the Node's taint, and on whether a new Node would have the taint too."""
     node = rejections.view.pool.candidates()[row]
     if any(taint.key == _UNINITIALIZED for taint in rejections.taints(row)):
         yield "The cloud controller manager removes that taint: check that it runs."
@@ -159,7 +174,10 @@ def _of_tainted_node(rejections: NodeRejections, row: int) -> Iterator[str]:
 
 
 def _origins(rejections: NodeRejections, lack: Lack) -> Iterator[str]:
-    """Say where a request comes from, unless it is simply that of the Pod's only container."""
+    """Yield sentences on where the request for a short resource comes from, such as a LimitRange or an init container.
+
+    Yields nothing if the request is simply that of the Pod's only container.
+    """
     item = rejections.item
     asked = rejections.needs.asked
     resource = lack.resource
@@ -184,7 +202,7 @@ def _origins(rejections: NodeRejections, lack: Lack) -> Iterator[str]:
 
 
 def _default_requests(rejections: NodeRejections, resource: str) -> dict[str, int]:
-    """Return the defaults in the Pod's namespace, by the name of their LimitRange."""
+    """Return the default requests for a resource in the Pod's namespace, by the name of their LimitRange."""
     defaults = {}
     for name, content in rejections.view.index(Policies).of(LimitRange, rejections.item.namespace).items():
         for rule in entries(at(content, "spec").get("limits")):

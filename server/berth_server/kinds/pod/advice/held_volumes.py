@@ -1,4 +1,9 @@
-"""Finds the Pod that keeps a bound Pod from its volume. A ReadWriteOnce disk is attached to one Node at a time."""
+"""Explains a bound Pod that does not start, because its volume is attached to another Node.
+
+A ReadWriteOnce disk is attached to one Node at a time, and no scheduler takes that into account. So the second replica
+of a Deployment with one claim may be bound elsewhere, and stay in ContainerCreating. The Pod that has the disk is
+called the *holder*.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -18,7 +23,7 @@ SHARING_ADVICE: Final = "Pods on several Nodes need a ReadWriteMany volume, or a
 
 
 def may_wait_for_volume(item: Item) -> bool:
-    """Whether it is a Pod with volumes that has a Node, and of which no container has been created yet."""
+    """Whether the item is a bound Pod with volumes, of which no container has been created yet."""
     if item.kind != POD or item.phase != "Pending" or not item.assigned or item.terminating:
         return False
     stall = routing_of(item).stall
@@ -32,20 +37,20 @@ def volumes_of(pod: Item) -> set[VolumeUse]:
 
 
 def holder_of(pod: Item, state: ClusterState) -> tuple[Item, VolumeUse] | None:
-    """Return a Pod on another Node that uses an exclusive volume of this one, with that volume."""
+    """Return a Pod on another Node that keeps `pod` from a volume, and that volume. None if there is no such Pod."""
     if not may_wait_for_volume(pod):
         return None
     for use in exclusive_volumes(pod, state.view(pod)):
         # Of two Pods that both wait, neither is known to have the disk.
         holders = [user for user in _users(pod, use, state) if not may_wait_for_volume(user)]
         if holders and all(holder.assigned_name != pod.assigned_name for holder in holders):
-            # One that is not being deleted keeps the disk longest.
+            # Prefer a holder that is not being deleted, because it keeps the disk longest.
             return min(holders, key=lambda holder: (holder.terminating, holder.name)), use
     return None
 
 
 def cause(pod: Item, holder: Item, use: VolumeUse) -> Cause:
-    """Word the cause of a Pod whose volume `holder` has."""
+    """Return the cause for a Pod that waits for the volume `use`, which `holder` has."""
     volume = f"the ReadWriteOnce volume of claim {use.name}" if isinstance(use, ClaimUse) else "its disk"
     clause = f"it is on {pod.assigned_name}, and cannot attach {volume}, which is in use on another Node"
     is_leaving = ", and frees it once it has terminated" if holder.terminating else ""
@@ -62,7 +67,7 @@ def cause(pod: Item, holder: Item, use: VolumeUse) -> Cause:
 
 
 def _users(pod: Item, use: VolumeUse, state: ClusterState) -> Iterator[Item]:
-    """Yield the bound Pods of the same namespace that have the volume and have not ended."""
+    """Yield the bound Pods in the namespace of `pod` that use the volume and have not ended."""
     view = state.view(pod)
     for row in np.flatnonzero(view.having(use, pod.namespace)).tolist():
         for uid in state.occupancy.ledger.items_on(view.columns.uids[row]):

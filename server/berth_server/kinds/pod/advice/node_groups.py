@@ -1,4 +1,8 @@
-"""What a new Node would have in common with an existing one, and how users call such a Node."""
+"""Helps to propose more Nodes: says which Nodes are no use as a model, and describes the copies of a Node.
+
+A node group is a set of Nodes that a cloud or an autoscaler creates from one template. A *defect* is a taint that says
+that a Node does not work, such as `node.kubernetes.io/not-ready`.
+"""
 
 from collections.abc import Iterable
 from typing import Final
@@ -18,7 +22,10 @@ _INSTANCE_TYPES: Final = ("node.kubernetes.io/instance-type", "beta.kubernetes.i
 
 
 def with_shared_defect(rejections: NodeRejections) -> Mask:
-    """Return the Nodes whose whole group has a defect that keeps the Pod away. A new Node would have it too."""
+    """Return the Nodes with a defect that keeps the Pod away, and that every worker of their node group has.
+
+    A new Node of that group would probably have the defect too. The Nodes without a node group count as one group.
+    """
     groups = _groups(rejections.view)
     shared = rejections.nothing
     workers = ~rejections.tainted(TaintRole.CONTROL_PLANE)
@@ -30,7 +37,11 @@ def with_shared_defect(rejections: NodeRejections) -> Mask:
 
 
 def like(view: View, row: int, keys: Iterable[str]) -> str:
-    """Describe copies of a Node, to follow `2 more Nodes`. `keys` are the labels that matter to the Pod."""
+    """Describe copies of a Node, to follow `2 more Nodes`. For example: `in node group gpu (p4d.24xlarge)`.
+
+    `keys` are the label keys that matter to the Pod. For a Node in a node group, the text also has those of these
+    labels in which the cluster's Nodes differ.
+    """
     node = view.pool.candidates()[row]
     labels = node.labels or {}
     group = node_group_of(node)
@@ -45,4 +56,5 @@ def like(view: View, row: int, keys: Iterable[str]) -> str:
 
 
 def _groups(view: View) -> NDArray[np.integer]:
+    """Return a number for each Node, which is equal for the Nodes of one node group."""
     return view.facet("node groups", lambda nodes: domains_by(list(map(node_group_of, nodes)))).codes

@@ -1,8 +1,11 @@
-"""Chooses the one cause for which a Pod fits on no Node.
+"""Chooses the one cause to report for a Pod that fits on no Node.
 
-The Nodes pass a series of sieves: first those that say which Nodes the Pod is meant for, then those that say which of
-them can take it now. The cause is the sieve that holds back the last Nodes. So a control-plane taint is the cause only
-if the Pod selects nothing else.
+Different Nodes reject a Pod for different reasons, and most of them are of no interest. So the Nodes pass a series of
+*sieves*, each of which rules out the Nodes with one reason. First come the sieves that say which Nodes the Pod is meant
+for, then those that say which of them can take the Pod now. The cause is the sieve that rules out the last Nodes.
+
+For example, a Pod requests a GPU. Of 100 Nodes, 97 have no GPU, one is cordoned and two are full. The cause is the
+capacity of those two. Likewise, a control-plane taint is the cause only if the Pod selects no other Node.
 """
 
 from collections.abc import Iterator
@@ -34,29 +37,32 @@ from berth_server.state.view import Rows
 
 class _Sieve(NamedTuple):
     reason: str
-    holds: Mask
+    rules_out: Mask
     resource: str = ""
+    """The resource that the Nodes lack, for the reasons NO_RESOURCE and TOO_SMALL."""
 
 
 def obstacle(cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
     """Return the cause, and the row of the Node that its facts describe."""
     rejections = NodeRejections(cycle, verdicts)
-    left = ~rejections.nothing
+    left = ~rejections.nothing  # all Nodes
     earlier: list[wording.RuledOut] = []
     for sieve in _sieves(rejections):
-        if sieve.holds is rejections.nothing:
+        if sieve.rules_out is rejections.nothing:
             continue
-        held = int(np.count_nonzero(left & sieve.holds))
-        if held == np.count_nonzero(left):
+        count = int(np.count_nonzero(left & sieve.rules_out))
+        ruled_out = wording.RuledOut(sieve.reason, count, sieve.resource)
+        if count == np.count_nonzero(left):
             row = _example(rejections, np.flatnonzero(left), sieve)
-            return wording.cause(rejections, wording.RuledOut(sieve.reason, held, sieve.resource), row, earlier), row
-        if held:
-            earlier.append(wording.RuledOut(sieve.reason, held, sieve.resource))
-            left &= ~sieve.holds
+            return wording.cause(rejections, ruled_out, row, earlier), row
+        if count:
+            earlier.append(ruled_out)
+            left &= ~sieve.rules_out
     raise AssertionError("the Pod fits on a Node")
 
 
 def _sieves(rejections: NodeRejections) -> Iterator[_Sieve]:
+    """Yield the sieves in order: from what never changes about a Node, to what changes all the time."""
     for reason in OF_CLAIMS:
         yield _Sieve(reason, rejections.of([reason]))
     yield _Sieve("OtherNode", _not_named(rejections))
@@ -83,7 +89,10 @@ def _sieves(rejections: NodeRejections) -> Iterator[_Sieve]:
 
 
 def _not_named(rejections: NodeRejections) -> Mask:
-    """The Pod of a DaemonSet names its Node in its affinity, so what any other Node lacks is of no interest."""
+    """Return the Nodes that the Pod's node affinity excludes by name.
+
+    The Pod of a DaemonSet names its Node in its affinity, so what any other Node lacks is of no interest.
+    """
     terms = rejections.needs.nodes
     if not terms or not all(any(is_equal for _, is_equal in term.names) for term in terms):
         return rejections.nothing
@@ -92,16 +101,19 @@ def _not_named(rejections: NodeRejections) -> Mask:
 
 
 def _example(rejections: NodeRejections, rows: Rows, sieve: _Sieve) -> int:
-    """Return the row that the fewest filters reject, and among those the nearest miss."""
+    """Choose among `rows` the Node that the facts describe: the fewest filters reject it, and it is the nearest miss.
+
+    If the Nodes are too small for the Pod, only the largest ones are considered.
+    """
     cycle = rejections.cycle
     columns = rejections.view.columns
     if sieve.reason == wording.TOO_SMALL:
         sizes = columns.capacity[columns.resources[sieve.resource], rows]
         rows = rows[sizes == sizes.max()]
     # A control-plane Node is an example only if no other Node is.
-    against = np.count_nonzero(rejections.verdicts[:, rows], axis=0)
-    against += len(rejections.verdicts) * rejections.tainted(TaintRole.CONTROL_PLANE)[rows]
-    rows = rows[against == against.min()]
+    penalty = np.count_nonzero(rejections.verdicts[:, rows], axis=0)
+    penalty += len(rejections.verdicts) * rejections.tainted(TaintRole.CONTROL_PLANE)[rows]
+    rows = rows[penalty == penalty.min()]
     for code, mask in rejections.by_code.items():
         reason = rejections.reason(code)
         if (reason == sieve.reason or reason in CAPACITY) and mask[rows].any():

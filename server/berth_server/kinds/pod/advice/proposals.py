@@ -1,4 +1,9 @@
-"""Proposes changes to the cluster with which Pods may fit. `edits` proposes those to the Pods themselves."""
+"""Proposes changes to the cluster with which Pods may fit: a corrected claim, Nodes back in service, or more Nodes.
+
+`edits` proposes changes to the Pods themselves, and `ladders` collects both. A `Ladder` is a series of ever larger
+proposals, such as one, two and three more Nodes. `inspection.remedies` simulates them, and reports the first that
+helps.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -31,6 +36,7 @@ from berth_server.objects.plural import counted
 from berth_server.objects.related import Related
 
 _MAX_ADDED: Final = 5000
+"""The most new Nodes that a proposal asks for."""
 _ALTERNATIVES: Final = 4
 """How many Nodes to copy, or StorageClasses to use, are proposed."""
 
@@ -61,6 +67,7 @@ def _recoveries(rejections: NodeRejections) -> Iterator[Ladder]:
 
 
 def _recovered(kind: RemedyKind, nodes: Sequence[Candidate]) -> Proposal:
+    """Propose to uncordon or to repair the Nodes, and return them as they would then be. A repair also uncordons."""
     is_repair = kind is RemedyKind.REPAIR
     lifted = (TaintRole.CORDON, TaintRole.CONDITION) if is_repair else (TaintRole.CORDON,)
     changed = []
@@ -78,40 +85,57 @@ def _recovered(kind: RemedyKind, nodes: Sequence[Candidate]) -> Proposal:
 
 
 def _additions(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladder]:
-    """Propose copies of Nodes that differ in size or in what rejects them, those with the fewest rejections first."""
+    """Propose to add copies of existing Nodes.
+
+    1. Leave out the Nodes whose copy would reject the Pod too, for example by a label, a lasting taint or its size.
+    2. Sort the others: first those in the group's domain, and then those that only capacity keeps the Pod from.
+    3. Propose copies of the first Node, drop all Nodes that are like it, and repeat.
+    """
     columns = rejections.view.columns
     unsuitable = rejections.of([*SELECTION, *VOLUME_REACH, "InvalidNode", "MissingTopologyLabel", "MissingFeature"])
     unsuitable = unsuitable | rejections.of([*OF_CLAIMS, "ClaimInUse"])
     unsuitable = unsuitable | rejections.other_platform | node_groups.with_shared_defect(rejections)
     rows = np.flatnonzero(~(unsuitable | rejections.tainted(*LASTING) | rejections.too_small()))
-    against = rejections.besides(CAPACITY)[rows].astype(np.int64) + rejections.of(["TopologySpread"])[rows]
+    penalty = rejections.besides(CAPACITY)[rows].astype(np.int64) + rejections.of(["TopologySpread"])[rows]
     if shortage.domain is not None:
         key, value = shortage.domain
         of_group = rejections.view.domains(key)
-        is_elsewhere = of_group.codes[rows] != of_group.values.get(value, -2)
-        against[is_elsewhere] += 3  # the group's domain comes first
-    rows = rows[np.argsort(against, kind="stable")]
+        is_elsewhere = of_group.codes[rows] != of_group.values.get(value, -2)  # no Node has the code -2
+        penalty[is_elsewhere] += 3  # the group's domain comes first
+    rows = rows[np.argsort(penalty, kind="stable")]
+
+    # Two Nodes are alike if their columns of `traits` are equal: the same capacity, the same domains for the Pod's
+    # topology keys, and both or neither with a further rejection. A key such as the host name would make all differ.
     keys = {rule.topology_key for rule in rejections.needs.spreads}
     affinities = rejections.needs.affinities
     keys |= {term.topology_key for term in (*affinities.required, *affinities.repelled)}
     domains = [rejections.view.domains(key) for key in sorted(keys)]
-    traits = np.vstack([columns.capacity, *(zones.codes for zones in domains if not zones.are_rows)])
+    traits = np.vstack([columns.capacity, *(by_key.codes for by_key in domains if not by_key.are_rows)])
     traits = np.vstack([traits, rejections.besides([*CAPACITY, CORDON, TAINT])])
+
+    # The description of the new Nodes also names the other labels that matter to the Pod.
     keys |= rejections.selected_keys | set((shortage.domain or ())[:1]) | ({ZONE} if rejections.needs.claims else set())
     for _ in range(_ALTERNATIVES):
         if not len(rows):
             return
         propose = partial(_added, columns.names[rows[0]], node_groups.like(rejections.view, int(rows[0]), keys))
         yield Ladder(range(1, min(shortage.missing, _MAX_ADDED) + 1), propose)
-        rows = rows[(traits != traits[:, rows[:1]]).any(axis=0)[rows]]
+        differs_from_first = (traits != traits[:, rows[:1]]).any(axis=0)
+        rows = rows[differs_from_first[rows]]
 
 
 def _added(like: str, described: str, counts: Sequence[int]) -> Proposal:
+    """Propose as many copies of the Node named `like` as the last of `counts` says."""
     count = counts[-1]
     return Proposal(Remedy(RemedyKind.ADD, f"{counted(count, 'more Node')} {described}", like=like, count=count))
 
 
 def _claim_fixes(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladder]:
+    """Propose a fix for each claim of the Pod that has no volume.
+
+    A claim that is tied to a selected Node loses that annotation. A claim that does not exist, or whose StorageClass
+    does not, is created with a class that exists.
+    """
     view = rejections.view
     for use in rejections.needs.claims:
         claim = claim_of(view, use)
@@ -129,7 +153,10 @@ def _claim_fixes(rejections: NodeRejections, shortage: Shortage) -> Iterator[Lad
 
 
 def _waiting_classes(shortage: Shortage) -> list[str]:
-    """Return the classes whose volumes a scheduler chooses, the default first. Others cannot be simulated."""
+    """Return the names of the StorageClasses with WaitForFirstConsumer, the default class first.
+
+    Only for these does a scheduler choose the volume, so others cannot be simulated.
+    """
     classes = [
         stored for stored in shortage.state.related.values() if stored.kind == StorageClass.kind and stored.value.waits
     ]
@@ -138,6 +165,7 @@ def _waiting_classes(shortage: Shortage) -> list[str]:
 
 
 def _with_claim(use: ClaimUse, claim: ClaimFacts, message: str, storage_class: str) -> Ladder:
+    """Return a ladder with one proposal, in which the claim `use` has become `claim`."""
     stored = Related(NODES, CLAIM, use.namespace, use.name, f"fixed:{use.namespace}/{use.name}", 0, claim)
     proposal = Proposal(Remedy(RemedyKind.CLAIM, message, claim=ClaimFix(use.name, storage_class)), related=[stored])
     return Ladder([proposal], lambda _: proposal)

@@ -1,4 +1,10 @@
-"""Sorts the rejections of all filters into what they mean to a user. A mask has one boolean for each Node."""
+"""Turns the results of all filters for one Pod into sets of Nodes, such as "cordoned" or "too small even when empty".
+
+A filter's reason is often too coarse for a user. `UntoleratedTaint` can mean a dedicated Node, a control-plane Node or
+a broken one, and each needs other advice. The rest of this package works with the sets of `NodeRejections`.
+
+A set of Nodes is a `Mask`, with one boolean for each Node. A *code* is the number of a reason in the profile.
+"""
 
 from collections.abc import Callable, Collection
 from functools import cached_property, reduce
@@ -19,9 +25,11 @@ OF_CLAIMS = (
     *("ResourceClaimNotFound", "ResourceClaimDeleting", "ResourceClaimNotOwned", "DeviceClassNotFound"),
     "ResourceClaimUndecodable",
 )
-"""These reject every Node, whatever else is true of it."""
+"""The reasons that are about a claim itself. They reject every Node."""
 SELECTION = ("OtherNode", "NodeAffinity")
+"""The reasons that mean that the Pod does not select the Node."""
 VOLUME_REACH = ("VolumeNodeAffinity", "VolumeZone")
+"""The reasons that mean that a bound volume cannot be used from the Node."""
 CAPACITY = (
     "InsufficientCPU",
     "InsufficientMemory",
@@ -36,7 +44,12 @@ ARCHITECTURE = "kubernetes.io/arch"
 
 
 class NodeRejections:
-    """The results of all filters for one Pod."""
+    """The results of all filters for one Pod. Each filter has run on every Node, so a Node can have several reasons.
+
+    Attributes:
+        verdicts: A code for each filter (first axis) and Node (second axis). 0 means that the filter accepts the Node.
+        nothing: The empty set of Nodes. It is shared, and so read-only.
+    """
 
     def __init__(self, cycle: Cycle, verdicts: Codes) -> None:
         self.cycle = cycle
@@ -48,10 +61,10 @@ class NodeRejections:
         self.nothing.flags.writeable = False
         self.by_code: dict[int, Mask] = {}
         """The Nodes with each code that occurs, in the order of the filters."""
-        for line in verdicts:
-            if line.any():
-                for code in np.flatnonzero(np.bincount(line)).tolist():
-                    self.by_code[code] = line == code
+        for of_filter in verdicts:
+            if of_filter.any():
+                for code in np.flatnonzero(np.bincount(of_filter)).tolist():
+                    self.by_code[code] = of_filter == code
         self.by_code.pop(0, None)
 
     def reason(self, code: int) -> str:
@@ -63,19 +76,22 @@ class NodeRejections:
         return self._union([mask for code, mask in self.by_code.items() if self.reason(code) in reasons])
 
     def besides(self, reasons: Collection[str]) -> Mask:
-        """Return the Nodes that are rejected for any other reason, or on which the Pod could not run."""
+        """Return the Nodes that are rejected for a reason outside `reasons`, or that are of another platform."""
         others = [mask for code, mask in self.by_code.items() if self.reason(code) not in reasons]
         return self._union([*others, self.other_platform])
 
     @cached_property
     def selected_keys(self) -> set[str]:
-        """The labels by which the Pod selects Nodes."""
+        """The label keys in the Pod's node selector and required node affinity."""
         of_affinity = {rule.key for term in self.needs.nodes or () for rule in term.requirements}
         return of_affinity | {key for key, _ in self.needs.selector}
 
     @cached_property
     def other_platform(self) -> Mask:
-        """The Nodes that a scheduler would bind the Pod to, but that its images are unlikely to run on."""
+        """The Windows and Arm Nodes that the Pod does not ask for. Its images are unlikely to run on them.
+
+        A scheduler would bind the Pod to such a Node unless a taint prevents it, but advice must not lead there.
+        """
         systems = self.view.domains(OS)
         masks = []
         if OS not in self.selected_keys and "windows" in systems.values:
@@ -84,7 +100,7 @@ class NodeRejections:
             masks.append(self.tainted_by(lambda taint: taint.key == ARCHITECTURE))
         other = self._union(masks)
         selected = ~self.of(SELECTION)
-        # A Pod can also ask for them by another label, such as that of their pool.
+        # A Pod that selects only such Nodes has asked for them by another label, such as that of their node pool.
         is_asked_for = (self.needs.selector or self.needs.nodes) and selected.any() and other[selected].all()
         return self.nothing if is_asked_for else other
 
@@ -107,11 +123,11 @@ class NodeRejections:
 
     @cached_property
     def unhealthy(self) -> Mask:
-        """The other Nodes that reject the Pod for the taint of a condition."""
+        """The Nodes that reject the Pod for the taint of a condition, such as disk pressure, and are not `starting`."""
         return self.tainted(TaintRole.CONDITION) & ~self.starting
 
     def by_defect(self) -> list[Mask]:
-        """Return, for each taint that reports a defect and keeps the Pod away, the Nodes that have it."""
+        """Return one mask for each untolerated taint that says that a Node does not work: the Nodes with that taint."""
         untolerated = {taint for taints in self._untolerated for taint in taints}
         defects = {taint for taint in untolerated if taint.is_defect}
         return [self.tainted_by(defect.__eq__) for defect in defects]
@@ -131,11 +147,13 @@ class NodeRejections:
 
     @cached_property
     def counted(self) -> list[tuple[str, int]]:
-        """The requests that the profile checks, without those that devices provide in place of the Node."""
+        """The Pod's requests that the profile checks, as (resource, amount).
+
+        An extended resource is left out if devices from ResourceSlices provide it in place of the Node.
+        """
         checked = self.cycle.profile.checked_requests(self.item)
         if not self.needs.extended:
             return list(checked)
-        # Devices provide a resource where the Node has none of it, and yet the filter does not miss it.
         return [(name, amount) for name, amount in checked if not self._is_provided(name)]
 
     def too_small(self) -> Mask:
@@ -151,12 +169,14 @@ class NodeRejections:
         return [lack for code in self.codes_at(row) for lack in self.cycle.lacks(row, code)]
 
     def _is_provided(self, resource: str) -> bool:
+        """Whether devices provide the resource: a Node has none, and yet the filter does not report it missing."""
         for row in np.flatnonzero(self.below(resource, 1))[:1].tolist():
             return all(lack.resource != resource for lack in self.lacks(row))
         return False
 
     @cached_property
     def _untolerated(self) -> list[tuple[Taint, ...]]:
+        """For each distinct set of taints in `taint_sets`, the taints that keep the Pod away."""
         return [
             tuple(taint for taint in taints if taint.repels and not tolerated(taint, tolerations_of(self.item)))
             for taints in taint_sets(self.view).sets

@@ -1,4 +1,8 @@
-"""The causes that are not about fitting: a provisioner, a scheduler or a controller has yet to act."""
+"""Explains the waits that are not about fitting: a provisioner, a scheduler or a controller has yet to act.
+
+For example, a Pod names a scheduler that does not run, or a ResourceQuota keeps a ReplicaSet from creating its Pods.
+`inspection.explain` and `inspection.reports` call these functions.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
@@ -28,7 +32,10 @@ SCHEDULER_MESSAGE: Final = "SchedulerMessage"
 
 
 def unserved(item: Item) -> Cause | None:
-    """A scheduler that runs either binds a Pod, or gives it the condition PodScheduled within moments."""
+    """Return a cause if the Pod names a custom scheduler that does not seem to run, or else None.
+
+    A scheduler that runs either binds a Pod, or gives it the condition PodScheduled within moments.
+    """
     scheduler = routing_of(item).scheduler
     if scheduler == DEFAULT_SCHEDULER or item.conditions or item.message:
         return None
@@ -38,18 +45,22 @@ def unserved(item: Item) -> Cause | None:
 
 
 def without_candidates(item: Item, view: View) -> Cause:
-    """A Pod's claims are in its namespace. For the rest, its scheduler's own message is the best that there is."""
+    """Return the best cause that can be given if Berth may not list the Nodes, or all Pods on them.
+
+    A Pod's claims are in its own namespace, so they can still be checked. If they are fine, the cause quotes the
+    message of the Pod's scheduler.
+    """
     scheduler = routing_of(item).scheduler
-    said = f"{scheduler} reports: {item.message.removesuffix('.')}" if item.message else ""
-    facts = [f"{said}."] if said else []
+    report = f"{scheduler} reports: {item.message.removesuffix('.')}" if item.message else ""
+    facts = [f"{report}."] if report else []
     if volumes := refusal(item, view):
         problem = volumes.note or volumes.message
         return Cause(volumes.reason, problem, facts, summary=problem)
     is_listed = needs_of(item).resource_claims and not view.is_forbidden(ResourceClaim.kind)
     if is_listed and isinstance(devices := pod_claims(item, view), DeviceRefusal):
         return Cause(WORDS[devices.reason][0], devices.message, facts, summary=devices.message)
-    said = said or f"{scheduler} has not reported on it"
-    return Cause(SCHEDULER_MESSAGE, said, summary=said)
+    report = report or f"{scheduler} has not reported on it"
+    return Cause(SCHEDULER_MESSAGE, report, summary=report)
 
 
 def uncreated(controllers: Sequence[Related], related: Mapping[RelatedKey, Related]) -> list[Cause]:
@@ -59,7 +70,10 @@ def uncreated(controllers: Sequence[Related], related: Mapping[RelatedKey, Relat
 
 
 def skipped_nodes(daemon: Item, view: View) -> Iterator[str]:
-    """Count the Nodes for which a DaemonSet creates no Pod like this one. Any caller may read it, so it names none."""
+    """Yield sentences on how many Nodes a DaemonSet leaves out, and why. `daemon` is a Pod of that DaemonSet.
+
+    Any caller may read the sentences, so they name no Node.
+    """
     needs = needs_of(daemon)
     total = len(view.columns)
     is_selected = selected(view, needs)
@@ -75,7 +89,7 @@ def skipped_nodes(daemon: Item, view: View) -> Iterator[str]:
 
 
 def wants_no_node(daemon: Item, view: View) -> bool:
-    """Whether there are Nodes, and a DaemonSet creates a Pod like this one for none of them."""
+    """Whether the cluster has Nodes, and the DaemonSet of the Pod `daemon` creates a Pod on none of them."""
     return len(view.columns) > 0 and not daemon_candidates(daemon, view)
 
 
@@ -94,6 +108,7 @@ def _uncreated(controller: Related, policies: Policies) -> Cause:
 
 
 def _usage(quotas: Mapping[str, JSON]) -> Iterator[str]:
+    """Yield a sentence for each ResourceQuota, with how much of each limit is used."""
     for name, quota in quotas.items():
         used = at(quota, "status", "used")
         limits = [f"{used.get(key, 0)} of {hard} {key}" for key, hard in at(quota, "spec", "hard").items()]
@@ -102,7 +117,7 @@ def _usage(quotas: Mapping[str, JSON]) -> Iterator[str]:
 
 
 def provisioning(item: Item, view: View) -> Cause | None:
-    """Return the cause of a Pod that fits, and waits for a new volume."""
+    """Return a cause if a claim of the Pod has a selected Node and still waits for its new volume, or else None."""
     for use in needs_of(item).claims:
         claim = claim_of(view, use)
         storage_class = None if claim is None else waiting_class(view, claim)

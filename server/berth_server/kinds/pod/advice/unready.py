@@ -1,4 +1,11 @@
-"""The cause of a Pod that no scheduler has to act on: it has a Node, has ended or is being deleted."""
+"""Explains what is wrong with a Pod that waits for no scheduler: it has a Node, has ended or is being deleted.
+
+`cause_of` is the entry point. The cause is usually the first container that keeps the Pod from being ready, as in "it
+is on node-1, and its container app is in CrashLoopBackOff". If the Node is gone or unreachable, that is the cause
+instead.
+
+A `Stall` is one problem from the Pod's status, such as the state of one container. `model.readiness` extracts them.
+"""
 
 import shlex
 from collections.abc import Iterator, Sequence
@@ -25,11 +32,13 @@ _STATES: Final = {
     readiness.STILL_RUNNING: "still runs, although another has completed",
     readiness.COMPLETED: "has completed",
 }
+"""The words for the states that Berth names itself. Any other state is printed as the kubelet's reason."""
 _RUNS_AGAIN: Final = (readiness.NOT_READY, readiness.INIT_RUNNING, readiness.STILL_RUNNING, readiness.RESTARTED)
+"""The states in which a container that has exited before is running now."""
 
 
 def has_trouble(item: Item) -> bool:
-    """Whether it is a Pod that is neither Ready nor Succeeded, or is being deleted."""
+    """Whether the item is a Pod that is neither Ready nor Succeeded, or that is being deleted."""
     is_fine = item.phase == "Succeeded" or (item.phase == "Running" and not item.unready)
     return item.kind == POD and (item.terminating or not is_fine)
 
@@ -40,7 +49,7 @@ def restarts_of(item: Item) -> tuple[Stall, ...]:
 
 
 def resize_of(item: Item) -> Cause | None:
-    """Return the cause of a running Pod that waits for a resize."""
+    """Return a cause if the item is a running Pod that waits for an in-place resize, or else None."""
     if item.kind != POD or item.phase != "Running" or item.terminating or not (stall := routing_of(item).stall):
         return None
     facts = [stall.message] if stall.message else []
@@ -48,28 +57,35 @@ def resize_of(item: Item) -> Cause | None:
 
 
 def cause_of(pod: Item, view: View) -> Cause | None:
-    """Return what is wrong with a Pod, with the state of its containers and of its Node."""
+    """Return what is wrong with a Pod, with the state of its containers and of its Node. None if nothing is."""
     if not has_trouble(pod):
         return _cause_of_ready(pod)
-    name = pod.assigned_name
-    own = _own_cause(pod)
+    node_name = pod.assigned_name
+    pod_cause = _own_cause(pod)
     if resize := resize_of(pod):
-        own = replace(own, facts=[*own.facts, *resize.as_facts("Besides")])
-    node = view.candidate_named(name)
+        pod_cause = replace(pod_cause, facts=[*pod_cause.facts, *resize.as_facts("Besides")])
+    node = view.candidate_named(node_name)
     is_live = not (pod.terminating or pod.phase == "Failed")
     if node is None and is_live and len(view.columns):
-        return Cause(NODE_GONE, f"it is bound to {name}, which does not exist", summary="bound to a Node that is gone")
+        return Cause(
+            NODE_GONE, f"it is bound to {node_name}, which does not exist", summary="bound to a Node that is gone"
+        )
     if node is None or not (conditions := conditions_of(node)):
-        return own
-    cause = replace(own, facts=[*conditions, *own.facts], public=own.message, private_facts=conditions)
+        return pod_cause
+    # The Node's conditions are private facts: a caller who may not list Nodes does not get them.
+    cause = replace(
+        pod_cause, facts=[*conditions, *pod_cause.facts], public=pod_cause.message, private_facts=conditions
+    )
     if not any(condition.startswith("Ready=Unknown") for condition in facts_of(node).conditions):
         return cause
     if pod.terminating:
-        advice = f"Bring {name} back or, only if its machine is shut down, run {_kubectl('delete', 'node', name)}."
+        advice = (
+            f"Bring {node_name} back or, only if its machine is shut down, run {_kubectl('delete', 'node', node_name)}."
+        )
         state = "terminating on"
         # The message no longer names the finalizers, which keep the Pod even after its Node is deleted.
-        finalizers = own.as_facts("Besides")[:1] if routing_of(pod).deletion else []
-        facts = [*conditions, *finalizers, *own.facts, advice]
+        finalizers = pod_cause.as_facts("Besides")[:1] if routing_of(pod).deletion else []
+        facts = [*conditions, *finalizers, *pod_cause.facts, advice]
         cause = replace(cause, private_facts=[*conditions, advice])
     elif is_live:
         # What its kubelet has last reported may no longer be true, so it is not the cause.
@@ -77,12 +93,15 @@ def cause_of(pod: Item, view: View) -> Cause | None:
         facts = [*conditions, *_facts(pod, routing_of(pod).obstacles)]
     else:
         return cause
-    clause = f"it is {state} {name}, which is unreachable"
+    clause = f"it is {state} {node_name}, which is unreachable"
     return replace(cause, message=clause, facts=facts, summary=f"{state} an unreachable Node")
 
 
 def _cause_of_ready(pod: Item) -> Cause | None:
-    """A Pod that is ready now may still wait for a resize, or crash every few minutes."""
+    """Return a cause for a Pod that is ready now, but waits for a resize or has restarted. None if neither is so.
+
+    A container that crashes every few minutes is ready most of the time.
+    """
     restarts = restarts_of(pod)
     resize = resize_of(pod)
     if not restarts:
@@ -99,6 +118,10 @@ def _cause_of_ready(pod: Item) -> Cause | None:
 
 
 def _own_cause(pod: Item) -> Cause:
+    """Return the cause that the Pod's own status shows, whatever the state of its Node.
+
+    Where the message names the first obstacle, the first fact would repeat it, and is left out.
+    """
     stall = routing_of(pod).stall
     obstacles = routing_of(pod).obstacles
     if stall and not obstacles and pod.phase == "Pending":
@@ -127,7 +150,10 @@ def _own_cause(pod: Item) -> Cause:
 
 
 def _terminating(pod: Item, where: str, of_containers: Sequence[str]) -> Cause:
-    """A Pod that is being deleted stays until its containers have stopped and it has no finalizers."""
+    """Return the cause of a Pod that is being deleted. It stays until its containers stop and its finalizers go.
+
+    `where` is a phrase such as `on node-1`, and `of_containers` has the facts about the containers.
+    """
     stall = routing_of(pod).stall
     deletion = routing_of(pod).deletion
     clause = f"it is terminating {where}"
@@ -148,6 +174,7 @@ def _terminating(pod: Item, where: str, of_containers: Sequence[str]) -> Cause:
 
 
 def _state(stall: Stall) -> str:
+    """Describe a stall, to follow "its". For example: `container app is in CrashLoopBackOff`."""
     if stall.reason == readiness.READINESS_GATES:
         return "readiness gate is not met"
     noun = "init container" if stall.is_init or stall.reason == readiness.INIT_RUNNING else "container"
@@ -159,7 +186,7 @@ def _state(stall: Stall) -> str:
 
 
 def _facts(pod: Item, obstacles: Sequence[Stall]) -> Iterator[str]:
-    """Yield the state of each obstacle, followed by its details."""
+    """Yield sentences for each obstacle: its state, its message, its last exit code, and the command for its log."""
     for stall in obstacles:
         if stall.reason == readiness.NOT_READY and (pod.terminating or pod.phase == "Failed"):
             # The kubelet marks the containers of such a Pod as unready, whatever their probes say.
@@ -180,5 +207,5 @@ def _facts(pod: Item, obstacles: Sequence[Stall]) -> Iterator[str]:
 
 
 def _kubectl(*words: str) -> str:
-    """The names in a status or a file are not validated."""
+    """Format a command for the user to copy. It is quoted for a shell, because names may come from unchecked input."""
     return f"`kubectl {shlex.join(words)}`"

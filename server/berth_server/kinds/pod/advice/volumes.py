@@ -1,4 +1,9 @@
-"""Says where a Pod's volumes are, and why an unbound claim cannot have the volume that seems to be meant for it."""
+"""Writes the sentences that explain why a Pod's volumes keep it from the Nodes.
+
+For a bound claim they say where the volume is: "claim data is bound to Node n1, which no longer exists". For an unbound
+claim they say why it cannot have the PersistentVolume that seems to be meant for it: "PersistentVolume pv-1 lacks the
+access mode ReadWriteMany".
+"""
 
 from collections.abc import Iterable, Iterator
 from typing import Final
@@ -29,24 +34,27 @@ _PROTECTION: Final = "kubernetes.io/pvc-protection"
 
 
 def unusable_volumes(item: Item, view: View, related: Iterable[Related]) -> Iterator[str]:
-    """Yield a sentence for each claim of the Pod that needs an existing volume, and that one nearly matches."""
-    volumes: dict[str, VolumeFacts] = {thing.name: thing.value for thing in related if thing.kind == VOLUME}
+    """Yield, for each unbound claim of the Pod, why the PersistentVolume that comes nearest cannot be used.
+
+    The nearest volume is one whose claimRef names the claim, or else the one with the fewest mismatches.
+    """
+    volumes: dict[str, VolumeFacts] = {obj.name: obj.value for obj in related if obj.kind == VOLUME}
     for use in needs_of(item).claims:
         claim = claim_of(view, use)
         if claim is None or claim.is_completed:
             continue
         if claim.volume and claim.volume not in volumes and not view.is_forbidden(VOLUME):
             yield f"PersistentVolume {claim.volume} does not exist."
-        misses = {
+        mismatches = {
             name: list(_mismatches(volume, use, claim))
             for name, volume in volumes.items()
             if _may_be_meant(view, name, volume, use, claim)
         }
-        if not misses:
+        if not mismatches:
             continue
-        name = min(misses, key=lambda name: (volumes[name].claim != use, len(misses[name]), name))
-        if misses[name]:
-            yield f"PersistentVolume {name} {', and '.join(misses[name])}."
+        name = min(mismatches, key=lambda name: (volumes[name].claim != use, len(mismatches[name]), name))
+        if mismatches[name]:
+            yield f"PersistentVolume {name} {', and '.join(mismatches[name])}."
         elif terms := volumes[name].nodes:
             site = listed(map(term_text, terms), " or ")
             absent = "" if any_term(view, terms).any() else ", which no Node has"
@@ -63,7 +71,7 @@ def of_deleted_claim(name: str, claim: ClaimFacts | None) -> Iterator[str]:
 
 
 def sites(item: Item, view: View) -> Iterator[str]:
-    """Yield a clause for each claim of the Pod whose volume only some Nodes can reach, or none that exists."""
+    """Yield a clause with the location of each bound volume of the Pod that is tied to some Nodes or zones."""
     for use in needs_of(item).claims:
         if (volume := volume_of(view, claim_of(view, use))) is None:
             continue
@@ -87,7 +95,7 @@ def of_lost_nodes(item: Item, view: View) -> Iterator[str]:
 
 
 def _lost_node(volume: VolumeFacts, view: View) -> str:
-    """Return the name of the one Node that a local volume is on, if the cluster no longer has that Node."""
+    """Return the name of the one Node that a local volume is on, if the cluster no longer has that Node, or else ""."""
     terms = volume.nodes or ()
     if len(terms) != 1 or any_term(view, terms).any():
         return ""
@@ -111,10 +119,12 @@ def _has_nodes(volume: VolumeFacts, view: View) -> bool:
 
 
 def _may_be_meant(view: View, name: str, volume: VolumeFacts, use: ClaimUse, claim: ClaimFacts) -> bool:
+    """Whether a user may expect the claim to bind to the PersistentVolume `name`, even if the two do not match."""
     if claim.volume:
         return name == claim.volume
     storage_class = class_of(view, claim)
     if storage_class is not None and storage_class.provisioner not in NO_PROVISIONER:
+        # The class creates new volumes, so an existing one is meant only if its claimRef names this claim.
         return volume.claim == use
     # Do not suggest a released volume of another StorageClass.
     is_left_over = volume.is_released and volume.storage_class == claim.storage_class
@@ -122,6 +132,7 @@ def _may_be_meant(view: View, name: str, volume: VolumeFacts, use: ClaimUse, cla
 
 
 def _mismatches(volume: VolumeFacts, use: ClaimUse, claim: ClaimFacts) -> Iterator[str]:
+    """Yield each reason why the claim cannot bind to the volume, worded to follow "PersistentVolume pv-1"."""
     offer = volume.offer
     request = claim.request
     if volume.storage_class != claim.storage_class:

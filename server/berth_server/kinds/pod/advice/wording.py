@@ -1,4 +1,15 @@
-"""Words the cause for which a Pod fits on no Node, with its facts."""
+"""Puts into words the cause for which a Pod fits on no Node.
+
+`obstacles` has ruled out the Nodes reason by reason. The reason that rules out the last Nodes is the cause, and one of
+those Nodes is the *example*, which the functions here get as `row`. `cause` builds these texts from them:
+
+- the message: "it needs 3 cpu, more than is free on any of the 2 Nodes with GPUs";
+- the summary, which has no amounts: "insufficient cpu";
+- the facts, mostly about the example: "gpu-1 comes nearest, with 2 cpu free.";
+- a sentence for each earlier reason: "97 other Nodes have no GPUs."
+
+`_WORDS` has the templates for each reason. In the texts, "it" is the Pod.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
@@ -36,6 +47,7 @@ from berth_server.objects.candidate import Candidate
 from berth_server.objects.plural import counted
 from berth_server.state.view import Rows
 
+# The reasons that `obstacles` derives from those of the filters.
 NO_RESOURCE: Final = "ResourceNotOffered"
 CONTROL_PLANE: Final = "ControlPlaneOnly"
 OTHER_PLATFORM: Final = "OtherPlatform"
@@ -55,14 +67,19 @@ class RuledOut(NamedTuple):
 
 
 class _Words(NamedTuple):
-    """Templates. `nodes` is a phrase such as `the 3 Nodes with GPUs`, and `what` is the label, taint or amount."""
+    """The templates for one reason.
+
+    `{nodes}` is a phrase such as `the 3 Nodes with GPUs`, and `{what}` is the label, taint or amount at fault.
+    `{goods}` is the resource, or `GPUs`. Verbs such as `{are}` agree with the number of Nodes: see `_ONE`.
+    """
 
     clause: str
+    """The cause's message."""
     summary: str
     ruled_out: str = "{fail} another check"
-    """Follows `2 other Nodes`."""
+    """Follows `2 other Nodes`, if the reason is an earlier one and not the cause."""
     passed: str = ""
-    """Describes the Nodes that are left."""
+    """Follows `the 3 Nodes`, and describes the Nodes that this reason has not ruled out."""
 
 
 _VOLUME: Final = _Words(
@@ -166,17 +183,22 @@ _WORDS: Final = {
 }
 _OF_SPREADS: Final = ("MissingTopologyLabel", "TopologySpread")
 _ONE: Final = {"are": "is", "have": "has", "do": "does", "fail": "fails", "any": ""}
+"""The forms of the templates' words for a single Node."""
 _MANY: Final = {verb: verb for verb in _ONE} | {"any": "any of "}
 
 
 def cause(rejections: NodeRejections, last: RuledOut, row: int, earlier: Sequence[RuledOut]) -> Cause:
-    """Word the cause that rules out the `last` Nodes, of which `row` is one."""
+    """Return the cause for the reason that rules out the `last` Nodes. `row` is one of them.
+
+    `earlier` has the Nodes that other reasons ruled out before.
+    """
     reason = last.reason
     resource = last.resource
     if reason == INSUFFICIENT:
         resource = " and ".join(lack.resource for lack in rejections.lacks(row))
     words = _WORDS.get(reason, _DEFAULT)
     what = _what(rejections, last, row)
+    # The Pod has no spread constraint of its own, so "its topology spread" would mislead.
     if reason in _OF_SPREADS and not rejections.needs.spreads:
         words = _DEFAULT
         what = f"a default spread constraint of its profile rules out {_nodes(last.nodes, earlier)}"
@@ -189,21 +211,21 @@ def cause(rejections: NodeRejections, last: RuledOut, row: int, earlier: Sequenc
     if plugin := _custom_plugin(rejections, reason):
         summary = f"{reason} (plugin {plugin})"
         clause = f"plugin {plugin} rejects {values['nodes']} ({reason})"
-        if nearest is not None:  # it has the labels of one Node, and the others may differ
+        if nearest is not None:  # the note has the labels of one Node, and the others may differ
             clause += f": on {rejections.view.columns.names[row]}, {nearest.note}"
     facts = list(_facts(rejections, last, row))
-    others = [_other(rejections, some) for some in earlier]
+    others = [_other(rejections, ruled) for ruled in earlier]
     missing_kind = "" if nearest is None else nearest.missing_kind
     return Cause(reason, clause, facts, others, summary, f"no Node can take it ({reason})", missing_kind)
 
 
-def _other(rejections: NodeRejections, some: RuledOut) -> str:
+def _other(rejections: NodeRejections, ruled: RuledOut) -> str:
     """Return a sentence about Nodes that were ruled out before the cause."""
-    nodes = counted(some.nodes, "other Node")
-    values = _values(some)
-    if plugin := _custom_plugin(rejections, some.reason):
-        return f"{nodes} {values['are']} rejected by plugin {plugin} ({some.reason})."
-    return f"{nodes} {_WORDS.get(some.reason, _DEFAULT).ruled_out.format_map(values)}."
+    nodes = counted(ruled.nodes, "other Node")
+    values = _values(ruled)
+    if plugin := _custom_plugin(rejections, ruled.reason):
+        return f"{nodes} {values['are']} rejected by plugin {plugin} ({ruled.reason})."
+    return f"{nodes} {_WORDS.get(ruled.reason, _DEFAULT).ruled_out.format_map(values)}."
 
 
 def ruled_out(reason: str, count: int) -> str:
@@ -224,28 +246,34 @@ def conditions_of(node: Candidate) -> list[str]:
 
 
 def miss(cycle: Cycle, rows: Rows, code: int) -> Nearest | None:
-    """Return the nearest miss among rows with this code."""
+    """Return the nearest miss among `rows`, which are rejected with this code. None if the filter reports none."""
     reason = cycle.profile.reasons[code - 1][1]
     return culprit(needs_of(cycle.item), cycle.view, rows, reason) or cycle.nearest(rows, code)
 
 
 def _miss_at(rejections: NodeRejections, row: int, reason: str) -> Nearest | None:
+    """Return what one Node misses for this reason, or None if no filter rejects it so or gives details."""
     code = next((code for code in rejections.codes_at(row) if rejections.reason(code) == reason), 0)
     return miss(rejections.cycle, np.array([row]), code) if code else None
 
 
-def _values(some: RuledOut) -> dict[str, str]:
-    goods = "GPUs" if some.resource.endswith("/gpu") else some.resource
-    return {**(_ONE if some.nodes == 1 else _MANY), "resource": some.resource, "goods": goods}
+def _values(ruled: RuledOut) -> dict[str, str]:
+    """Return the values for the templates' verbs, `{resource}` and `{goods}`."""
+    goods = "GPUs" if ruled.resource.endswith("/gpu") else ruled.resource
+    return {**(_ONE if ruled.nodes == 1 else _MANY), "resource": ruled.resource, "goods": goods}
 
 
 def _nodes(count: int, earlier: Sequence[RuledOut]) -> str:
-    """Describe the Nodes that are left. What they have in common is named only if no other Node has it."""
+    """Describe the `count` Nodes that are left after the `earlier` reasons.
+
+    After one reason the text says what sets them apart: `the 3 Nodes with GPUs`. After several reasons, no single trait
+    does: `the 3 Nodes left for it`.
+    """
     noun = "the only Node" if count == 1 else f"the {count} Nodes"
     if not earlier:
         return noun
     # Nobody expects a Pod on the control plane, so that goes without saying.
-    telling = [some for some in earlier if some.reason != CONTROL_PLANE] or earlier
+    telling = [ruled for ruled in earlier if ruled.reason != CONTROL_PLANE] or earlier
     passed = _WORDS.get(telling[0].reason, _DEFAULT).passed if len(telling) == 1 else ""
     return f"{noun} {passed.format_map(_values(telling[0])) or 'left for it'}"
 
@@ -275,6 +303,7 @@ def _what(rejections: NodeRejections, ruled: RuledOut, row: int) -> str:
 
 
 def _nearest_miss_note(rejections: NodeRejections, row: int, reason: str) -> str:
+    """Return the filter's own note on why it rejects the Node, or else kube-scheduler's phrase for the reason."""
     nearest = _miss_at(rejections, row, reason)
     if reason == "NodeAffinity" and (nearest is None or nearest.row >= 0):
         return "no Node meets all conditions of the node selector and affinity"
@@ -282,6 +311,7 @@ def _nearest_miss_note(rejections: NodeRejections, row: int, reason: str) -> str
 
 
 def _facts(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[str]:
+    """Yield the sentences that follow the message: about the example Node, what to do, and what else is in the way."""
     reason = last.reason
     yield from _about_nearest_node(rejections, last, row)
     if reason == STARTING:
@@ -296,6 +326,7 @@ def _facts(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[str
 
 
 def _about_nearest_node(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[str]:
+    """Yield what the example Node has, such as its taint or its free capacity, if the reason calls for that."""
     view = rejections.view
     reason = last.reason
     node = view.pool.candidates()[row]
@@ -336,6 +367,7 @@ def _further(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[s
 
 
 def _free(rejections: NodeRejections, row: int) -> Iterator[str]:
+    """Yield a phrase such as `2 cpu free` for each resource that the Node has too little of."""
     view = rejections.view
     for lack in rejections.lacks(row):
         index = view.columns.resources.get(lack.resource)
@@ -354,6 +386,7 @@ def _free_extended(rejections: NodeRejections, row: int) -> Iterator[str]:
 
 
 def _spread_counts(rejections: NodeRejections) -> Iterator[str]:
+    """Yield a sentence for each spread constraint, with the matching Pods of each domain, the emptiest first."""
     for rule in rejections.needs.spreads:
         counts = sorted(domain_counts(rule, rejections.item, rejections.view).items(), key=lambda pair: pair[::-1])
         shown = listed((f"{domain} has {count}" for domain, count in counts), most=8)
