@@ -1,5 +1,17 @@
 """Models of the workload controllers of Kubernetes 1.38: which Pods they create and delete, and what they wait for.
 
-`census.Census.model` builds one from the state. A model places nothing and changes no state. Each rule names the
-function of kubernetes/kubernetes that it follows. Most are below `pkg/controller`.
+Forecasts of upgrades and drains run the models, and `berth why` asks them about rollouts. A model places nothing and
+changes no state. docs/design/forecasts.md has the design.
+
+"Follows `name`" in a docstring names the function of kubernetes/kubernetes that a rule follows. Most of these functions
+are below `pkg/controller`. In reading order:
+
+- `base`: the interface of a model, and the Pods that it sees.
+- `chance`: decides ties, races and unknown facts, repeatably.
+- `plain`, `deployment`, `stateful_set`, `daemon_set`: the models.
+- `census`: finds the workloads in the state, and builds their models.
+- `eviction`: PodDisruptionBudgets and the Eviction API.
+- `kubelet`: whether a bound Pod starts, and whether a deleted one goes away.
+- `refusals`: the updates of a workload that the API server refuses.
+- `merging`: the fields of a running template that an upgrade may keep.
 """

@@ -1,4 +1,12 @@
-"""What the models of all controllers share."""
+"""The base classes for models of workload controllers, with which a forecast plays a rollout or a drain.
+
+The caller runs a loop. `sync` returns the Pods that the controller creates and deletes next. The caller places, starts
+or stops those Pods, and reports each change with `observe`. When nothing more happens, either `is_complete` holds, or
+`awaited` names the Pod at which the rollout is stuck.
+
+A *revision* is a string that identifies one version of a workload's Pod template. "Follows" names the function of
+Kubernetes that a rule follows.
+"""
 
 from abc import ABC, abstractmethod
 from collections import Counter
@@ -21,10 +29,11 @@ class OwnedPod(Mutable, eq=False):
 
     item: Item
     revision: str
-    """Identifies its template among those of the workload."""
+    """Identifies the Pod's template among those of the workload."""
     slot: int = -1
-    """The ordinal in a StatefulSet, or the row of the Node in a DaemonSet."""
+    """The ordinal in a StatefulSet, or the row of the Node in a DaemonSet. -1 if there is none."""
     node: str = ""
+    """The name of the Pod's Node, or "" while the Pod is not placed."""
     has_started: bool = False
     is_ready: bool = False
     is_terminating: bool = False
@@ -32,7 +41,7 @@ class OwnedPod(Mutable, eq=False):
 
     @property
     def is_available(self) -> bool:
-        """Whether it counts toward the limits of a rollout, and toward a budget."""
+        """Whether the Pod counts as working, for the limits of a rollout and for a PodDisruptionBudget."""
         return self.is_ready and not self.is_terminating
 
 
@@ -49,7 +58,7 @@ class NextStep(NamedTuple):
     create: Iterable[NewPod] = ()
     delete: Iterable[OwnedPod] = ()
     goes_on: bool = False
-    """Whether it may do more even if no Pod changes."""
+    """Whether the next `sync` may do more even if no Pod changes."""
 
 
 class RolloutLimits(NamedTuple):
@@ -60,7 +69,10 @@ class RolloutLimits(NamedTuple):
 
 
 class ControllerModel(ABC):
-    """A controller that wants `wanted` Pods of the revision `target`."""
+    """A controller that wants `wanted` Pods of the revision `target`, and replaces older Pods as `policy` says.
+
+    `pods` is an ordered set of its Pods that are not gone, including the terminating ones.
+    """
 
     def __init__(self, policy: UpdatePolicy, wanted: int, target: str) -> None:
         self.policy = policy
@@ -86,12 +98,12 @@ class ControllerModel(ABC):
         self.target = target
 
     def lift_limits(self) -> None:
-        """Let it create all wanted Pods at once, to find out whether they would fit."""
+        """Let the controller create all wanted Pods at once, to find out whether they would fit."""
         self.policy = replace(self.policy, is_parallel=True, is_paused=False, partition=self.policy.partition or 0)
 
     @property
     def limits(self) -> RolloutLimits:
-        """Its maxSurge and maxUnavailable as numbers of Pods. Both are 0 unless the update is a rolling one."""
+        """The maxSurge and maxUnavailable as numbers of Pods. Both are 0 unless the update is a rolling one."""
         return RolloutLimits(max_surge=0, max_unavailable=0)
 
     @property
@@ -100,12 +112,12 @@ class ControllerModel(ABC):
         return [pod for pod in self.pods if not pod.is_terminating]
 
     def keeps(self, pod: OwnedPod) -> bool:
-        """Whether the Pod is as the spec wants it."""
+        """Whether the controller has no reason to replace the Pod. With OnDelete it keeps an old revision too."""
         return not pod.is_terminating and (pod.revision == self.target or self.policy.strategy is Strategy.ON_DELETE)
 
     @property
     def updated(self) -> int:
-        """The number of wanted Pods that are available."""
+        """The number of Pods that are available and need no replacement."""
         return sum(pod.is_available and self.keeps(pod) for pod in self.pods)
 
     @property
@@ -114,17 +126,25 @@ class ControllerModel(ABC):
         return self.updated == self.wanted == len(self.active)
 
     def awaited(self) -> OwnedPod | None:
-        """Return the Pod for which the controller waits, once `sync` has nothing to do."""
+        """Return the Pod for which the controller waits once `sync` has nothing to do, or None if all are available.
+
+        Of several Pods, it prefers one that the controller keeps, and then the one that has made the least progress.
+        """
         unavailable = (pod for pod in self.pods if not pod.is_available)
         return min(unavailable, key=lambda pod: (not self.keeps(pod), bool(pod.node), pod.has_started), default=None)
 
     def must_be_deleted(self, pod: OwnedPod) -> bool:
         """Whether an awaited Pod has an old template, and gets the new one only if somebody deletes it."""
-        is_outdated = pod.revision not in (self.target, pod.item.uid)  # the latter if its template cannot change
+        # A Pod of a Job or of an operator has its own UID as its revision, and is never outdated.
+        is_outdated = pod.revision not in (self.target, pod.item.uid)
         return is_outdated and self.policy.strategy is Strategy.ON_DELETE
 
     def _surplus(self, pods: list[OwnedPod], size: int, chance: Chance) -> list[OwnedPod]:
-        """Return those of the Pods that a ReplicaSet of this size deletes. Follows `getPodsToDelete`."""
+        """Return the Pods that a ReplicaSet deletes to shrink `pods` to `size`. Follows `getPodsToDelete`.
+
+        Unplaced Pods go first, then those that have not started, and then the unready ones. After that the lowest
+        deletion cost decides, and then the Node with the most Pods of the workload.
+        """
         if len(pods) <= size:
             return []
         on_node = Counter(pod.node for pod in self.active)
@@ -139,9 +159,10 @@ def _cost(pod: OwnedPod) -> int:
 
 
 class SlottedModel(ControllerModel):
-    """A controller that wants one Pod in each slot.
+    """A controller that wants one Pod in each *slot*: an ordinal of a StatefulSet, or a Node of a DaemonSet.
 
-    It replaces thousands of Pods one at a time, so a sync looks only at the slots in which something goes on.
+    It may replace thousands of Pods one at a time, so a sync must not look at every slot. `observe` therefore keeps two
+    sets of slots up to date, `_unsettled` and `_outdated`. A slot that is in neither needs nothing.
     """
 
     def __init__(self, policy: UpdatePolicy, wanted: int, target: str) -> None:
@@ -150,7 +171,7 @@ class SlottedModel(ControllerModel):
         self._unsettled: set[int] = set()
         """The slots that are not wanted but have a Pod, and the wanted ones without exactly one available Pod."""
         self._outdated: set[int] = set()
-        """The other slots whose Pod is to be replaced."""
+        """The slots with exactly one available Pod, which is to be replaced."""
 
     @abstractmethod
     def _is_wanted(self, slot: int) -> bool: ...
@@ -169,6 +190,7 @@ class SlottedModel(ControllerModel):
         return super().keeps(pod) and self._is_wanted(pod.slot)
 
     def _classify(self, slots: Iterable[int]) -> None:
+        """Put each of the slots into `_unsettled`, into `_outdated`, or into neither."""
         for slot in slots:
             self._unsettled.discard(slot)
             self._outdated.discard(slot)

@@ -1,4 +1,12 @@
-"""Finds the workloads of a cluster, and builds the models of their controllers as they stand now."""
+"""Finds the workloads of a cluster, and builds the models of their controllers as they stand now.
+
+`take_census` sorts the Pods and controllers of the state into one `Census` for each workload. `Census.model` then
+builds the model from which a forecast starts. It needs no manifest.
+
+A *stored controller* is what the state keeps of a ReplicaSet, a StatefulSet or a DaemonSet. Berth does not watch
+Deployments, so a Deployment's census has its ReplicaSets instead. A *revision* identifies one version of the Pod
+template: see `Census.revision_of`. "Follows" names the function of Kubernetes that a rule follows.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -33,6 +41,7 @@ MAX_REPLICAS: Final = 50_001
 _STORED: Final = "(stored)"
 """The revision of a stored template whose hash is not known."""
 _SLOTTED: Final = ("StatefulSet", "DaemonSet")
+"""The kinds whose Pods carry their revision in a label, and whose models are `SlottedModel`s."""
 
 
 class OwnerKey(NamedTuple):
@@ -44,7 +53,7 @@ class OwnerKey(NamedTuple):
 
     @classmethod
     def of(cls, namespace: str, owners: tuple[str, ...]) -> "OwnerKey":
-        """`owners` are like `Item.owners`."""
+        """Return the key of the workload with these owners. Each is a `Kind/name`, as in `Item.owners`."""
         owner = next((owner for owner in owners if owner.startswith("Deployment/")), direct_owner(owners))
         kind, _, name = owner.partition("/")
         return cls(namespace, kind, name)
@@ -57,14 +66,14 @@ class OwnerKey(NamedTuple):
 
 @dataclass(eq=False)
 class Census:
-    """The Pods and the stored controllers of one workload. Fill the lists before any other use."""
+    """The Pods and the stored controllers of one workload. Fill the lists first, because the properties are cached."""
 
     key: OwnerKey
     items: list[Item] = field(default_factory=list)
-    """Also those that have ended."""
+    """The workload's Pods, including those that have ended."""
     controllers: list[Related] = field(default_factory=list)
     idle_selector: Selector | None = None
-    """That of an empty ReplicaSet. Nothing else is known of a Deployment with 0 replicas."""
+    """The selector of a ReplicaSet with 0 replicas. Nothing else is known of a Deployment that is scaled to 0."""
 
     @cached_property
     def live(self) -> list[Item]:
@@ -74,19 +83,19 @@ class Census:
 
     @cached_property
     def stored(self) -> dict[str, StoredController]:
-        """By the revision of their template, in the order of `controllers`."""
+        """The decoded `controllers`, in the same order, by the revision of their template."""
         decoded = (msgspec.json.decode(related.controller, type=StoredController) for related in self.controllers)
         return {self._revision_of_stored(controller): controller for controller in decoded}
 
     @property
     def newest(self) -> StoredController | None:
-        """The controller with the latest template, unless that is being deleted."""
+        """The controller with the latest template, among those that are not being deleted. None if there is none."""
         present = (stored for stored in self.stored.values() if stored.spec.selector or stored.spec.template)
         return max(present, key=lambda stored: stored.serial, default=None)
 
     @cached_property
     def by_revision(self) -> dict[str, list[Item]]:
-        """The items that have not ended."""
+        """The items that have not ended, by their revision."""
         found: dict[str, list[Item]] = {}
         for item in self.live:
             found.setdefault(self.revision_of(item), []).append(item)
@@ -94,26 +103,40 @@ class Census:
 
     @cached_property
     def unpulled(self) -> set[frozenset[str]]:
-        """For each Pod that cannot pull an image, those of its images that no running Pod has."""
+        """The images that may be impossible to pull.
+
+        There is one set for each Pod that fails to pull an image. It has those of the Pod's images that no running Pod
+        of the workload has.
+        """
         pods = [item for item in self.live if item.kind == POD]
         running = [pod for pod in pods if pod.phase == "Running"]
         pulled = {image for pod in running for image in needs_of(pod).images}
         return {frozenset(needs_of(pod).images) - pulled for pod in pods if lacks_image(pod)} - {frozenset()}
 
     def revision_of(self, item: Item) -> str:
-        """Identify the template of an item. Each Pod of a Job or of an operator may have its own."""
+        """Return the revision of an item.
+
+        For a StatefulSet or a DaemonSet that is the hash in the Pod's label, and for a Deployment the Pod's ReplicaSet.
+        Each Pod of a Job or of an operator may have its own template, so there it is the Pod's UID.
+        """
         if self.key.kind in _SLOTTED:
             return item.labels.get(REVISION_LABEL) or next(iter(self.stored), _STORED)
         return direct_owner(item.owners) if self.key.kind in ("Deployment", *REPLICA_SETS) else item.uid
 
     def revision_with(self, template: bytes) -> str:
-        """Return the revision that is known to have this template of a manifest, or "". Follows `FindNewReplicaSet`."""
+        """Return the stored revision that has a manifest's Pod template, or "" if none is known to have it.
+
+        `template` is JSON. Follows `FindNewReplicaSet`.
+        """
         digest = revisions.revision_of(msgspec.json.decode(template)) if self.controllers else ""
         pairs = zip(self.stored, self.controllers, strict=True)
         return next((revision for revision, related in pairs if digest and related.revision == digest), "")
 
     def model(self, state: ClusterState) -> ControllerModel:
-        """Return a new model of the controller. That of a DaemonSet selects the Nodes that its Pods are for."""
+        """Return a new model of the workload's controller, which has observed all live Pods.
+
+        The model of a DaemonSet selects the Nodes that its present Pods are for.
+        """
         pods = [self._pod(item, state) for item in self.live]
         active = [pod for pod in pods if not pod.is_terminating]
         model = self._deployment(active) if self.key.kind == "Deployment" else self._direct_owner(active)
@@ -125,12 +148,14 @@ class Census:
         return model
 
     def _direct_owner(self, active: list[OwnedPod]) -> ControllerModel:
+        """Build the model of any workload but a Deployment. `active` are the Pods that are not being deleted."""
         kind = self.key.kind
         target = next(iter(self.stored), "")
         if not target and active and kind in (*_SLOTTED, *REPLICA_SETS):
             target = active[-1].revision
         stored = self.stored.get(target)
         if stored is None:
+            # Without the controller's spec, assume that it wants the Pods that it has, and updates none of them.
             first = min((pod.slot for pod in active), default=0)
             policy = UpdatePolicy(Strategy.ON_DELETE, first_ordinal=first, is_parallel=True)
             wanted = len(active)
@@ -143,13 +168,19 @@ class Census:
         if kind != "StatefulSet":
             return DaemonSetModel(policy, wanted, target) if kind == "DaemonSet" else PlainModel(wanted, target)
         current = stored.status.current_revision if stored else None
-        # An API server that has the feature fills in maxUnavailable.
+        # An API server with the feature MaxUnavailableStatefulSet fills in maxUnavailable. Without the feature, the
+        # controller replaces one Pod at a time.
         rolling = at(stored and stored.spec.update_strategy, "rollingUpdate")
         is_serial = bool(rolling) and "maxUnavailable" not in rolling
         return StatefulSetModel(policy, wanted, target, current or target, is_serial=is_serial)
 
     def _deployment(self, active: list[OwnedPod]) -> DeploymentModel:
-        """Berth does not watch Deployments. Their ReplicaSets show the limits within which they have stopped."""
+        """Build the model of a Deployment from its ReplicaSets, because Berth does not watch Deployments.
+
+        The ReplicaSets' annotations give `replicas` (`desired`) and `replicas` plus maxSurge (`allowed`). Nothing gives
+        maxUnavailable, so it is taken to be the value at which the rollout has stopped. For example, 10 Pods are
+        wanted, the old ReplicaSet has shrunk to 8, and no new Pod is available. Then maxUnavailable is 2.
+        """
         stored = dict(sorted(self.stored.items(), key=lambda pair: (pair[1].created, pair[1].serial)))
         sizes = dict(Counter(pod.revision for pod in active if pod.revision not in stored))
         sizes |= {revision: min(known.replicas, MAX_REPLICAS) for revision, known in stored.items()}
@@ -168,10 +199,12 @@ class Census:
         return DeploymentModel(policy, wanted, target, sets)
 
     def _revision_of_stored(self, stored: StoredController) -> str:
+        """Return the revision of a stored controller's template, in the form that `revision_of` gives for its Pods."""
         if self.key.kind not in _SLOTTED:
             return direct_owner(stored.owners)
         if stored.status.update_revision:
             return stored.status.update_revision
+        # A DaemonSet's status does not name its revision. A Pod of the current generation has the hash in its label.
         for item in self.live:
             if item.labels.get("pod-template-generation") == str(stored.serial):
                 return item.labels.get(REVISION_LABEL, _STORED)
@@ -181,6 +214,7 @@ class Census:
         return hashes.most_common(1)[0][0] if has_pods else _STORED
 
     def _pod(self, item: Item, state: ClusterState) -> OwnedPod:
+        """Return an item as its controller sees it. A Pod that is only reserved counts as placed."""
         reserved = state.candidates.get(state.reserved.get(item.uid, ""))
         node = item.assigned_name or (reserved.name if reserved else "")
         has_started = item.assigned and item.phase != "Pending"
@@ -189,7 +223,10 @@ class Census:
         return OwnedPod(item, self.revision_of(item), slot, node, has_started, is_ready, item.terminating)
 
     def _slot(self, item: Item, node: str, state: ClusterState) -> int:
-        """Follows `getOrdinal` and `GetTargetNodeName`."""
+        """Return the ordinal of a StatefulSet's Pod, the row of the Node that a DaemonSet's Pod is for, or else -1.
+
+        Follows `getOrdinal` and `GetTargetNodeName`.
+        """
         if self.key.kind == "StatefulSet":
             ordinal = item.name.rpartition("-")[2]
             return int(ordinal) if ordinal.isdecimal() else self.live.index(item)
@@ -202,7 +239,11 @@ class Census:
 
 
 def is_left_outdated(pending: Item, state: ClusterState) -> bool:
-    """Whether a Pod has an earlier template of its StatefulSet, which waits for it instead of replacing it."""
+    """Whether a Pod has an earlier template of its StatefulSet, which waits for the Pod instead of replacing it.
+
+    For example, web-0 requests too much and is Pending, and the user corrects the template. With the default policy
+    OrderedReady, the controller still waits for web-0 to be ready. Somebody has to delete the Pod.
+    """
     key = OwnerKey.of_item(pending)
     stored = state.related.get((POD, key.kind, key.namespace, key.name)) if key.kind == "StatefulSet" else None
     if stored is None or not stored.controller or not pending.uid or pending.stage is Stage.TERMINAL:
@@ -215,16 +256,22 @@ def is_left_outdated(pending: Item, state: ClusterState) -> bool:
 
 
 class _Owners(msgspec.Struct):
+    """The one field of a `StoredController` that `take_census` decodes."""
+
     owners: tuple[str, ...]
 
 
 def take_census(state: ClusterState, found: dict[OwnerKey, Census], namespace: str = "") -> Iterator[None]:
-    """Fill `found` with every workload of the state or of a namespace, one object in each step."""
+    """Fill `found` with every workload of the state, or of one namespace.
+
+    It yields after each object, so that the caller can let the event loop run.
+    """
 
     def census_of(key: OwnerKey) -> Census:
         return found.get(key) or found.setdefault(key, Census(key))
 
-    # A ReplicaSet from a file may lack the label that names its Deployment, so its Pods are asked first.
+    # A ReplicaSet from a file may lack the label that names its Deployment, so it joins the census of its Pods. The
+    # keys are (namespace, `Kind/name`).
     of_direct_owner: dict[tuple[str, str], Census] = {}
     for item in [item for item in state.items.values() if namespace in ("", item.namespace)]:
         census = census_of(OwnerKey.of_item(item))

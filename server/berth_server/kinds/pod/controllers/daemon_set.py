@@ -1,7 +1,11 @@
-"""The model of a DaemonSet. A slot is the row of a Node.
+"""Predicts which Pods the DaemonSet controller creates and deletes next. A slot is the row of a Node.
 
 A sync first gives each Node the Pods that it should have. Only then does a rolling update take its next step: with a
 surge it starts new Pods beside old ones, and without one it deletes old Pods, which a later sync replaces.
+
+An *old* Pod has another revision than the target. It is *working* if it is available, and otherwise *broken*. A Node is
+*busy* if its slot is unsettled: its Pod is missing, unavailable or unwanted, or it has two. "Follows" names the
+function of Kubernetes that a rule follows.
 """
 
 from collections.abc import Iterable
@@ -13,7 +17,7 @@ from berth_server.kinds.pod.controllers.chance import Chance
 from berth_server.objects.updates import Strategy
 
 _PodsByNode = dict[int, list[OwnedPod]]
-"""The Pods that are not terminating, for each Node on which something goes on."""
+"""The Pods that are not terminating, oldest first, for the slot of each busy Node."""
 
 
 class DaemonSetModel(SlottedModel):
@@ -23,9 +27,9 @@ class DaemonSetModel(SlottedModel):
     _allowed: frozenset[int] = frozenset()
 
     def select(self, rows: Iterable[int], allowed: Iterable[int]) -> None:
-        """Set the Nodes that get a Pod, and those on which one may stay: a NoSchedule taint removes none.
+        """Set the Nodes that get a Pod (`rows`), and those on which an existing Pod may stay (`allowed`).
 
-        Follows `NodeShouldRunDaemonPod`.
+        They differ because a NoSchedule taint prevents a new Pod, but removes none. Follows `NodeShouldRunDaemonPod`.
         """
         self._selected = frozenset(rows)
         self._allowed = frozenset(allowed)
@@ -77,7 +81,11 @@ class DaemonSetModel(SlottedModel):
         return NextStep(create, delete)
 
     def _superfluous(self, slot: int, pods: list[OwnedPod]) -> list[OwnedPod]:
-        """A Node keeps its oldest Pod or, during a surge, one old and one new Pod. Follows `podsShouldBeOnNode`."""
+        """Return the Pods to delete from one Node. Follows `podsShouldBeOnNode`.
+
+        A Node keeps its oldest Pod. During a surge it keeps one old and one new Pod, until the new one is available or
+        the old one is not ready.
+        """
         if slot not in self._allowed:
             return pods
         if not self.policy.max_surge.amount:
@@ -115,7 +123,10 @@ class DaemonSetModel(SlottedModel):
         return [pod for pod in lone if pod.revision != self.target]
 
     def _pick_working(self, old: list[OwnedPod], count: int, chance: Chance) -> list[OwnedPod]:
-        """Pick available old Pods, of `old` and of the quiet Nodes. The controller takes the Nodes in no order."""
+        """Pick up to `count` working old Pods, from `old` and from the Nodes that are not busy.
+
+        The real controller takes the Nodes in no fixed order, so `chance` picks.
+        """
         if count <= 0:
             return []
         of_busy_nodes = [pod.slot for pod in old if pod.is_available]

@@ -1,4 +1,12 @@
-"""The model of a Deployment and its ReplicaSets. Each revision is one ReplicaSet."""
+"""Predicts which Pods a Deployment and its ReplicaSets create and delete next. Each revision is one ReplicaSet.
+
+A sync has two steps, as Kubernetes has two controllers. First the Deployment resizes its ReplicaSets. Then each
+ReplicaSet creates or deletes Pods to reach its size.
+
+For example, with 4 replicas, maxSurge 1 and maxUnavailable 0, the new ReplicaSet grows to 1. Once that Pod is available
+the old one shrinks to 3, the new one grows to 2, and so on. "Follows" names the function of Kubernetes that a rule
+follows.
+"""
 
 from collections import Counter
 
@@ -11,15 +19,17 @@ from berth_server.objects.updates import Strategy, UpdatePolicy
 
 
 class SetSize(Frozen):
-    """The replicas of a ReplicaSet, and what its Deployment wanted and allowed when it last scaled it."""
+    """The size of a ReplicaSet, and what its Deployment noted in annotations when it last scaled the ReplicaSet."""
 
     size: int
     desired: int
+    """The Deployment's `replicas` at that time."""
     allowed: int
+    """The Deployment's `replicas` plus maxSurge at that time."""
 
 
 class DeploymentModel(ControllerModel):
-    """`sets` has the ReplicaSets that want Pods, the oldest first."""
+    """A Deployment with its ReplicaSets. `sets` has those whose size is above 0, by revision, the oldest first."""
 
     def __init__(self, policy: UpdatePolicy, wanted: int, target: str, sets: dict[str, SetSize]) -> None:
         super().__init__(policy, wanted, target)
@@ -45,7 +55,8 @@ class DeploymentModel(ControllerModel):
     def sync(self, chance: Chance) -> NextStep:
         """Follows `syncDeployment` and `manageReplicas`."""
         has_scaled = self._scale()
-        while has_scaled and chance.is_early():  # the ReplicaSets lag behind
+        # The Deployment controller may resize several times before the ReplicaSet controller acts.
+        while has_scaled and chance.is_early():
             has_scaled = self._scale()
         by_revision: dict[str, list[OwnedPod]] = {revision: [] for revision in self._sets}
         for pod in self.active:
@@ -63,7 +74,7 @@ class DeploymentModel(ControllerModel):
         Follows `syncDeployment` and `isScalingEvent`.
         """
         before = dict(self._sets)
-        if self.policy.is_paused or any(known.desired != self.wanted for known in before.values()):
+        if self.policy.is_paused or any(replica_set.desired != self.wanted for replica_set in before.values()):
             self._follow_replicas()
         elif self.policy.strategy is Strategy.ROLLING:
             self._roll()
@@ -72,7 +83,7 @@ class DeploymentModel(ControllerModel):
         return self._sets != before
 
     def _follow_replicas(self) -> None:
-        """A change of `replicas` goes to the ReplicaSets that have Pods, before a new template is looked at.
+        """Apply a change of `replicas` to the ReplicaSets that have Pods, before a new template is looked at.
 
         Follows `scale`.
         """
@@ -84,46 +95,57 @@ class DeploymentModel(ControllerModel):
             self._scale_in_proportion()
 
     def _scale_in_proportion(self) -> None:
-        """Follows `scale` and `GetReplicaSetProportion`."""
+        """Spread a change of `replicas` during a rollout over the ReplicaSets, in proportion to their sizes.
+
+        The largest gets what rounding leaves over. Follows `scale` and `GetReplicaSetProportion`.
+        """
         allowed = self._allowed if self.wanted else 0
-        left = allowed - self._total
-        bounded = min if left > 0 else max
+        to_add = allowed - self._total  # negative if the Deployment shrinks
+        bounded = min if to_add > 0 else max
         # Among equals, the newer one grows and the older one shrinks.
-        largest_first = sorted(reversed(self._sets) if left > 0 else self._sets, key=self._size, reverse=True)
+        largest_first = sorted(reversed(self._sets) if to_add > 0 else self._sets, key=self._size, reverse=True)
         sizes = {}
         for revision in largest_first:
-            known = self._sets[revision]
-            share = int(known.size * allowed / max(known.allowed, 1) + 0.5)
-            change = bounded(share - known.size, left) if left else 0
-            sizes[revision] = known.size + change
-            left -= change
-        sizes[largest_first[0]] += left
+            replica_set = self._sets[revision]
+            share = int(replica_set.size * allowed / max(replica_set.allowed, 1) + 0.5)
+            change = bounded(share - replica_set.size, to_add) if to_add else 0
+            sizes[revision] = replica_set.size + change
+            to_add -= change
+        sizes[largest_first[0]] += to_add
         for revision, size in sizes.items():
             self._resize(revision, size)
 
     def _recreate(self) -> None:
-        """Follows `rolloutRecreate`."""
+        """Stop all old Pods, and start the new ones once the old ones are gone. Follows `rolloutRecreate`."""
         for revision in self._old:
             self._resize(revision, 0)
         if all(pod.revision == self.target for pod in self.pods):
             self._resize(self.target, self.wanted)
 
     def _roll(self) -> None:
-        """Follows `reconcileNewReplicaSet` and `reconcileOldReplicaSets`."""
+        """Grow the new ReplicaSet as far as maxSurge allows, or else shrink the old ones as far as maxUnavailable does.
+
+        Follows `reconcileNewReplicaSet` and `reconcileOldReplicaSets`.
+        """
         size = self._size(self.target)
         grown = min(size + max(self._allowed - self._total, 0), self.wanted)
         if grown != size:
             self._resize(self.target, grown)
             return
         available = Counter(pod.revision for pod in self.pods if pod.is_available)
-        available &= Counter({revision: known.size for revision, known in self._sets.items()})
+        # A Pod beyond the size of its ReplicaSet is about to be deleted, so it does not count.
+        available &= Counter({revision: replica_set.size for revision, replica_set in self._sets.items()})
         needed = self.wanted - self.limits.max_unavailable
-        # Old Pods that are not available go first, as long as enough are left that may become so.
-        self._shrink_old(self._total - size + available[self.target] - needed, down_to=available)
+        # Unavailable old Pods go first, as long as the old Pods and the available new ones still add up to `needed`.
+        old_total = self._total - size
+        self._shrink_old(old_total + available[self.target] - needed, down_to=available)
         self._shrink_old(available.total() - needed, down_to=Counter())
 
     def _shrink_old(self, count: int, down_to: Counter[str]) -> None:
-        """Follows `cleanupUnhealthyReplicas` and `scaleDownOldReplicaSetsForRollingUpdate`."""
+        """Take up to `count` replicas from the old ReplicaSets, the oldest first. None goes below its `down_to`.
+
+        Follows `cleanupUnhealthyReplicas` and `scaleDownOldReplicaSetsForRollingUpdate`.
+        """
         for revision in self._old:
             removed = min(count, self._size(revision) - down_to[revision])
             if removed > 0:
@@ -149,4 +171,5 @@ class DeploymentModel(ControllerModel):
 
     @property
     def _allowed(self) -> int:
+        """The most replicas that all ReplicaSets together may have."""
         return self.wanted + self.limits.max_surge

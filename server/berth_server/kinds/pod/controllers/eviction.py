@@ -1,4 +1,8 @@
-"""The model of the Eviction API, and of the controller that keeps the status of PodDisruptionBudgets."""
+"""Predicts whether the Eviction API lets a drain evict a Pod, given the PodDisruptionBudgets.
+
+A budget's stored status describes only the present. During a forecast Pods stop and start, so `BudgetModel` counts the
+healthy Pods anew, as the disruption controller would. "Follows" names the function of Kubernetes that a rule follows.
+"""
 
 from collections.abc import Sequence
 
@@ -8,7 +12,12 @@ from berth_server.objects.updates import IntOrPercent
 
 
 class BudgetModel:
-    """One budget, with the models of the workloads whose Pods it selects. Build it before any of them changes."""
+    """One budget, with the models of the workloads whose Pods it selects. Build it before any of those models changes.
+
+    Attributes:
+        expected: The number of Pods that the workloads want.
+        needed: The number of Pods that must stay healthy.
+    """
 
     def __init__(self, name: str, budget: Budget, workloads: Sequence[ControllerModel]) -> None:
         """Follows `getExpectedPodCount`."""
@@ -25,14 +34,14 @@ class BudgetModel:
 
     @property
     def pods(self) -> list[OwnedPod]:
-        """The Pods that it selects now. Follows `getPodsForPdb`."""
+        """The Pods that the budget selects now, without the terminating ones. Follows `getPodsForPdb`."""
         selects = self.budget.selector.matches
         active = (pod for workload in self._workloads for pod in workload.active)
         return [pod for pod in active if selects(pod.item.labels)]
 
     @property
     def healthy(self) -> int:
-        """The number of its Pods that are available. Follows `countHealthyPods`."""
+        """The number of selected Pods that are available. Follows `countHealthyPods`."""
         return sum(pod.is_available for pod in self.pods)
 
     def allows(self, pod: OwnedPod) -> bool:
@@ -44,8 +53,9 @@ class BudgetModel:
 
 
 def may_evict(pod: OwnedPod, budgets: Sequence[BudgetModel]) -> bool:
-    """Whether the Eviction API deletes a Pod that these budgets select. It refuses any Pod that has several.
+    """Whether the Eviction API deletes a Pod that these budgets select.
 
-    Follows `EvictionREST.Create` and `canIgnorePDB`.
+    A Pod that has not started can always be evicted. Any other Pod is refused if it has several budgets. Follows
+    `EvictionREST.Create` and `canIgnorePDB`.
     """
     return not pod.has_started or not budgets or (len(budgets) == 1 and budgets[0].allows(pod))

@@ -1,4 +1,8 @@
-"""What decides whether a bound Pod starts, and whether a deleted one goes away."""
+"""The rules by which a forecast decides whether a bound Pod starts, and whether a deleted one goes away.
+
+A place on a Node is not enough. The Node may be dead, the Pod's image may be missing, or its disk may still be attached
+to another Node. "Follows" names the function of Kubernetes that a rule follows.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -27,9 +31,10 @@ _SHARED_MODES: Final = frozenset(("ReadWriteMany", "ReadOnlyMany"))
 
 
 def is_dead(candidate: Candidate, chance: Chance) -> bool:
-    """Whether no Pod starts or stops on a Node. The Pods of one that is out of service are deleted by force.
+    """Whether no Pod starts or stops on a Node: it is unreachable, or it is NotReady and does not recover.
 
-    Follows `monitorNodeHealth` and `gcTerminating`.
+    A Node with the taint out-of-service does not count as dead, because Kubernetes deletes its Pods by force. Follows
+    `monitorNodeHealth` and `gcTerminating`.
     """
     if candidate.pool != NODES:
         return False
@@ -46,15 +51,17 @@ def leaves_dead_node(item: Item, controller: StoredController | None) -> bool:
     """Whether Kubernetes deletes the Pod some minutes after its Node has died. Follows `processPodOnNode`."""
     # Only the template says for how long a toleration lasts.
     stated = at(controller and controller.spec.template, "spec").get("tolerations")
-    lasting = [one for one in stated if at(one).get("tolerationSeconds") is None] if isinstance(stated, list) else []
+    in_template = stated if isinstance(stated, list) else []
+    lasting = [toleration for toleration in in_template if at(toleration).get("tolerationSeconds") is None]
     if tolerated(_UNREACHABLE, parse_tolerations(lasting, Faults())):
         return False
     tolerations = needs_of(item).tolerations
+    # A DaemonSet's Pod tolerates a dead Node for ever. So may a Pod with a toleration for every key.
     return not item.is_daemon and all(toleration.key or toleration.effect == NO_SCHEDULE for toleration in tolerations)
 
 
 def is_failing(item: Item) -> bool:
-    """Whether a Pod of the cluster is not ready for a reason of its own, such as its image or its probes."""
+    """Whether an existing Pod is not ready for a reason of its own, such as its image or its probes."""
     if item.phase != "Pending" or item.kind != POD:
         return item.unready
     stall = routing_of(item).stall
@@ -68,19 +75,22 @@ def lacks_image(pod: Item) -> bool:
 
 
 def exclusive_volumes(item: Item, view: View) -> Iterator[VolumeUse]:
-    """Yield the volumes that are attached to one Node at a time. No scheduler takes that into account."""
+    """Yield the Pod's volumes that can be attached to only one Node at a time. No scheduler takes that into account."""
     if item.kind == POD:
         yield from (disk for disk in needs_of(item).disks if disk.driver and not disk.read_only)
         yield from (use for use in existing_claims(item) if _is_exclusive(use, view))
 
 
 def is_unbound(use: VolumeUse, view: View) -> bool:
-    """Whether it is a claim that has no volume yet."""
+    """Whether `use` is a claim that has no volume yet."""
     return isinstance(use, ClaimUse) and volume_of(view, claim_of(view, use)) is None
 
 
 def _is_exclusive(use: ClaimUse, view: View) -> bool:
-    """Follows `IsMultiAttachAllowed` and `CanAttach`."""
+    """Whether a claim's volume is attached to a Node, and has no access mode for several Nodes.
+
+    For an unbound claim, the driver of its StorageClass decides. Follows `IsMultiAttachAllowed` and `CanAttach`.
+    """
     claim = claim_of(view, use)
     if volume := volume_of(view, claim):
         attaches = driver_named(view, volume.driver).attaches if volume.driver else volume.is_attachable

@@ -1,7 +1,8 @@
 """Finds the placement rules that a running template has and a manifest lacks.
 
-An upgrade keeps those that were set by hand, and removes those of the last release. The state does not show which is
-which, so a forecast from a bare manifest tries both.
+Say a Deployment runs with a nodeSelector that the new manifest does not have. If somebody set the selector by hand, an
+upgrade keeps it. If the last release set it, an upgrade removes it. The state does not show which is the case, so a
+forecast from a bare manifest tries both.
 """
 
 from typing import Any, Final
@@ -16,7 +17,7 @@ _RULES: Final = (
 
 
 def keep_omitted(spec: JSON, running: JSON) -> list[str]:
-    """Add to the spec of a Pod what it lacks of the running one. Return the names of those fields."""
+    """Add to a manifest's Pod `spec`, in place, what only the `running` spec has. Return a name for each addition."""
     kept = [rule for rule in _RULES if _keep(spec, rule, running.get(rule))]
     stated = {str(container.get("name")): container for container in containers(spec)}
     for container in entries(running.get("containers")):
@@ -30,6 +31,7 @@ def keep_omitted(spec: JSON, running: JSON) -> list[str]:
 
 
 def _keep(parent: JSON, key: str, running: Any) -> bool:
+    """Copy `running` to `parent[key]` if that is missing, and merge two objects key by key. Return True on a change."""
     if isinstance(parent.get(key), dict):
         kept = [inner for inner, value in at(running).items() if _keep(parent[key], inner, value)]
         return bool(kept)

@@ -8,11 +8,16 @@ from berth_server.objects.updates import Strategy, UpdatePolicy
 
 
 class PlainModel(ControllerModel):
-    """Keeps a number of Pods. Without a `target`, it replaces each Pod that has gone with one of the same revision."""
+    """Keeps `wanted` Pods: it creates the missing ones, and deletes any surplus.
+
+    `target` is "" if the Pods have no common template, as those of an operator. Each Pod that has gone is then replaced
+    with one of the same revision.
+    """
 
     def __init__(self, wanted: int, target: str) -> None:
         super().__init__(UpdatePolicy(Strategy.ON_DELETE), wanted, target)
         self._lost: dict[str, None] = {}
+        """An ordered set of the revisions whose Pod has gone, and has not been replaced yet."""
 
     @override
     def observe(self, pod: OwnedPod) -> None:

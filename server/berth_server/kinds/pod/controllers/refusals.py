@@ -1,4 +1,8 @@
-"""Finds the updates of a workload that the API server refuses, so that no rollout starts."""
+"""Finds the updates of a workload that the API server refuses, so that no rollout starts.
+
+The usual case is a change to an immutable field, such as a Deployment's selector. The forecast of an upgrade asks here
+before it plays the rollout. "Follows" names the function of Kubernetes that a rule follows.
+"""
 
 from typing import Any, Final
 
@@ -14,40 +18,49 @@ from berth_server.objects.template import JSON, at
 from berth_server.objects.updates import Strategy, UpdatePolicy
 
 _STRATEGIES: Final = {"Deployment": "strategy", "StatefulSet": "updateStrategy"}
-"""A DaemonSet may have `rollingUpdate` with any strategy."""
+"""The field of the strategy, for the kinds that allow `rollingUpdate` only with the type RollingUpdate.
+
+A DaemonSet may have `rollingUpdate` with any type.
+"""
 ALL_AT_ONCE: Final = "set maxSurge to 0 and maxUnavailable to 100%, which stops all old Pods at once"
-"""Unlike a change to Recreate, every way of applying accepts this."""
+"""Advice with the effect of the strategy Recreate. Unlike a change to Recreate, every way of applying accepts it."""
 
 
 def refusal_of_update(census: Census, policy: UpdatePolicy, chance: Chance) -> tuple[str, str] | None:
-    """Return the problem and its fix, or None if Berth knows of none.
+    """Return (problem, fix) if the API server would refuse the update, or None if Berth knows of no problem.
 
-    Follows `ValidateDeploymentSpec` and `ValidateStatefulSetSpec`.
+    `census` is the running workload, and `policy` comes from the new manifest. Follows `ValidateDeploymentSpec` and
+    `ValidateStatefulSetSpec`.
     """
     kind = census.key.kind
     if kind not in (*_STRATEGIES, "DaemonSet", "ReplicaSet"):
         return None
     spec = msgspec.json.decode(policy.spec)
-    key = _STRATEGIES.get(kind)
-    if key and policy.strategy is not Strategy.ROLLING and at(spec, key).get("rollingUpdate") is not None:
-        return f"{policy.strategy.value} allows no rollingUpdate", f"remove spec.{key}.rollingUpdate"
+    strategy_field = _STRATEGIES.get(kind)
+    forbids_rolling_update = policy.strategy is not Strategy.ROLLING
+    if strategy_field and forbids_rolling_update and at(spec, strategy_field).get("rollingUpdate") is not None:
+        return f"{policy.strategy.value} allows no rollingUpdate", f"remove spec.{strategy_field}.rollingUpdate"
     selector = compile_selector(at(spec, "selector"), "", Faults())
     labels = at(msgspec.json.decode(policy.template), "metadata", "labels")
     if selector is not None and not selector.matches({name: str(value or "") for name, value in labels.items()}):
         return "spec.selector does not match the template", "give the template the labels of the selector"
     if policy.is_hook:
-        return None
+        return None  # a hook is deleted and created again, so the rules for updates do not apply
     if changed := _changed_immutable(census, spec):
         return f"spec.{changed} cannot be changed", f"keep its present value, or delete the {kind} first"
-    leaves_rolling = key and policy.strategy is not Strategy.ROLLING and _has_rolling_update(census.newest)
+    leaves_rolling = strategy_field and forbids_rolling_update and _has_rolling_update(census.newest)
     question = "whether the upgrade removes the default rollingUpdate, which server-side apply does not"
     if leaves_rolling and not policy.is_merged and not chance.assumes(question):
-        fix = f"keep RollingUpdate, and {ALL_AT_ONCE}" if kind == "Deployment" else f"patch spec.{key} by hand first"
+        if kind == "Deployment":
+            fix = f"keep RollingUpdate, and {ALL_AT_ONCE}"
+        else:
+            fix = f"patch spec.{strategy_field} by hand first"
         return f"{policy.strategy.value} allows no rollingUpdate", fix
     return None
 
 
 def _has_rolling_update(stored: StoredController | None) -> bool:
+    """Whether the running workload is known to have the field `rollingUpdate`."""
     if stored is None:
         return False
     # Berth stores no Deployments. Only a rolling one allows its ReplicaSet more Pods than it desires.
@@ -82,12 +95,14 @@ def _immutable(spec: JSON) -> JSON:
 
 
 def _without_hash(selector: Selector | None) -> set[Requirement]:
+    """Return a selector's requirements, without the one that a Deployment adds to the selectors of its ReplicaSets."""
     if selector is None:
         return set()
     return {requirement for requirement in selector.requirements or () if requirement.key != "pod-template-hash"}
 
 
 def _claim(template: Any) -> JSON:
+    """Return the fields of a volumeClaimTemplate in a form that can be compared, so that `1Gi` equals `1024Mi`."""
     metadata = at(template, "metadata")
     spec = at(template, "spec")
     from_metadata = {key: metadata.get(key) or None for key in ("name", "labels", "annotations")}

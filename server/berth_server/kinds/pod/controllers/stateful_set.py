@@ -1,4 +1,11 @@
-"""The model of a StatefulSet. A slot is an ordinal, and has at most one Pod."""
+"""Predicts which Pods the StatefulSet controller creates and deletes next. A slot is an ordinal, with at most one Pod.
+
+A sync first creates the missing Pods and deletes the surplus ones. With the policy OrderedReady it takes one Pod at a
+time, and waits for each. With Parallel it takes all at once. Only then does a rolling update delete outdated Pods, from
+the highest ordinal down to the partition. A later sync creates them again from the new template.
+
+"Follows" names the function of Kubernetes that a rule follows.
+"""
 
 from typing_extensions import override
 
@@ -8,9 +15,10 @@ from berth_server.objects.updates import Strategy, UpdatePolicy
 
 
 class StatefulSetModel(SlottedModel):
-    """`current` is the revision of the last complete rollout.
+    """Keeps one Pod for each ordinal.
 
-    `is_serial` is for a cluster without the feature MaxUnavailableStatefulSet, which is on by default since 1.37.
+    `current` is the revision of the last complete rollout. `is_serial` means that an update replaces one Pod at a time,
+    because the cluster lacks the feature MaxUnavailableStatefulSet, which is on by default since 1.37.
     """
 
     def __init__(self, policy: UpdatePolicy, wanted: int, target: str, current: str, *, is_serial: bool) -> None:
@@ -71,10 +79,14 @@ class StatefulSetModel(SlottedModel):
 
     @property
     def is_looping(self) -> bool:
-        """Whether it creates a Pod from the old template and deletes it as outdated, without end."""
+        """Whether the controller creates a Pod from the old template and deletes it as outdated, without end."""
         return any(self._is_deleted_at_once(self._new_pod(slot)) for slot in self._unsettled if not self._by_slot[slot])
 
     def _is_deleted_at_once(self, new: NewPod) -> bool:
+        """Whether a new Pod would get the old template in a slot that the update replaces.
+
+        With the policy Parallel, the controller does not wait for such a Pod to be ready before it deletes the Pod.
+        """
         return self.policy.is_parallel and new.revision != self.target and new.slot in self._replaced
 
     def _in_order(self) -> NextStep:
@@ -90,9 +102,10 @@ class StatefulSetModel(SlottedModel):
         return NextStep(delete=[last] if may_go else ())
 
     def _update(self) -> NextStep:
-        """Delete the highest outdated Pods. Those that are not available do not count against the limit.
+        """Delete the outdated Pods with the highest ordinals, as far as maxUnavailable allows.
 
-        Follows `updateStatefulSetAfterInvariantEstablished`.
+        Unless the update is serial, an outdated Pod that is unavailable already is always deleted. Follows
+        `updateStatefulSetAfterInvariantEstablished`.
         """
         unavailable = sorted(slot for slot in self._unsettled if slot in self._replaced)
         if self._is_serial:
@@ -104,12 +117,17 @@ class StatefulSetModel(SlottedModel):
         return NextStep(delete=[pod for pod in pods if not pod.is_terminating and not self.keeps(pod)])
 
     def _new_pod(self, slot: int) -> NewPod:
-        """Follows `newVersionedStatefulSetPod`."""
-        kept = self.policy.partition
-        if kept is None:  # the controller then takes the number of Pods that it has not updated
+        """Return the Pod to create for an ordinal. Below the partition it gets the old revision.
+
+        Follows `newVersionedStatefulSetPod`.
+        """
+        partition = self.policy.partition
+        if partition is None:
+            # Without `rollingUpdate` in the spec, the controller takes the number of Pods that it has not updated.
             is_updating = self._current not in ("", self.target)
-            kept = sum(pod.revision == self._current for pod in self.active) if is_updating else 0
-        return NewPod(self._current if self._current and slot in self._ordinals[:kept] else self.target, slot)
+            partition = sum(pod.revision == self._current for pod in self.active) if is_updating else 0
+        stays_old = self._current and slot in self._ordinals[:partition]
+        return NewPod(self._current if stays_old else self.target, slot)
 
     @override
     def _is_wanted(self, slot: int) -> bool:
@@ -122,4 +140,5 @@ class StatefulSetModel(SlottedModel):
 
     @property
     def _replaced(self) -> range:
+        """The ordinals that a rolling update replaces: those from the partition up."""
         return self._ordinals[self.policy.partition :]
