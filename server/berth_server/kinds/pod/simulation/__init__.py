@@ -1,1 +1,5 @@
-"""What the API server and a simulation would do with Pods and Nodes that exist only as manifests."""
+"""What the API server and a simulation would do with Pods and Nodes that exist only as manifests.
+
+- `changes`: implements `KindSimulation`. It copies and cordons Nodes, and recreates Pods.
+- `admission/`: predicts how the API server would change a manifest, and whether it would refuse the manifest.
+"""

@@ -1,4 +1,9 @@
-"""The Nodes and related objects that a simulation adds or changes. Pure."""
+"""Builds the Pods, Nodes and related objects that a simulation adds or changes.
+
+For "what if two Nodes were added?", `PodSimulation.replica` copies an existing Node: such a copy is a *replica*. For a
+drain, `cordoned` closes the Node, and `recreated` gives the successor of each of its Pods. The functions at the end
+rewrite manifests, and find the Nodes of a DaemonSet. All return new objects, and none changes the state.
+"""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
@@ -67,15 +72,16 @@ class PodSimulation(KindSimulation):
 
     @override
     def recreated(self, item: Item) -> Item:
+        """Return the Pod that would replace this one. It has new ephemeral volumes, and may be routed to Berth."""
         return with_routing(with_new_claims(super().recreated(item)), self._ownership)
 
     @override
     def replica_rank(self, candidate: Candidate) -> int:
-        """Healthy workers come first, then other workers, then the control plane."""
+        """Rank a Node as a model for new ones: 0 for a healthy worker, 1 for another, 2 and 3 for the control plane."""
         facts = facts_of(candidate)
         keys = [taint.key for taint in facts.taints]
-        has_passing_taint = any(taint.role not in LASTING for taint in facts.taints)
-        is_unwell = bool(candidate.unavailable) or facts.unschedulable or has_passing_taint
+        has_temporary_taint = any(taint.role not in LASTING for taint in facts.taints)
+        is_unwell = bool(candidate.unavailable) or facts.unschedulable or has_temporary_taint
         is_worker = CONTROL_PLANE_KEYS.isdisjoint([*(candidate.labels or ()), *keys])
         rank = 0 if is_worker else 2
         return rank + 1 if is_unwell else rank
@@ -84,20 +90,25 @@ class PodSimulation(KindSimulation):
     def replica(
         self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
     ) -> tuple[Candidate, Iterable[Related]]:
-        """It copies the labels, features, devices, volume limits, storage capacity and lasting taints."""
+        """Return a new Node called `name` that is like `candidate`, and the related objects of the new Node.
+
+        It has the same labels, features, devices, volume limits and storage capacity. Of the taints it has those that a
+        whole node group shares, and not, for example, that of a cordon.
+        """
         taints = tuple(taint for taint in facts_of(candidate).taints if taint.role in LASTING)
         facts = NodeFacts(taints, features=facts_of(candidate).features)
         labels = {HOSTNAME: candidate.name, **(candidate.labels or {})}
-        own = {
+        # The labels that hold the original's name get the name of the copy.
+        name_labels = {
             key: value
             for key, value in labels.items()
             if key.endswith(NAME_LABELS) and value in (candidate.name, labels[HOSTNAME])
         }
-        new = replace(candidate, name=name, node=name, labels=labels | dict.fromkeys(own, name), status=facts)
+        new = replace(candidate, name=name, node=name, labels=labels | dict.fromkeys(name_labels, name), status=facts)
         limits = related.get((POD, CSI_NODE, "", candidate.name))
         return new, chain(
             replica_slices(candidate.name, name, related.values()),
-            replica_reports(own, name, related.values()),
+            replica_reports(name_labels, name, related.values()),
             () if limits is None else [replace(limits, name=name)],
         )
 
@@ -117,14 +128,14 @@ class PodSimulation(KindSimulation):
 
 
 def routed_manifest(manifest: bytes, scheduler: str) -> bytes:
-    """Rewrite a Pod as the routing policy does."""
+    """Return a Pod's manifest with `scheduler` as its schedulerName, as the routing policy would rewrite it."""
     pod = msgspec.json.decode(manifest)
     pod["spec"] = {**at(pod, "spec"), "schedulerName": scheduler}
     return msgspec.json.encode(pod)
 
 
 def pinned_manifest(manifest: bytes) -> bytes:
-    """Rewrite a Pod with `spec.nodeName`, so that the filters check what the kubelet of that Node would.
+    """Turn a Pod's `spec.nodeName` into a node affinity, so that the filters check what that Node's kubelet would.
 
     No scheduler sees such a Pod. The kubelet checks resources, ports, node affinity and NoExecute taints, and
     ignores NoSchedule taints, the Pod's affinity to other Pods, and topology spread.
@@ -146,9 +157,9 @@ def pinned_manifest(manifest: bytes) -> bytes:
 
 
 def applied_over(new: Related, before: Related) -> Related:
-    """Return a related object as it would be after a new manifest is applied over it.
+    """Return the related object `before` as it would be after the manifest `new` is applied over it.
 
-    `kubectl apply` keeps the labels of a Namespace that the manifest does not mention.
+    `kubectl apply` keeps the labels of a Namespace that the manifest does not mention, and the usage of a quota.
     """
     if new.kind == NAMESPACE:
         return replace(new, value={**before.value, **new.value})
@@ -167,6 +178,7 @@ def daemon_candidates(item: Item, view: View, *, is_running: bool = False) -> li
     needs = needs_of(item)
     tolerations = needs.tolerations
     if is_running:
+        # A NoSchedule taint prevents a new Pod, but removes none that runs.
         tolerations = (Toleration("", "Exists", "", NO_SCHEDULE), *tolerations)
     rows: list[int] = np.flatnonzero(selected(view, needs) & tolerated(view, tolerations)).tolist()
     return rows

@@ -1,5 +1,18 @@
 """Predicts the Pod that the API server would store for a manifest: its defaults and its default admission plugins.
 
-Everything here works on plain JSON and never raises. A value of the wrong type is left unchanged, and `spec` reports it
-when the Pod is parsed.
+A manifest that was never submitted lacks, for example, the requests that a LimitRange would add. Without them it would
+seem to fit anywhere. In reading order:
+
+- `chain`: the entry point, which runs the steps in the API server's order.
+- `policies`: the LimitRanges, ResourceQuotas, RuntimeClasses and PriorityClasses of the cluster.
+- `values`: helpers that read and change JSON of any shape.
+- `defaults`: the API server's defaults.
+- `limits`: the LimitRanger plugin.
+- `validation`: the API server's validation.
+- `quotas`: the ResourceQuota plugin.
+- `claims`: the same steps for PersistentVolumeClaims and ResourceClaims.
+- `cost`: refuses a manifest that would take too long to evaluate.
+
+Everything here works on plain JSON, and only `cost` raises. A value of the wrong type is left unchanged, and
+`model.spec` reports it when the Pod is parsed.
 """

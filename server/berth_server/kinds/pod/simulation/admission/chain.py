@@ -1,4 +1,9 @@
-"""Runs the API server's defaults and admission plugins on the manifest of a Pod, in the API server's order."""
+"""Runs the API server's defaults and admission plugins on the manifest of a Pod, in the API server's order.
+
+A question about a manifest must be answered for the Pod that would be stored. For example, a RuntimeClass adds overhead
+and a node selector. The result, an `Admitted`, has the changed manifest, the first reason for a refusal, and the
+*charges*: what the Pod counts against each quota. The caller checks whether the quotas have enough left.
+"""
 
 import itertools
 from collections.abc import Iterator, Mapping
@@ -82,7 +87,11 @@ def admit_related(resource: str, manifest: bytes, related: Mapping[RelatedKey, R
 
 
 class _Chain:
-    """The plugins that look up a class by name, and the refusals and caveats that they find."""
+    """The Priority and RuntimeClass admission plugins, which look up a class by name and change `spec` in place.
+
+    It collects the reasons why the API server would refuse the object in `refusals`, and what Berth could not check in
+    `caveats`.
+    """
 
     def __init__(self, spec: JSON, related: Mapping[RelatedKey, Related], indexes: Indexes) -> None:
         self.refusals: list[str] = []
@@ -93,18 +102,21 @@ class _Chain:
         self._policies = indexes.get(Policies)
 
     def policies(self, struct: type[PolicyResource], namespace: str) -> Mapping[str, JSON]:
+        """Return a namespace's objects of one kind by name. Adds a caveat if Berth may not list that kind."""
         if (POD, FORBIDDEN, "", struct.kind) in self._related:
             self.caveats.append(f"{struct.kind} (cannot list {struct.kind.lower()}s)")
         return self._policies.of(struct, namespace)
 
     def claims(self, namespace: str) -> Iterator[Admitted]:
+        """Admit the claims that controllers would create from the templates in the spec."""
         return claims.ClaimAdmission(self._related, self._indexes, namespace).of_templates(self._spec)
 
     def check_priority(self) -> None:
-        """A Pod may state its priority and its policy only if they are those of its class."""
+        """Refuse a Pod whose class does not exist, or whose priority or preemptionPolicy is not that of its class."""
         spec = self._spec
         known = self._policies.of(PriorityClass)
         classes = PriorityClasses(known)
+        # Every real cluster has the system classes. If they are absent, other classes may be unknown to Berth too.
         is_certain = not SYSTEM_CLASSES.keys().isdisjoint(known)
         name = spec.get("priorityClassName") or classes.default
         if not isinstance(name, str):
@@ -120,6 +132,7 @@ class _Chain:
             self._missing(PriorityClass, name, is_certain=True)
 
     def set_priority(self) -> None:
+        """Give a spec that has no priority the priority and the preemptionPolicy of its PriorityClass."""
         known = self._policies.of(PriorityClass)
         classes = PriorityClasses(known)
         if (name := classes.needed_by(self._spec)) is None:
@@ -130,6 +143,7 @@ class _Chain:
             self._missing(PriorityClass, name, is_certain=not SYSTEM_CLASSES.keys().isdisjoint(known))
 
     def set_runtime(self) -> None:
+        """Add the node selector, the overhead and the tolerations of the Pod's RuntimeClass."""
         spec = self._spec
         name = self._spec.get("runtimeClassName")
         if not name or not isinstance(name, str):
@@ -154,7 +168,10 @@ class _Chain:
             self.refusals.append("spec.overhead must be that of the Pod's RuntimeClass, or absent")
 
     def _missing(self, struct: type[PolicyResource], name: str, *, is_certain: bool) -> None:
-        """Report a missing class. That is not certain if the cluster comes from files that leave out the kind."""
+        """Report a class that was not found: as a refusal if `is_certain`, and otherwise as a caveat.
+
+        A cluster that comes from files may leave out all classes of a kind, although the real cluster has them.
+        """
         if is_certain:
             self.refusals.append(f"{struct.kind} {name} does not exist")
         else:

@@ -1,4 +1,11 @@
-"""The admission of volume claims and device claims: their validation, LimitRanges, and what quotas count of them."""
+"""Predicts the admission of PersistentVolumeClaims and ResourceClaims: defaults, validation, LimitRanges and quotas.
+
+A claim comes as a manifest of its own, or from a template in a Pod. Either can keep a workload from starting. For
+example, each Pod of a StatefulSet gets a claim of 100Gi, and a quota allows 250Gi of `requests.storage`.
+
+A claim's *usage* is what it counts against quotas, by key of `spec.hard`. A `Charge` is the usage for one key of one
+quota. A `RelatedIndex` is a class that the state keeps up to date, by calling `apply` for each change of its `KINDS`.
+"""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -54,7 +61,7 @@ class _ClaimUsage:
 
     def apply(self, before: Related | None, after: Related | None) -> None:
         for claim, is_added in ((before, False), (after, True)):
-            if claim is None or claim.uid.startswith(APPLIED):
+            if claim is None or claim.uid.startswith(APPLIED):  # one that a simulation added is not the cluster's
                 continue
             by_class = self.totals.setdefault(claim.namespace, {})
             total = by_class.setdefault(_attributes_class(claim), Counter())
@@ -67,7 +74,7 @@ class _ClaimUsage:
 
 
 class ClaimAdmission:
-    """Admits the claims of one namespace. It needs no shape of a manifest: decoding reports a wrong one."""
+    """Admits the claims of one namespace. A malformed manifest passes unchecked, because decoding reports it later."""
 
     def __init__(self, related: Mapping[RelatedKey, Related], indexes: Indexes, namespace: str) -> None:
         self._related = related
@@ -76,7 +83,7 @@ class ClaimAdmission:
         self._namespace = namespace
 
     def admit(self, kind: str, claim: JSON) -> Admitted:
-        """Admit the manifest of a claim. If the claim exists, only its growth counts."""
+        """Admit the manifest of a claim. If the claim exists already, only the growth of its storage is charged."""
         refusals: list[str] = []
         if kind == CLAIM:
             self._set_defaults(claim)
@@ -95,17 +102,18 @@ class ClaimAdmission:
             return Admitted(manifest)
         before = self._related.get((POD, kind, self._namespace, claim["metadata"]["name"]))
         if before is not None:
-            had = _usage(before)
-            growth = usage[_STORAGE] - had[_STORAGE]
-            if not had or growth <= 0:
+            usage_before = _usage(before)
+            growth = usage[_STORAGE] - usage_before[_STORAGE]
+            if not usage_before or growth <= 0:
                 return Admitted(manifest)
             # The class of a claim cannot change, whatever the default is now.
-            usage = Counter({key: growth for key in had if key.endswith(_STORAGE)})
+            usage = Counter({key: growth for key in usage_before if key.endswith(_STORAGE)})
         return Admitted(manifest, next(iter(refusals), ""), charges=tuple(self._charges(usage, attributes_class)))
 
     def of_templates(self, spec: JSON) -> Iterator[Admitted]:
         """Admit the claims that controllers would create for the spec of a Pod or a PodGroup."""
         for volume in entries(spec.get("volumes")):
+            # This field is Berth's own. It holds the claim's template, such as a StatefulSet's volumeClaimTemplate.
             if template := at(volume, "persistentVolumeClaim", "template"):
                 claim = {"metadata": at(template, "metadata") | {"name": ""}, "spec": dict(at(template, "spec"))}
                 yield self.admit(CLAIM, claim).of_part(f"the claim of volume {volume.get('name')}")
@@ -119,12 +127,13 @@ class ClaimAdmission:
                 yield Admitted(b"", charges=tuple(charges))
 
     def _set_defaults(self, claim: JSON) -> None:
-        """Also mark the claim, because no controller has seen it."""
+        """Give a PersistentVolumeClaim the default StorageClass, and mark it as one that no controller has seen."""
         claim["metadata"]["annotations"] = at(claim, "metadata", "annotations") | {UNSUBMITTED: ""}
         if default := self._indexes.get(_DefaultClasses).name:
             fill(claim, ("spec",), {"storageClassName": default})
 
     def _violations(self, spec: JSON) -> Iterator[str]:
+        """Yield the reasons for which the API server would refuse a PersistentVolumeClaim with this spec."""
         requests = parsed(at(spec, "resources", "requests"))
         modes = spec.get("accessModes")
         if not requests.get("storage"):
@@ -140,6 +149,7 @@ class ClaimAdmission:
         yield from limits.claim_violations(requests, self._policies.of(LimitRange, self._namespace))
 
     def _charges(self, usage: Counter[str], attributes_class: str = "") -> Iterator[Charge]:
+        """Yield a charge for each limit that `usage` counts against, in the quotas whose scopes cover the claim."""
         for name, quota in self._policies.of(ResourceQuota, self._namespace).items():
             if not quotas.covers_claim(quota, attributes_class):
                 continue
@@ -160,6 +170,7 @@ def _attributes_class(claim: Related) -> str:
 
 
 def _usage(claim: Related) -> Counter[str]:
+    """Return the usage of a stored claim of either kind."""
     if claim.kind == ResourceClaim.kind:
         return _of_devices(msgspec.json.decode(claim.value.json, type=StoredClaim).devices)
     # A dump of format 1 has only the name of the claim's volume.
@@ -167,7 +178,7 @@ def _usage(claim: Related) -> Counter[str]:
 
 
 def _of_volume(claim: ClaimFacts) -> Counter[str]:
-    """Return the usage by key of a quota's `spec.hard`."""
+    """Return the usage of a PersistentVolumeClaim. It counts in the namespace's total, and in that of its class."""
     usage = Counter({"count/persistentvolumeclaims": 1})
     for prefix in ("", f"{claim.storage_class}.storageclass.storage.k8s.io/"):
         usage.update({f"{prefix}persistentvolumeclaims": 1, f"{prefix}requests.storage": claim.request.size})
@@ -175,7 +186,7 @@ def _of_volume(claim: ClaimFacts) -> Counter[str]:
 
 
 def _of_devices(claim: DeviceClaim) -> Counter[str]:
-    """Return the usage by key of a quota's `spec.hard`. Of alternatives, the largest of each class counts."""
+    """Return the usage of a ResourceClaim. If a request has alternatives, the largest of each DeviceClass counts."""
     usage = Counter({"count/resourceclaims.resource.k8s.io": 1})
     for request in claim.requests or ():
         largest = Counter[str]()

@@ -1,6 +1,9 @@
 """Refuses a manifest that would block the event loop. One Pod is admitted, and then evaluated, without a pause.
 
 The size of a manifest does not bound that time, because some entries are compared with every Node, Pod or policy.
+
+So the constraints of a Pod are weighed in *points*, a measure of the time that they take. `model.points` has the
+weights. These limits are Berth's own, and no rule of the API server.
 """
 
 from collections import Counter
@@ -20,7 +23,10 @@ _DISKS: Final = frozenset(("awsElasticBlockStore", "gcePersistentDisk", "iscsi",
 
 
 def check_policies(spec: JSON, namespace: str, policies: Policies) -> None:
-    """Raise TooCostlyError before every rule is applied to every container and claim. A caller can supply both."""
+    """Raise TooCostlyError if it would take too long to apply the namespace's LimitRanges and quotas to a spec.
+
+    Every rule is applied to every container and claim, and a caller can supply both the rules and the spec.
+    """
     parts = len(list(containers(spec))) + _volume_claims(spec) + len(entries(spec.get("resourceClaims")))
     size = policies.size(LimitRange, namespace) + policies.size(ResourceQuota, namespace)
     if max(parts, 1) * size > MAX_COMPARED_BYTES:
@@ -56,7 +62,7 @@ def check_constraints(pod: JSON) -> None:
 
 
 def _volume_claims(spec: JSON) -> int:
-    """The claim templates of a manifest have become volumes by now."""
+    """Count the volumes that need a claim. A StatefulSet's volumeClaimTemplates have become such volumes by now."""
     return sum("persistentVolumeClaim" in volume or "ephemeral" in volume for volume in entries(spec.get("volumes")))
 
 

@@ -11,6 +11,8 @@ from berth_server.kinds.pod.simulation.admission.values import at, containers, e
 
 _GRACE_SECONDS: Final = 300
 _TOLERATED: Final = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
+_EVICTING: Final = ("NoExecute", "", None)
+"""The effects with which a toleration covers a NoExecute taint. An empty effect matches every effect."""
 
 
 def default_containers(spec: JSON) -> None:
@@ -33,6 +35,7 @@ def default_pod_resources(spec: JSON) -> None:
     limits = at(spec, "resources", "limits")
     if not requests and not limits:
         return
+    # Huge pages get a Pod-level limit from the containers' limits, unless the Pod requests them itself.
     pages = {name: amount for name, amount in of_containers(spec, "limits").items() if name.startswith("hugepages-")}
     fill(
         spec,
@@ -46,20 +49,17 @@ def default_pod_resources(spec: JSON) -> None:
 def default_tolerations(spec: JSON) -> None:
     """Tolerate a Node that is not ready or unreachable for five minutes, as DefaultTolerationSeconds does."""
     given = entries(spec.get("tolerations"))
-    add_tolerations(
-        spec,
-        [
-            {"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": _GRACE_SECONDS}
-            for key in _TOLERATED
-            if not any(
-                toleration.get("key") in (key, "", None) and toleration.get("effect") in _EVICTING
-                for toleration in given
-            )
-        ],
-    )
+    missing = [
+        {"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": _GRACE_SECONDS}
+        for key in _TOLERATED
+        if not any(_covers(toleration, key) for toleration in given)
+    ]
+    add_tolerations(spec, missing)
 
 
-_EVICTING: Final = ("NoExecute", "", None)
+def _covers(toleration: JSON, key: str) -> bool:
+    """Whether a toleration is about the NoExecute taint with this key, so that the Pod gets no default for it."""
+    return toleration.get("key") in (key, "", None) and toleration.get("effect") in _EVICTING
 
 
 def add_tolerations(spec: JSON, more: list[JSON]) -> None:

@@ -1,4 +1,8 @@
-"""The LimitRanger admission plugin."""
+"""Predicts what the LimitRanger admission plugin does with a manifest.
+
+It gives containers default requests and limits, and refuses amounts outside the bounds of a LimitRange. In all
+functions, `ranges` has the LimitRanges of the namespace as JSON, by name. A *rule* is one entry of `spec.limits`.
+"""
 
 from collections.abc import Iterator, Mapping
 
@@ -55,11 +59,13 @@ def claim_violations(requests: Amounts, ranges: Mapping[str, JSON]) -> Iterator[
 
 
 def _rules(ranges: Mapping[str, JSON], kind: str) -> Iterator[tuple[str, JSON]]:
+    """Yield each rule whose `type` is `kind`, as (name of its LimitRange, rule)."""
     for name, content in ranges.items():
         yield from ((name, rule) for rule in entries(at(content, "spec").get("limits")) if rule.get("type") == kind)
 
 
 def _outside(rule: JSON, requests: Amounts, limits: Amounts) -> Iterator[str]:
+    """Yield each way in which the amounts break a rule, worded to follow "the Pod" or "container app"."""
     for name, least in parsed(rule.get("min")).items():
         if name not in requests or min(requests[name], limits.get(name, least)) < least:
             yield f"must request at least {written(name, least)} {name}"

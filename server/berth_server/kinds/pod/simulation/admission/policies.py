@@ -1,6 +1,8 @@
 """The resources that admission reads: LimitRanges, ResourceQuotas, RuntimeClasses and PriorityClasses.
 
 They affect only manifests, because stored Pods have passed admission already. So their changes wake no waiting Pod.
+
+This file calls them *policies*. `policy_of` stores each as JSON in a related object, and `Policies` looks them up.
 """
 
 from collections.abc import Iterable, Mapping
@@ -19,6 +21,7 @@ from berth_server.objects.sensitive import OMITTED
 
 JSON = dict[str, Any]
 _NO_POOL: Final = PoolKey(POD, "", "admission")
+"""A pool that no Pod is in, so that a change to a policy wakes none."""
 
 
 class PolicyResource(Resource, frozen=True, rename="camel"):
@@ -58,6 +61,7 @@ class PriorityClass(PolicyResource, frozen=True, rename="camel"):
 
 
 def _followed(struct: type[Resource], api: Api, effect: str) -> Followed:
+    """Describe a resource to watch. `effect` is what answers lack if Berth may not list the resource."""
     return Followed(api, struct, Role.RELATED, limitation=f"answers about manifests ignore {effect}")
 
 
@@ -111,15 +115,15 @@ def _policy(content: JSON) -> Policy:
 
 
 class Policies:
-    """The policies of a cluster, by kind and namespace. A `RelatedIndex`."""
+    """The policies of a cluster, by kind and namespace. As a `RelatedIndex`, it is kept up to date by the state."""
 
     KINDS: ClassVar[frozenset[str]] = KINDS
 
     def __init__(self, every: Iterable[Related] = ()) -> None:
         self._found: dict[tuple[str, str], dict[str, Policy]] = {}
-        for thing in every:
-            if thing.kind in KINDS:
-                self.apply(None, thing)
+        for related in every:
+            if related.kind in KINDS:
+                self.apply(None, related)
 
     def apply(self, before: Related | None, after: Related | None) -> None:
         """Apply the addition, update or removal of one policy."""
@@ -136,6 +140,6 @@ class Policies:
         return sum(len(policy.content) for policy in self._found.get((struct.kind, namespace), {}).values())
 
     def of(self, struct: type[PolicyResource], namespace: str = "") -> Mapping[str, JSON]:
-        """Return the content of the objects of one kind, in name order."""
+        """Return the content of the objects of one kind by name, in name order. A class has the namespace ""."""
         by_name = self._found.get((struct.kind, namespace), {})
         return {name: by_name[name].decoded() for name in sorted(by_name)}

@@ -1,4 +1,10 @@
-"""The API server's validation of a Pod, as far as it concerns resources and placement and `spec` does not check it."""
+"""Predicts whether the API server's validation would refuse a Pod, as far as resources and placement are concerned.
+
+For example, a container requests more cpu than its limit. Such a Pod may fit on a Node, but would never be created. The
+rules that `model.spec` checks when it parses a Pod are not repeated here.
+
+Each `_of_...` function yields a message for each violation in one part of the spec.
+"""
 
 import re
 from collections import Counter
@@ -14,12 +20,14 @@ from berth_server.objects.quantity import parse_quantity
 
 _PAGES: Final = "hugepages-"
 _SWAP: Final = "swap"
-"""A feature gate decides whether it is allowed."""
+"""A feature gate decides whether this resource is allowed, so Berth lets it pass."""
 _DNS_LABEL: Final = r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
 _NAME: Final = r"[A-Za-z0-9](?:[-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?"
 _KEY: Final = re.compile(rf"(?:(?=[^/]{{1,253}}/){_DNS_LABEL}(?:\.{_DNS_LABEL})*/)?{_NAME}")
+"""A label key: an optional DNS prefix with a slash, and a name. An extended resource has the same form."""
 _VALUE: Final = re.compile(rf"(?:{_NAME})?")
 _MAX_DEPTH: Final = 10
+"""How deep `_labels` searches for selectors."""
 
 
 def violations(spec: JSON) -> Iterator[str]:
@@ -44,10 +52,12 @@ def violations(spec: JSON) -> Iterator[str]:
 
 
 def _is_qualified(name: str) -> bool:
+    """Whether `name` is a valid resource name with a domain, such as nvidia.com/gpu."""
     return "/" in name and not name.startswith("requests.") and _KEY.fullmatch(name) is not None
 
 
 def _of_amounts(resources: JSON) -> Iterator[str]:
+    """Yield the violations in one `resources` field, worded to follow "the Pod" or "container app"."""
     requests = parsed(resources.get("requests"))
     limits = parsed(resources.get("limits"))
     for name, amount in (*limits.items(), *requests.items()):
@@ -71,6 +81,7 @@ def _is_whole_pages(name: str, amount: Amount) -> bool:
 
 
 def _of_pod_level(spec: JSON) -> Iterator[str]:
+    """Yield the violations in `spec.resources`, which must also cover what the containers ask for."""
     resources = at(spec, "resources")
     if not resources:
         return
@@ -83,7 +94,9 @@ def _of_pod_level(spec: JSON) -> Iterator[str]:
         yield "spec.resources has claims, which only a container can use"
     if at(spec, "os").get("name") == "windows":
         yield "a Windows Pod must not set spec.resources"
-    # Limits are compared one by one, because they can be overcommitted. Those of huge pages equal their requests.
+    # Each entry is (field, the Pod's amounts, whose amounts they must cover, those amounts). The containers' requests
+    # are summed. Their limits are compared one by one, because limits can be overcommitted. Those of huge pages equal
+    # their requests.
     needs = [
         ("request", requests, "its containers", of_containers(spec, "requests")),
         *(
@@ -140,7 +153,7 @@ def _of_spreads(spreads: list[JSON]) -> Iterator[str]:
 
 
 def _labels(part: Any, depth: int) -> Iterator[tuple[Any, Any]]:
-    """Yield the key and the values of each label that a selector in this part of the spec names."""
+    """Yield (key, values) for each label that a selector in this part of the spec names, except in preferred terms."""
     if not depth:
         return
     for mapping in entries(part if isinstance(part, list) else [part]):

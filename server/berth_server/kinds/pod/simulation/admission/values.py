@@ -1,4 +1,8 @@
-"""Tolerant access to the JSON of a manifest, and sums of its resources."""
+"""Reads and changes the JSON of a manifest, and sums its resources.
+
+The manifest has not been validated, so any field may have the wrong type. These helpers treat such a field as empty,
+and never raise. For example, `at(spec, "resources", "limits")` is {} if `resources` is a string.
+"""
 
 from collections.abc import Iterator
 from math import ceil
@@ -53,7 +57,10 @@ def written(resource: str, amount: Amount) -> str:
 
 
 def of_containers(spec: JSON, field: str) -> Amounts:
-    """Return the peak of the containers' `requests` or `limits`. Init containers run beside the earlier sidecars."""
+    """Return the most that the containers need at one time. `field` is `requests` or `limits`.
+
+    Init containers run one by one, each beside the sidecars before it. Then the containers run beside all sidecars.
+    """
     running: Amounts = {}
     peak: Amounts = {}
     for container in entries(spec.get("initContainers")):
