@@ -1,1 +1,24 @@
-"""The adapter that schedules Pods on Nodes."""
+"""The kind for Pods: all that the scheduler needs in order to place Pods on Nodes.
+
+`framework.kind` describes the parts of a kind. Nothing here does I/O. In reading order:
+
+- `kind`: joins the parts, and picks the translation for each watched object.
+- `model/`: decodes Pods and Nodes, and translates them to items and candidates.
+- `related`: translates the other objects, such as Namespaces, Jobs and volumes.
+- `stand_ins`: replaces an object that cannot be decoded.
+- `eligibility`: which Pods this server schedules, and when.
+- `router`: which new Pods the routing policy gives to this server.
+- `unmade_claims`: the claims that Kubernetes has yet to create for a new Pod.
+- `caveats`: the constraints of a Pod that Berth cannot evaluate.
+- `plugins/`: the filters and scores. They choose volumes with `volumes/`, and devices with `devices/`.
+- `holds`: what a waiting Pod's hold covers beyond its own Node.
+- `preemption`: what the search for victims needs to know about Pods.
+- `writes`: the Binding, the PodScheduled condition and the eviction.
+- `messages`: the words for rejections and their remedies.
+
+For questions, such as `berth why` and `berth simulate`:
+
+- `simulation/`: admits manifests, and copies Nodes.
+- `advice/`: says why a Pod waits, and proposes changes.
+- `controllers/`: predicts which Pods a workload's controller creates and deletes.
+"""

@@ -1,6 +1,10 @@
 """Finds a Pod's caveats: the scheduling constraints that Berth cannot evaluate.
 
 Berth either does not implement such a constraint, or lacks the permission to list the objects that it depends on.
+
+A *blocker* is a caveat with which a Node could look feasible although it is not. For example, Berth may not list
+Namespaces, and the Pod's required anti-affinity selects namespaces by label. The same selector in a preferred term
+affects only the scores, so the Pod is still bound.
 """
 
 from typing import Final
@@ -23,29 +27,32 @@ _NO_NAMESPACES: Final = "InterPodAffinity (cannot list namespaces)"
 def blockers(item: Item, view: View) -> tuple[str, ...]:
     """Return the caveats that could make a Node look feasible when it is not. Berth does not bind a Pod with any."""
     needs = needs_of(item)
-    known = (*needs.caveats, _NO_NODES) if view.is_forbidden(CANDIDATES) else needs.caveats
+    found = (*needs.caveats, _NO_NODES) if view.is_forbidden(CANDIDATES) else needs.caveats
     if needs.claims or needs.disks or needs.claim_templates:
-        known = (*known, *binding_caveats(item, view), *limit_blockers(item, view))
+        found = (*found, *binding_caveats(item, view), *limit_blockers(item, view))
     if needs.resource_claims:
-        known = (*known, *device_blockers(item, view))
+        found = (*found, *device_blockers(item, view))
     if view.is_forbidden(NAMESPACE):
-        own = (*needs.affinities.required, *needs.affinities.repelled)
-        if any(map(_needs_namespaces, own)) or _selected_by_others(item, view, {TermRole.REPELS}):
-            return (*known, _NO_NAMESPACES)
-    return known
+        required_terms = (*needs.affinities.required, *needs.affinities.repelled)
+        if any(map(_needs_namespaces, required_terms)) or _selected_by_others(item, view, {TermRole.REPELS}):
+            return (*found, _NO_NAMESPACES)
+    return found
 
 
 def caveats(item: Item, view: View) -> tuple[str, ...]:
-    """Return the blockers, and the caveats that do not stop a binding."""
-    known = (*blockers(item, view), *limit_caveats(item, view), *device_caveats(item, view))
-    if view.is_forbidden(NAMESPACE) and _NO_NAMESPACES not in known:
-        own = (term for _, term in needs_of(item).affinities.preferred)
-        if any(map(_needs_namespaces, own)) or _selected_by_others(item, view, {TermRole.REQUIRES, TermRole.PREFERS}):
-            return (*known, "InterPodAffinity (cannot list namespaces; affects scores only)")
-    return known
+    """Return all caveats of a Pod: the blockers, and those that do not keep Berth from binding the Pod."""
+    found = (*blockers(item, view), *limit_caveats(item, view), *device_caveats(item, view))
+    if view.is_forbidden(NAMESPACE) and _NO_NAMESPACES not in found:
+        preferred_terms = (term for _, term in needs_of(item).affinities.preferred)
+        if any(map(_needs_namespaces, preferred_terms)) or _selected_by_others(
+            item, view, {TermRole.REQUIRES, TermRole.PREFERS}
+        ):
+            return (*found, "InterPodAffinity (cannot list namespaces; affects scores only)")
+    return found
 
 
 def _needs_namespaces(term: Term) -> bool:
+    """Whether the labels of a namespace decide if the term matches there."""
     return term.namespace_selector not in (NOTHING, EVERYTHING)
 
 

@@ -1,6 +1,12 @@
-"""Decides whether a Pod is eligible for scheduling, and returns the reason if it is not. Pure.
+"""Decides whether this server may schedule a Pod now, and returns the reason if not.
 
-The checks run in this order: permanent conditions, the Pod's scheduler, temporary conditions.
+The checks run in this order:
+
+1. The Pod's own state: it has ended, is bound, is being deleted, or has an invalid spec.
+2. The Pod's scheduler. A Pod is "ours" if this server schedules it: see `Ownership`.
+3. Scheduling gates, and membership of a group. A member is placed only together with its group.
+
+`PodEligibility` also answers the other questions of `KindEligibility`, which documents its methods.
 """
 
 from collections.abc import Mapping, Sequence
@@ -51,8 +57,8 @@ class Ownership(Frozen):
         extended: Other schedulers that apply rules unknown to Berth. Results for their Pods include a caveat.
         allocates_devices: Whether the server allocates devices to its Pods.
         unsupported: For each scheduler name, the parts of its profile that Berth cannot run. They are caveats.
-        accepts_split: Whether it places Pods that declare a gang which it cannot honour.
-        router: Which new Pods get one of `schedulers` at their admission.
+        accepts_split: Whether the server places Pods that declare a gang which it cannot honour.
+        router: Predicts which new Pods the routing policy gives one of `schedulers`.
     """
 
     schedulers: frozenset[str] = frozenset()
@@ -129,7 +135,7 @@ class PodEligibility(KindEligibility):
 
     @override
     def shares(self, item: Item) -> Sequence[Share]:
-        """Uses cpu and memory as NodeResourcesFit does, with defaults for containers without requests."""
+        """Return the Pod's cpu and memory as NodeResourcesFit scores them, with defaults for missing requests."""
         cpu, memory = needs_of(item).asked.assumed
         return Share(CPU, ASSUMED_CPU, cpu), Share(MEMORY, ASSUMED_MEMORY, memory)
 
@@ -140,10 +146,10 @@ class PodEligibility(KindEligibility):
         of_profile = [*self._ownership.unsupported.get(scheduler, ())]
         if scheduler in self._ownership.extended:
             of_profile.append("Extenders")
-        own = [*caveats(item, view), *spread_caveats(item, view)]
+        of_pod = [*caveats(item, view), *spread_caveats(item, view)]
         if item.declaration is not None and item.declaration.source == LABEL and not self.is_ours(item):
-            own.append(f"Gang (only Berth reads {LABEL}: set spec.schedulerName)")
-        return *own, *(f"{part} (of {scheduler})" for part in of_profile)
+            of_pod.append(f"Gang (only Berth reads {LABEL}: set spec.schedulerName)")
+        return *of_pod, *(f"{part} (of {scheduler})" for part in of_profile)
 
     @override
     def blockers(self, item: Item, view: View, profile: Profile) -> Sequence[str]:
@@ -156,7 +162,10 @@ class PodEligibility(KindEligibility):
 
     @override
     def can_evict(self, item: Item) -> bool:
-        """Deleting the mirror of a static Pod frees nothing, because the kubelet keeps the Pod running."""
+        """Return False for the mirror of a static Pod, whose owner is its Node.
+
+        Deleting the mirror frees nothing, because the kubelet keeps the Pod running.
+        """
         return not any(owner.startswith("Node/") for owner in item.owners)
 
 
@@ -169,14 +178,17 @@ def is_rival(item: Item, kind: Kind) -> bool:
 
 
 def why_declined(item: Item, kind: Kind) -> tuple[str, str] | None:
-    """Return a reason and a message if a Pod names this scheduler, which will not take it. No other will either."""
-    is_ready = is_waiting(item) and not item.gates
-    is_declined = is_ready and item.scheduler in kind.schedulers and not kind.eligibility.is_ours(item)
+    """Return (reason, message) for a waiting Pod that names this server but is not scheduled by it, or else None.
+
+    That happens to a Pod with the label `runtime`. No other scheduler takes the Pod either, so its status must say why.
+    """
+    is_due = is_waiting(item) and not item.gates
+    is_declined = is_due and item.scheduler in kind.schedulers and not kind.eligibility.is_ours(item)
     return ("RuntimePod", _RUNTIME_POD) if is_declined else None
 
 
 def is_rejected_by_kubelet(before: Item, after: Item) -> bool:
-    """Whether an update shows that a kubelet has not admitted a Pod of this server, with a reason such as OutOfcpu."""
+    """Whether an update shows that a kubelet has refused a Pod of this server, with a reason such as OutOfcpu."""
     if after.kind != POD:
         return False
     routing = routing_of(after)
@@ -184,7 +196,7 @@ def is_rejected_by_kubelet(before: Item, after: Item) -> bool:
 
 
 def with_ownership(item: Item, ownership: Ownership) -> Item:
-    """Record on a Pod that may need devices whether this server allocates them."""
+    """Record in the Pod whether this server allocates devices. Only our Pods that may need devices are changed."""
     needs = needs_of(item)
     if not (needs.resource_claims or needs.extended) or _not_ours(item, ownership) is not None:
         return item
@@ -193,7 +205,11 @@ def with_ownership(item: Item, ownership: Ownership) -> Item:
 
 
 def with_routing(copy: Item, ownership: Ownership) -> Item:
-    """Give the copy of a Pod to this server, if its admission would."""
+    """Return a simulation's copy of a Pod, with this server as its scheduler if the routing policy would set that.
+
+    For example, a running Pod of default-scheduler is drained after routing was switched on. Berth gets the
+    replacement.
+    """
     scheduler = PodEligibility(ownership).next_scheduler(copy)
     if scheduler == copy.scheduler:
         return copy
@@ -205,6 +221,7 @@ def with_routing(copy: Item, ownership: Ownership) -> Item:
 
 
 def _not_ours(item: Item, ownership: Ownership) -> Ineligible | None:
+    """Return why this server is not the Pod's scheduler, or None if it is."""
     routing = routing_of(item)
     # A server that only reads Pods has no scheduler name. A Pod that names a non-default scheduler may still be meant
     # for this server, so the message points to the configuration.
@@ -221,7 +238,10 @@ def _not_ours(item: Item, ownership: Ownership) -> Ineligible | None:
 
 
 def _awaits_claims(item: Item) -> bool:
-    """Whether the controller manager has yet to create a claim. Until then, no condition must alert an autoscaler."""
+    """Whether the Pod stays out of the queue until the controller manager has created its ResourceClaims.
+
+    An attempt before that would mark the Pod as Unschedulable, which alerts autoscalers.
+    """
     entries = needs_of(item).resource_claims
     routing = routing_of(item)
     if not entries or item.group is not None or not routing.allocates:

@@ -1,4 +1,9 @@
-"""How far a hold reaches beyond its own Node. See `state.holds`."""
+"""Works out what a hold covers beyond the capacity of its own Node: topology domains, volumes and devices.
+
+A hold is a place that is kept for a waiting Pod, the hold's *owner*: see `state.holds`. For example, a preemptor has an
+anti-affinity by zone, and waits for its victims on a Node in zone a. If a matching Pod were bound anywhere in zone a
+meanwhile, the victims would have been evicted for nothing. The filters use this file to prevent that.
+"""
 
 from collections.abc import Callable, Iterable, Mapping
 
@@ -12,10 +17,15 @@ from berth_server.state.holds import HeldRow
 from berth_server.state.view import View
 
 Assumed = Mapping[ClaimKey, Assumption]
+"""The volumes and devices that are chosen for claims, but that the watch does not show yet."""
 
 
 def held_domains(view: View, key: str, holds: Iterable[HeldRow]) -> Mask:
-    """Return the rows that these holds cover for a topology key: the whole domain, if the owner is Berth's Pod."""
+    """Return the Nodes that `holds` cover for an anti-affinity term with the topology key `key`.
+
+    The hold of one of Berth's Pods covers every Node of its domain. That of another scheduler's Pod covers only its own
+    Node, as a nomination does in kube-scheduler.
+    """
     domains = view.domains(key)
     size = len(view.columns)
     whole = np.zeros(size, np.int64)
@@ -28,9 +38,10 @@ def held_domains(view: View, key: str, holds: Iterable[HeldRow]) -> Mask:
 def with_held_claims(
     item: Item, view: View, plugin: str, choose: Callable[[Item, int, Assumed], Assumptions]
 ) -> Assumed:
-    """Return a Reserve plugin's assumptions, and what the owners of the holds against `item` would get.
+    """Return the volumes or devices that `item` must treat as taken.
 
-    `choose` returns that for one owner on its row, beside the assumptions so far.
+    These are the assumptions of the Reserve plugin named `plugin`, and what the owners of the holds that count against
+    `item` would get. `choose(owner, row, assumed)` returns what one owner would get on its row, if `assumed` is taken.
     """
     holds = view.holds
     assumed = view.assumed(plugin)

@@ -1,4 +1,7 @@
-"""Pods on Nodes: the parts of their kind, and the translation of watched objects."""
+"""Builds the `Kind` for Pods from its parts, and picks the translation for each watched object.
+
+A Pod becomes an `Item`, a Node a `Candidate`, and any other object a `Related`.
+"""
 
 from typing_extensions import override
 
@@ -43,6 +46,8 @@ def pod_kind(ownership: Ownership) -> Kind:
 
 
 class _PodDecoding(KindDecoding):
+    """Lists the resources to watch for Pods, and translates their objects."""
+
     def __init__(self, ownership: Ownership) -> None:
         self._ownership = ownership
         devices = device_resources(allocates=ownership.allocates_devices and bool(ownership.schedulers))
@@ -61,9 +66,9 @@ class _PodDecoding(KindDecoding):
             return policies.policy_of(resource)
         if isinstance(resource, PodDisruptionBudget):
             return budget_of(resource)
-        return (
-            self.kept.added_to(candidate_of(resource), resource) if isinstance(resource, Node) else related_of(resource)
-        )
+        if isinstance(resource, Node):
+            return self.kept.added_to(candidate_of(resource), resource)
+        return related_of(resource)
 
     @override
     def stand_in(self, remains: Remains, translated: Seen) -> Seen | Hides:

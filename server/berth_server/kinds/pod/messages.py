@@ -1,4 +1,8 @@
-"""The nouns, rejection phrases, remedies and wake-up labels that Berth uses for Pods."""
+"""The nouns, rejection phrases, remedies and wake-up labels that Berth uses for Pods.
+
+The tables are keyed by the reason of a rejection. For `TooManyPods`, for example, a Pod's condition shows the phrase
+"Too many pods". `framework.kind.Messages` describes each field of `MESSAGES`.
+"""
 
 from typing import Final
 
@@ -14,6 +18,7 @@ from berth_server.objects.changes import ChangeKind
 
 
 def _phrases_of(plugin: object) -> dict[str, str]:
+    """Return the message for each of a plugin's reasons. A plugin that never rejects has none."""
     return dict(zip(getattr(plugin, "REASONS", ()), getattr(plugin, "MESSAGES", ()), strict=False))
 
 

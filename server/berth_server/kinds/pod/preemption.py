@@ -1,4 +1,12 @@
-"""What preemption needs to know about Pods: when it might help, disruption budgets, and which Pods block others."""
+"""What preemption needs to know about Pods. `placement.preemption` and `placement.standing` call it.
+
+- Whether an eviction may help a pending Pod, and what follows one: `is_doomed`, `is_replaced_at_once`, `released_soon`
+  and `preemption_caveats`.
+- The taint that keeps other schedulers off a Node while the victims terminate: `own_taint` and `tainting`.
+- Which placed Pods *block* a pending one, which means that they keep it away by something other than their requests,
+  such as anti-affinity: `may_block`, `blocking_keys` and `blocking_nodes`.
+- The decoding and translation of PodDisruptionBudgets: `budget_of`.
+"""
 
 from collections.abc import Collection, Sequence
 from typing import Any, ClassVar, Final
@@ -32,6 +40,7 @@ from berth_server.state.view_sources import Departed
 BLOCKING_FILTERS: Final = frozenset({InterPodAffinity.NAME, PodTopologySpread.NAME})
 """The filters that `blocking_keys` describes."""
 _RESOLVABLE: Final = frozenset(reason for plugin in PLUGINS for reason in getattr(plugin, "RESOLVABLE", ()))
+"""The reasons for a rejection that an eviction might remove, such as a host port that is in use."""
 
 
 def is_doomed(item: Item, state: ClusterState) -> bool:
@@ -51,9 +60,13 @@ def is_replaced_at_once(item: Item) -> bool:
 
 
 def released_soon(pending: Item, state: ClusterState) -> Departed:
-    """Return what a plan for the item may assume to be released soon, or None if it needs nothing of that sort.
+    """Return what a preemption for `pending` may treat as released, because the Pods that used it have ended.
 
-    The controller manager frees the devices of a Pod that has ended, and detaches its volumes.
+    The controller manager frees the devices of a Pod that has ended, and detaches its volumes. The result is:
+
+    - for a Pod that may need devices, the UIDs of the ended or deleted Pods for which claims are still reserved;
+    - for a Pod that only has volume claims, an empty set, which still means "assume the release";
+    - None if the Pod needs neither.
     """
     if pending.kind != POD:
         return None
@@ -66,18 +79,22 @@ def released_soon(pending: Item, state: ClusterState) -> Departed:
 
 
 def own_taint(schedulers: Collection[str]) -> Taint:
-    """Return the taint of a preemption. Its value tells it from that of another Berth, and is valid as a label's."""
+    """Return the taint that this server puts on the Nodes of a preemption.
+
+    The value is a scheduler name, cut to be a valid label value. It tells this taint from that of another Berth.
+    """
     return Taint(PREEMPTING, min(schedulers, default="")[:63].rstrip("-."), NO_SCHEDULE)
 
 
 def tainting(candidate: Candidate, own: Taint, *, present: bool) -> PatchObject | None:
-    """Return the write that adds or removes the taint of a preemption, or None if none is needed.
+    """Return the patch that adds the taint `own` to a Node if `present`, or else removes it. None if none is needed.
 
-    A Node can have only one taint with the key. That of another Berth serves too, and is left to its owner.
+    A Node can have only one taint with this key. The taint of another Berth serves too, and is left to its owner.
     """
     facts = facts_of(candidate)
     is_needed = all(taint.key != PREEMPTING for taint in facts.taints) if present else own in facts.taints
-    if not is_needed or facts.fault is not None:  # a malformed taint would be lost
+    # The patch replaces all taints. If the Node has a malformed one, which Berth could not read, it would be lost.
+    if not is_needed or facts.fault is not None:
         return None
     taints = [*facts.taints, own] if present else [taint for taint in facts.taints if taint != own]
     body = {"spec": {"taints": list(map(_json_of, taints)) or None}}
@@ -85,22 +102,24 @@ def tainting(candidate: Candidate, own: Taint, *, present: bool) -> PatchObject 
 
 
 def tolerates_taint(item: Item, schedulers: Collection[str]) -> bool:
-    """Whether the taint of a preemption does not keep a Pod away."""
+    """Whether a Pod tolerates the taint of a preemption, and so may take the capacity that is being freed."""
     return tolerated(own_taint(schedulers), needs_of(item).tolerations)
 
 
 def may_block(placed: Item, pending: Item) -> bool:
     """Whether a placed Pod may keep a pending one away by anything but its requests.
 
-    Terms include host ports and volumes. A Pod that the pending one must be near is never in its way.
+    The answer errs toward True. It is enough that both Pods use devices, or that both have `Item.terms`, which include
+    host ports and volumes. A Pod that the pending one must be near is never in its way.
     """
     if placed.kind != POD or pending.kind != POD:
         return False
-    own = needs_of(pending)
-    theirs = needs_of(placed)
-    if any(term.selector.matches(placed.labels) for term in own.affinities.required):
+    pending_needs = needs_of(pending)
+    placed_needs = needs_of(placed)
+    if any(term.selector.matches(placed.labels) for term in pending_needs.affinities.required):
         return False
-    both_use_devices = (own.resource_claims or own.extended) and (theirs.resource_claims or theirs.extended)
+    wants_devices = pending_needs.resource_claims or pending_needs.extended
+    both_use_devices = wants_devices and (placed_needs.resource_claims or placed_needs.extended)
     return bool(both_use_devices or (placed.terms and pending.terms) or blocking_keys(placed, pending))
 
 
@@ -122,6 +141,7 @@ def blocking_nodes(pending: Item, view: View) -> list[str]:
     if pending.kind != POD:
         return []
     own = needs_of(pending)
+    # Each entry is an array with the number of blocking Pods on each Node, for one term or constraint.
     counts = [owners for _, owners in view.terms_selecting(pending, lambda term: term.role is TermRole.REPELS)]
     counts += [view.counts(term.selector, *view.namespaces(term.selector)) for term in own.affinities.repelled]
     counts += [view.counts(spread.selector, pending.namespace) for spread in own.spreads]
@@ -182,13 +202,15 @@ def budget_of(resource: PodDisruptionBudget) -> Related:
     metadata = resource.metadata
     status = resource.status or BudgetStatus()
     spec = resource.spec or BudgetSpec()
-    # These two rules are the Eviction API's.
+    # Two rules of the Eviction API. A budget whose status is older than its spec allows no eviction. And while a budget
+    # has all the healthy Pods that it needs, the eviction of an unready Pod does not count.
     is_outdated = 0 < (status.observed_generation or 0) < (metadata.generation or 0)
     healthy = status.current_healthy or 0
     is_healthy = 0 < (status.desired_healthy or 0) <= healthy
     needed = None if is_outdated else status.desired_healthy
     allowed = 0 if is_outdated else status.disruptions_allowed or 0
     has_spare_pods = needed is not None and healthy > needed
+    # Such a budget allows nothing however many Pods are ready, as when their controller has no scale subresource.
     is_failing = status.expected_pods == 0 or (has_spare_pods and status.disruptions_allowed == 0)
     evicts_unready = spec.unhealthy_pod_eviction_policy == "AlwaysAllow"
     value = Budget(

@@ -34,7 +34,10 @@ NAMESPACE: Final = Namespace.kind
 TERMINATING: Final = "/terminating"
 """Marks the labels of a Namespace that is being deleted. It is no valid key, so no selector can name it."""
 _NO_POOL: Final = PoolKey(NODES.kind, "", "jobs")
-"""A change to a Job or a DaemonSet wakes no Pod. `DeclaredGroups` wakes the gang of a Job."""
+"""A pool that no Pod is in, so that a change to a Job or a DaemonSet wakes no Pod.
+
+`DeclaredGroups` wakes the gang of a Job.
+"""
 
 
 def related_of(resource: Resource) -> Related | None:
@@ -54,7 +57,7 @@ def related_of(resource: Resource) -> Related | None:
     match resource:
         case Job():
             job = progress_of_job(resource)
-            matters = job.ended is None or job.target
+            matters = job.ended is None or job.target  # the target is the group that the Job names
             return Related(_NO_POOL, *identity, job, missing_of_job(resource, job.owed)) if matters else None
         case DaemonSet():
             related = Related(_NO_POOL, *identity, None, missing_daemons(resource), parent=parent_of(resource.metadata))
@@ -79,9 +82,10 @@ def related_of(resource: Resource) -> Related | None:
 
 
 def _with_template(related: Related, resource: Resource) -> Related:
-    """Most ReplicaSets are history and have no Pods, so their template is not worth its time and memory."""
+    """Add a controller's Pod template and its digest, from which forecasts predict the controller's next Pods."""
     if not isinstance(resource, Replicating) or resource.spec is None:
         return related
+    # Most ReplicaSets are history and have no Pods, so their template is not worth its time and memory.
     if isinstance(resource, ReplicaSet) and resource.spec.replicas == 0:
         return related
     if resource.metadata.deletion_timestamp:

@@ -1,4 +1,9 @@
-"""Predicts which new Pods the chart's admission policy gives to Berth. Change `templates/routing.yaml` with it."""
+"""Predicts which new Pods the routing policy gives to Berth.
+
+The routing policy is an admission policy in the Helm chart. It rewrites the schedulerName of new Pods, so that users
+need not change their manifests. Berth must predict it for a Pod that does not exist yet, such as the replacement of a
+drained Pod. Keep this file and the chart's `templates/routing.yaml` in step.
+"""
 
 from collections.abc import Mapping
 from typing import Final
@@ -10,13 +15,13 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.priority_classes import SYSTEM_CLASSES
 
 _STOCK_SCHEDULERS: Final = (KUBE_SCHEDULER_NAME, "gke.io/optimize-utilization-scheduler")
-"""What a Pod gets if its template names no scheduler."""
+"""The schedulerName that a Pod gets if its template names none. Only Pods with one of these are routed."""
 _OPT_OUT_LABEL: Final = "berth.dev/routing"
 """A Pod with the value "false" is not routed, for example so that a webhook can give it to a third scheduler."""
 
 
 class Router(Frozen):
-    """The one answer to which scheduler gets a new Pod. Without routing, every Pod keeps the one that it names."""
+    """Says which scheduler gets a new Pod. If routing is off, every Pod keeps the scheduler that it names."""
 
     config: RoutingConfig = msgspec.field(default_factory=RoutingConfig)
     target: str = ""
@@ -36,4 +41,5 @@ class Router(Frozen):
         return self._covers(named) and (is_system or namespace in self.config.exempt_namespaces)
 
     def _covers(self, named: str) -> bool:
+        """Whether routing is on, and applies to Pods with the schedulerName `named`."""
         return self.config.enabled and named in _STOCK_SCHEDULERS

@@ -1,7 +1,8 @@
-"""Stands in for the objects that cannot be decoded, so that what they hold is not given to another Pod.
+"""Replaces an object that cannot be decoded with a *stand-in*, so that what it holds is not given to another Pod.
 
-A stand-in is built from the fields that are readable. Where a lost field says how much the object holds, the stand-in
-holds all that it could: a Pod its whole Node, and a claim the whole of each device.
+A stand-in is built from the fields that are readable. If a lost field says how much the object holds, the stand-in
+holds all that it could. For example, a bound Pod whose containers are unreadable takes its whole Node, and a
+ResourceClaim whose shares are unreadable takes the whole of each of its devices.
 """
 
 from dataclasses import replace
@@ -17,21 +18,29 @@ from berth_server.objects.decode import Remains
 from berth_server.objects.item import Item
 
 _RESTRICTIONS: Final = (CSINode, VolumeAttachment, DeviceTaintRule, PodDisruptionBudget)
-"""Without one of these, more would seem allowed than is. Without any other related object, Pods only wait."""
+"""The related objects that forbid something. If one were left out, Berth would allow too much.
+
+If any other related object is left out, Pods only wait.
+"""
 _DEVICE_IDS: Final = tuple(f"status.allocation.devices.results.{field}" for field in ("driver", "pool", "device"))
+"""The fields that say which devices a ResourceClaim holds."""
 _REQUESTS: Final = (
     "spec.containers",
     "spec.initContainers",
     "status.containerStatuses",
     "status.initContainerStatuses",
 )
+"""The fields that a Pod's requests are computed from."""
 _ALL_SLOTS: Final = 2**20
 """More Pods than any Node allows."""
 _HIGHEST_PRIORITY: Final = 2**31 - 1
 
 
 def stand_in_for(remains: Remains, translated: Seen) -> Seen | Hides:
-    """Implement `KindDecoding.stand_in`. `translated` is the translation of the readable fields."""
+    """Return the stand-in, `Hides.OBJECTS` if the object could hold anything, or None if no stand-in is needed.
+
+    This implements `KindDecoding.stand_in`. `translated` is the translation of the readable fields.
+    """
     resource = remains.resource
     if isinstance(translated, Item):
         return _of_pod(translated, remains) if translated.holds_capacity else None
@@ -45,6 +54,7 @@ def stand_in_for(remains: Remains, translated: Seen) -> Seen | Hides:
 
 
 def _of_pod(item: Item, remains: Remains) -> Item:
+    """Assume the worst for each lost field of a Pod: it fills its Node, and cannot be preempted."""
     if remains.lacks(*_REQUESTS):
         requests = dict(item.requests) | {PODS: _ALL_SLOTS}
         item = replace(item, requests=tuple(sorted(requests.items())))

@@ -1,4 +1,8 @@
-"""Finds the claims that Kubernetes has yet to create for a new Pod. That usually takes some milliseconds."""
+"""Finds the claims that Kubernetes has yet to create for a new Pod.
+
+A controller creates them after the Pod, usually within milliseconds, and until then no Node fits. So if a caller
+reserves for a Pod that it has just created, `placement.callers.new_claims` first waits for these claims.
+"""
 
 from berth_server.kinds.pod.devices.stored import ResourceClaim, ResourceClaimTemplate
 from berth_server.kinds.pod.model.objects import POD
@@ -10,10 +14,10 @@ from berth_server.state.cluster import ClusterState
 
 
 def unmade_claims(state: ClusterState, item: Item) -> set[str]:
-    """Return the kinds of the claims that a controller still owes the item.
+    """Return the kinds of the claims that a controller has yet to create for a Pod, such as `ResourceClaim`.
 
-    These are the ResourceClaims from its templates, and the PersistentVolumeClaims of its ephemeral volumes. Nobody
-    owes a claim whose template does not exist.
+    These are the ResourceClaims from the Pod's templates, and the PersistentVolumeClaims of its ephemeral volumes. Left
+    out are a claim whose template does not exist, which is never created, and a kind that Berth may not list.
     """
     if item.kind != POD or item.fault is not None:
         return set()
@@ -28,7 +32,7 @@ def unmade_claims(state: ClusterState, item: Item) -> set[str]:
     for entry in needs.resource_claims:
         name = made.get(entry.name)
         if entry.claim or name == "":
-            continue  # the Pod's status says with "" that it needs no claim for this entry
+            continue  # the entry names an existing claim, or the Pod's status says with "" that it needs none
         if name is not None and view.related(ResourceClaim.kind, item.namespace, name) is not None:
             continue
         has_template = view.related(ResourceClaimTemplate.kind, item.namespace, entry.template) is not None
