@@ -1,6 +1,7 @@
 """Enforces the required anti-affinity of already placed Runs against a new Run, as Kubernetes does for Pods.
 
-The kruntimes scheduler does not have this rule. A profile can disable it.
+For example, a Run with anti-affinity to `team: b` is on a Runtime Pod (row). A new Run with that label cannot go there,
+although it has no terms of its own. The kruntimes scheduler does not have this rule. A profile can disable it.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -32,9 +33,9 @@ class ExistingRunAntiAffinity(Alike):
 
     @override
     def prepare(self, item: Item, view: View) -> Rows | None:
-        """Find the rows with a Run whose anti-affinity selects this Run."""
+        """Find the rows with a Run whose anti-affinity selects this Run. Return None if there are none."""
         if not view.bears:
-            return None
+            return None  # no placed Run in the namespace has required anti-affinity
         labels = item.labels
         rows = view.bearing(lambda selector: selector.matches(labels)).rows
         return rows if len(rows) else None

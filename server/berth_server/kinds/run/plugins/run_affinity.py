@@ -3,7 +3,7 @@
 A term's targets are the matching Runs that are assigned or reserved on a Runtime Pod of any runtime in the namespace.
 If an affinity term has no target and the new Run matches that term, the term does not restrict the Run: the Run "seeds"
 the term. kruntimes applies this rule to each term separately, whereas Kubernetes applies it to all terms of a Pod
-together.
+together. Without seeding, the first of several Runs that must share a Pod could go nowhere.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -22,6 +22,7 @@ from berth_server.objects.selectors import Selector
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.view import Rows, View
 
+# A filter returns a code for each row: 0 if the row is feasible, or else the position in REASONS, counted from 1.
 _AFFINITY = 1
 _ANTI_AFFINITY = 2
 
@@ -63,7 +64,7 @@ class RunAffinity(Filter):
 
     @override
     def prepare(self, item: Item, view: View) -> _Terms | None:
-        """Find the targets of every term."""
+        """Find the targets of every term. Return None if the Run has no required terms."""
         spec = parsed(item)
         if not spec.required_affinity and not spec.required_anti:
             return None
@@ -72,10 +73,10 @@ class RunAffinity(Filter):
         for selector in spec.required_affinity:
             matching = view.targets(selector)
             if not matching.anywhere and selector.matches(item.labels):
-                continue
-            here = np.zeros(len(view.columns), np.bool_)
-            here[matching.rows] = True
-            attracted &= here
+                continue  # the Run seeds this term
+            has_target = np.zeros(len(view.columns), np.bool_)
+            has_target[matching.rows] = True
+            attracted &= has_target
             targets.append((selector, matching.rows))
         repelled = np.zeros(len(view.columns), np.bool_)
         for selector in spec.required_anti:
@@ -99,9 +100,11 @@ class RunAffinity(Filter):
         """Explain which rule failed, and whether the pool has a target at all."""
         if code == _ANTI_AFFINITY:
             return "a Run on this Pod matches the anti-affinity"
-        absent = any(not len(rows) for _, rows in prepared.targets)
+        lacks_target = any(not len(rows) for _, rows in prepared.targets)
         return (
-            "no Run on a Pod of this runtime matches the affinity" if absent else "the matching Runs are on other Pods"
+            "no Run on a Pod of this runtime matches the affinity"
+            if lacks_target
+            else "the matching Runs are on other Pods"
         )
 
     @override

@@ -1,6 +1,10 @@
 """Requires a Runtime Pod to be ready, to have a recent heartbeat, and to have capacity for the Run's requests.
 
 Only requested resources are checked, so a Pod that is overcommitted in another resource still accepts the Run.
+
+A row is one Runtime Pod. The filter returns a code for each row: 0 if the Run fits, or else the position in REASONS,
+counted from 1. The first codes are the values of `Availability`. Capacity that is held for nominated items
+(`view.nominated`) does not count as free.
 """
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
@@ -67,40 +71,43 @@ class RuntimePodAvailability(CapacityFilter, RowFilter):
 
     @override
     def filter(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Codes:
-        """Compares requests with free capacity, because usage plus requests could overflow int64."""
-        state = view.columns.availability[rows]
+        """Return each row's code. Compares requests with free capacity, because usage plus requests may overflow."""
+        availability = view.columns.availability[rows]
         if prepared.indexes is None:
-            return np.where(state, state, np.uint8(_NOT_ADVERTISED))
+            return np.where(availability, availability, np.uint8(_NOT_ADVERTISED))
         capacity = of_rows(view.columns.capacity, rows)
         used = of_rows(view.used, rows)
-        shorts = []
+        shortages = []  # for each resource that some row lacks: the rows with too little, and the rows without it
         for index, (_, needs) in zip(prepared.indexes, prepared.requests, strict=True):
             # A resource that is not advertised has capacity -1, so it is also insufficient.
             free = capacity[index] - used[index]
             if view.nominated is not None:
                 free = free - view.nominated[index, rows]
             if len(free) and free.item(free.argmin()) < needs:
-                shorts.append((free < needs, capacity[index] < 0))
-        if not shorts:
-            return state.copy()
-        short, missing = np.logical_or.reduce(shorts)
-        lack = np.where(missing, np.uint8(_NOT_ADVERTISED), np.where(short, np.uint8(_INSUFFICIENT), np.uint8(0)))
-        return np.where(state, state, lack)
+                shortages.append((free < needs, capacity[index] < 0))
+        if not shortages:
+            return availability.copy()
+        is_short, is_not_advertised = np.logical_or.reduce(shortages)
+        capacity_codes = np.where(
+            is_not_advertised, np.uint8(_NOT_ADVERTISED), np.where(is_short, np.uint8(_INSUFFICIENT), np.uint8(0))
+        )
+        return np.where(availability, availability, capacity_codes)
 
     @override
     def filter_row(self, prepared: _Wanted, view: View, row: int) -> int:
-        state = view.columns.availability.item(row)
-        if state or prepared.indexes is None:
-            return state or _NOT_ADVERTISED
+        """Like `filter`, for one row and without numpy's overhead."""
+        availability = view.columns.availability.item(row)
+        if availability or prepared.indexes is None:
+            return availability or _NOT_ADVERTISED
         capacity = view.columns.capacity
         used = view.used
         verdict = 0
         for index, (_, needs) in zip(prepared.indexes, prepared.requests, strict=True):
-            there = capacity.item(index, row)
-            if there < 0:
+            advertised = capacity.item(index, row)
+            if advertised < 0:
                 return _NOT_ADVERTISED
             held = 0 if view.nominated is None else view.nominated.item(index, row)
-            if there - used.item(index, row) - held < needs:
+            if advertised - used.item(index, row) - held < needs:
                 verdict = _INSUFFICIENT
         return verdict
 
@@ -143,6 +150,7 @@ def _lacks(wanted: _Wanted, view: View, row: int) -> Iterator[Lack]:
 
 
 def _capacity(view: View, resource: str, row: int) -> int:
+    """Return a row's capacity of a resource, or -1 if the Pod does not advertise the resource."""
     index = view.columns.resources.get(resource)
     return -1 if index is None else int(view.columns.capacity[index, row])
 
