@@ -21,8 +21,12 @@ from berth_server.objects.writes import Binding, Deletion, EvictionWrites, Statu
 POD_SCHEDULED: Final = "PodScheduled"
 UNSCHEDULABLE: Final = "Unschedulable"
 RESERVED_BY_CALLER: Final = "Reserved"
+"""The reason of a PodScheduled condition whose message stores a caller's reservation.
+
+The next leader takes the reservation over from there. See `placement.callers.records`.
+"""
 RECORD_PREFIX: Final = "a controller has reserved its Node: "
-"""In the message of that reason, this precedes the record of the reservation."""
+"""In the message for RESERVED_BY_CALLER, this text precedes the reservation as JSON."""
 DISRUPTION_TARGET: Final = "DisruptionTarget"
 _PREEMPTION: Final = "PreemptionByScheduler"
 _EVALUATED: Final = OwnCondition(EVALUATION_COMPLETED, TRUE, "DeferredPodResize", observes=True)
@@ -32,7 +36,7 @@ _CONDITIONS: Final = msgspec.json.Decoder(list[PodCondition])
 
 
 class PodWrites(KindWrites):
-    """A binding is final: if a Node is removed, Kubernetes itself deletes its Pods."""
+    """The writes for Pods. A binding is never taken back: if a Node is removed, Kubernetes itself deletes its Pods."""
 
     @override
     def assignment(self, candidate: Candidate) -> Binding:
@@ -47,7 +51,7 @@ class PodWrites(KindWrites):
 
     @override
     def end(self, reason: str, message: str) -> StatusPatch:
-        """The Pod stays Pending, and loses its nomination."""
+        """Only report the reason, and clear the nomination. A Pod is never failed, so it stays Pending."""
         return self.waiting(f"{reason}: {message}", reason, nominated="")
 
     @override
@@ -57,25 +61,28 @@ class PodWrites(KindWrites):
         Only a real change bumps the version. The message includes `sent`, so it differs from that of any earlier call.
         """
         unknown = f"the outcome of a binding at version {sent} was unknown" + (f" ({cause})" if cause else "")
+        # The message stores a caller's reservation, which must not be lost.
         if record := message.partition(RECORD_PREFIX)[2]:
             return self.waiting(f"{unknown}; {RECORD_PREFIX}{record}", RESERVED_BY_CALLER)
         return self.waiting(f"{unknown}: scheduling again", SCHEDULER_ERROR)
 
     @override
     def eviction(self, member: Item | None, preemptor: str, mark: str) -> EvictionWrites:
-        """As in kube-scheduler, the Pod is deleted, because the Eviction API would enforce its budgets."""
+        """Return three writes: a condition that announces the eviction, the deletion, and the condition's withdrawal.
+
+        As in kube-scheduler, the Pod is deleted, because the Eviction API would enforce its budgets. `mark` is set if
+        the Pod's whole group is evicted: see `placement.preemption.marks`.
+        """
         scheduler = "berth" if member is None else routing_of(member).scheduler
-        why = f"{scheduler}: preempting to accommodate a higher priority {preemptor}"
-        announced = [OwnCondition(DISRUPTION_TARGET, TRUE, _PREEMPTION, why, observes=True)]
+        message = f"{scheduler}: preempting to accommodate a higher priority {preemptor}"
+        announced = [OwnCondition(DISRUPTION_TARGET, TRUE, _PREEMPTION, message, observes=True)]
         if mark:
             announced.append(
                 OwnCondition(GROUP_EVICTION, TRUE, _PREEMPTION, f"its group is evicted as a whole ({mark})")
             )
         # With the mark, the patch always changes the Pod, so an announcement of unknown outcome can no longer land.
         called_off = f"the preemption was called off ({mark})" if mark else "the preemption was called off"
-        withdrawn = [
-            OwnCondition(condition_type.type, FALSE, "PreemptionCancelled", called_off) for condition_type in announced
-        ]
+        withdrawn = [OwnCondition(condition.type, FALSE, "PreemptionCancelled", called_off) for condition in announced]
         return EvictionWrites(StatusPatch({}, announced), Deletion(), StatusPatch({}, withdrawn))
 
 
@@ -93,11 +100,14 @@ def shows_rejection(item: Item) -> bool:
 
 
 def shows_reason(item: Item, reason: str) -> bool:
-    """Whether the item's status has this `reason` of `waiting`, for the current generation of its spec."""
+    """Whether a Pod's PodScheduled condition has this reason, for the current generation of its spec.
+
+    An empty `reason` means Unschedulable, as in `PodWrites.waiting`.
+    """
     if item.kind != POD:
         return True  # only Pods show reasons
     shown = _CONDITIONS.decode(item.conditions or b"[]")
     return any(
-        (condition_type.reason, condition_type.observed_generation) == (reason or UNSCHEDULABLE, item.generation)
-        for condition_type in shown
+        (condition.reason, condition.observed_generation) == (reason or UNSCHEDULABLE, item.generation)
+        for condition in shown
     )

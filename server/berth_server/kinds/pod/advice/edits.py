@@ -181,6 +181,7 @@ def lower_requests(rejections: NodeRejections, shortage: Shortage) -> Iterator[L
         return
     requests = dict(rejections.counted)
     wanted = shortage.missing - shortage.replacing + int(placed.sum())
+    # If no Node has one of the resources at all, no lower request helps.
     if not requests.keys() <= view.columns.resources.keys():
         return
     # The copies that are placed already would get the lower request too.
@@ -188,6 +189,7 @@ def lower_requests(rejections: NodeRejections, shortage: Shortage) -> Iterator[L
     free = {
         name: (free_now[view.columns.resources[name]] + placed * amount)[usable] for name, amount in requests.items()
     }
+    # For each resource, how many copies its free amount allows on each usable Node.
     copies = {name: np.clip(free[name] // amount, 0, wanted) for name, amount in requests.items()}
     options = []
     for name in sorted(requests.keys() - {PODS}):

@@ -105,7 +105,8 @@ def _additions(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladde
     rows = rows[np.argsort(penalty, kind="stable")]
 
     # Two Nodes are alike if their columns of `traits` are equal: the same capacity, the same domains for the Pod's
-    # topology keys, and both or neither with a further rejection. A key such as the host name would make all differ.
+    # topology keys, and both or neither with a further rejection. A key in which all Nodes differ, such as the host
+    # name, is left out.
     keys = {rule.topology_key for rule in rejections.needs.spreads}
     affinities = rejections.needs.affinities
     keys |= {term.topology_key for term in (*affinities.required, *affinities.repelled)}

@@ -1,1 +1,36 @@
-"""Pods and Nodes as the scheduler sees them: their structs, and the parsers of the fields that affect placement."""
+"""Pods and Nodes as the scheduler sees them: their structs, and the parsers of the fields that affect placement.
+
+An object is decoded to a struct, and then translated. A Pod becomes an `Item`, whose `spec` is a `PodNeeds` and whose
+`status` is a `Routing`. A Node becomes a `Candidate`, whose `status` is a `NodeFacts`. A parser never raises: it
+reports a malformed field to a `Faults` collector, with the field's path. In reading order:
+
+- `objects`: the structs of Pods, Nodes and volumes, and the resources to watch.
+- `pod`, `node`: the two translations.
+- `spec`: parses a Pod's spec to a `PodNeeds`, once for all Pods of a template.
+
+The parts of a spec:
+
+- `requests`: the resources that a Pod needs.
+- `node_selectors`: node affinity. `node_masks` evaluates it for all Nodes at once.
+- `taints`: taints and tolerations.
+- `affinity`: affinity between Pods, and topology spread.
+- `disks`: in-tree disks. `device_needs`: ResourceClaims and extended resources.
+- `features`: the kubelet features that a Pod needs.
+- `points`: how costly the constraints are to evaluate.
+
+Workloads:
+
+- `owners`: the workloads that a Pod belongs to.
+- `gangs`: the gang that a Pod declares by labels or annotations.
+- `pod_selectors`: the structs of Services and controllers.
+- `controllers`: the Pods that a controller has yet to create, and the progress of a Job.
+- `stored`: what is kept of a controller's template. `revisions` computes a digest of it.
+- `neighbours`: recognizes Kueue, autoscalers and node groups.
+
+For explanations:
+
+- `reports`: the states of containers, and the conditions of Nodes.
+- `readiness`: what keeps a Pod from being ready.
+- `finalizers`: what keeps a deleted object from going away.
+- `limit_ranger`: which requests a LimitRange has set.
+"""

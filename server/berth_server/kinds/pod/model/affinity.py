@@ -3,6 +3,8 @@
 A parsed term is self-contained: it includes the namespace of the Pod that declares it, and that Pod's values for
 matchLabelKeys. Terms with the same meaning therefore compare equal, even if they come from different Pods. Counting the
 matching Pods is left to the plugins.
+
+The input is unvalidated JSON. Each parser gets the `path` of its field, and reports errors with it to `faults`.
 """
 
 from collections.abc import Mapping
@@ -93,7 +95,7 @@ class Affinities(Frozen, dict=True):
 
     @cached_property
     def bearings(self) -> tuple[PlacedTerm, ...]:
-        """All terms, in the form in which they affect other Pods once this Pod is placed."""
+        """All terms as `PlacedTerm`s: the form in which they affect other Pods once this Pod is placed."""
         if not (self.repelled or self.required or self.preferred):
             return ()
         return (
@@ -120,6 +122,7 @@ def parse_affinities(affinity: Mapping[str, Any], owner: TermOwner, faults: Faul
 def _direction(
     affinity: Mapping[str, Any], name: str, owner: TermOwner, faults: Faults
 ) -> tuple[tuple[Term, ...], list[tuple[int, Term]]]:
+    """Parse `podAffinity` or `podAntiAffinity` to its required terms, and its preferred terms with their weights."""
     path = f"spec.affinity.{name}"
     direction = mapping(affinity.get(name), path, faults)
     required = _entries(direction, f"{path}.requiredDuringSchedulingIgnoredDuringExecution", faults)
@@ -144,6 +147,7 @@ def parse_weight(raw: Any, path: str, faults: Faults) -> int | None:
 
 
 def _term(raw: Any, path: str, owner: TermOwner, faults: Faults) -> Term | None:
+    """Parse one PodAffinityTerm, or return None if it is malformed. By default it covers the owner's namespace."""
     if not isinstance(raw, dict):
         faults.unsupported(path, raw)
         return None
@@ -152,21 +156,22 @@ def _term(raw: Any, path: str, owner: TermOwner, faults: Faults) -> Term | None:
         faults.invalid(INVALID_AFFINITY, f"{path}.topologyKey", "a topology key is required")
         return None
     selector = compile_selector(raw.get("labelSelector"), f"{path}.labelSelector", faults)
-    others = compile_selector(raw.get("namespaceSelector"), f"{path}.namespaceSelector", faults)
-    names = texts(raw.get("namespaces"), f"{path}.namespaces", faults)
-    kept = texts(raw.get("matchLabelKeys"), f"{path}.matchLabelKeys", faults)
-    left_out = texts(raw.get("mismatchLabelKeys"), f"{path}.mismatchLabelKeys", faults)
-    if selector is None or others is None:
+    namespace_selector = compile_selector(raw.get("namespaceSelector"), f"{path}.namespaceSelector", faults)
+    namespaces = texts(raw.get("namespaces"), f"{path}.namespaces", faults)
+    match_keys = texts(raw.get("matchLabelKeys"), f"{path}.matchLabelKeys", faults)
+    mismatch_keys = texts(raw.get("mismatchLabelKeys"), f"{path}.mismatchLabelKeys", faults)
+    if selector is None or namespace_selector is None:
         return None
-    if not names and raw.get("namespaceSelector") is None:
-        names = (owner.namespace,)
+    if not namespaces and raw.get("namespaceSelector") is None:
+        namespaces = (owner.namespace,)
     # The API server merges these keys into the selector when it creates the Pod.
     # Merging them again would be wrong once the Pod's labels have changed.
     merged = {(requirement.key, requirement.operator) for requirement in selector.requirements or ()}
-    kept = tuple(key for key in kept if (key, Operator.IN) not in merged)
-    left_out = tuple(key for key in left_out if (key, Operator.NOT_IN) not in merged)
-    selector = _narrowed(selector, kept, Operator.IN, owner)
-    return Term(_narrowed(selector, left_out, Operator.NOT_IN, owner), key, frozenset(names), others)
+    match_keys = tuple(key for key in match_keys if (key, Operator.IN) not in merged)
+    mismatch_keys = tuple(key for key in mismatch_keys if (key, Operator.NOT_IN) not in merged)
+    selector = _narrowed(selector, match_keys, Operator.IN, owner)
+    selector = _narrowed(selector, mismatch_keys, Operator.NOT_IN, owner)
+    return Term(selector, key, frozenset(namespaces), namespace_selector)
 
 
 def _narrowed(selector: Selector, keys: tuple[str, ...], operator: Operator, owner: TermOwner) -> Selector:
@@ -231,6 +236,7 @@ def _positive(raw: Any, path: str, faults: Faults) -> int | None:
 
 
 def _honors(raw: Any, path: str, faults: Faults, *, default: bool) -> bool | None:
+    """Parse a node inclusion policy: True for Honor, False for Ignore, and None if it is malformed."""
     if raw is None:
         return default
     if raw in ("Honor", "Ignore"):
@@ -265,10 +271,12 @@ def texts(raw: Any, path: str, faults: Faults) -> tuple[str, ...]:
 
 
 def _entries(direction: Mapping[str, Any], path: str, faults: Faults) -> list[tuple[Any, str]]:
+    """Like `_listed`, for the field of `direction` that the last part of `path` names."""
     return _listed(direction.get(path.rpartition(".")[2]), path, faults)
 
 
 def _listed(raw: Any, path: str, faults: Faults) -> list[tuple[Any, str]]:
+    """Return the entries of a list, each with its own path. A value that is no list, or is too long, is reported."""
     if raw is None:
         return []
     if not isinstance(raw, list):

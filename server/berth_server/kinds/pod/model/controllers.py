@@ -1,4 +1,12 @@
-"""Reads from a controller whether it has created all its Pods, and what it says about its gang."""
+"""Reads from a controller whether it has created all its Pods, and what it says about its gang.
+
+`related` stores the results, which serve two purposes:
+
+- Explanations. A ReplicaSet that wants 5 Pods and has 3, because a quota refuses the rest, has no pending Pod to
+  explain. `MissingReplicas` records the gap.
+- Gangs. A gang must know how many Pods are still to come. A Job *owes* the Pods that it will run at once from now on:
+  with parallelism 4, 10 completions and 8 Pods done, it owes 2. `JobProgress` records that.
+"""
 
 import re
 from dataclasses import replace
@@ -29,7 +37,9 @@ NOT_CREATED: Final = "NotCreated"
 _SUCCESS: Final = frozenset({"Complete", "SuccessCriteriaMet"})
 _ENDING: Final = _SUCCESS | {"Failed", "FailureTarget"}
 _INDEXES: Final = re.compile(r"([0-9]{1,9})(?:-([0-9]{1,9}))?")
+"""One entry of `status.failedIndexes`, such as `3` or `5-7`."""
 _DELEGATION: Final = frozenset({"scheduling.k8s.io/workload-name", "scheduling.k8s.io/group-template-name"})
+"""The annotations with which a Job selects an existing Workload for its Pods."""
 _DEFAULT_BACKOFF_LIMIT: Final = 6
 _EXIT_CODES_OF_SIGNALS: Final = (137, 143)
 """An evicted container ends by SIGKILL or SIGTERM."""
@@ -104,7 +114,7 @@ def wanted_replicas(controller: Replicating) -> int:
 
 
 def missing_replicas(controller: Replicating) -> MissingReplicas | None:
-    """Return what a controller lacks, or None if it lacks nothing or has not reported yet."""
+    """Return the Pods that a controller has not created, or None if there are none or it has not reported yet."""
     spec = controller.spec
     status = controller.status
     if spec is None or status is None or status.replicas is None or controller.metadata.deletion_timestamp:
@@ -122,7 +132,7 @@ def missing_replicas(controller: Replicating) -> MissingReplicas | None:
 
 
 def missing_daemons(controller: Replicating) -> MissingReplicas | None:
-    """Return what a DaemonSet lacks. Its status counts a Pod as scheduled once it is created."""
+    """Like `missing_replicas`, for a DaemonSet. Its status counts a Pod as scheduled once the Pod is created."""
     status = controller.status or ReplicatingStatus()
     created = status.current_number_scheduled or 0
     wanted = status.desired_number_scheduled or 0
@@ -132,7 +142,7 @@ def missing_daemons(controller: Replicating) -> MissingReplicas | None:
 
 
 def template_gang(controller: Replicating) -> Declaration | None:
-    """Return the gang that a controller's template describes with a minimum, if any."""
+    """Return the gang that a controller's template declares, or None if it declares none with a minimum."""
     template = controller.spec.template if controller.spec else None
     declaration = _declared_by(template.get("metadata")) if isinstance(template, dict) else None
     if declaration is None or not declaration.minimum:
@@ -149,6 +159,7 @@ def progress_of_job(job: Job) -> JobProgress:
     endings = [ending for ending in status.conditions or () if ending.type in _ENDING and ending.status == TRUE]
     done = _count_done(status)
     size, owed = _size_and_owed(spec, done)
+    # A Job that needs no more Pods counts as fully done even if fewer have succeeded, as in a work queue.
     if (done and not owed) or any(ending.type in _SUCCESS for ending in endings):
         done = max(done, size)
     created = micros(metadata.creation_timestamp) or 0
@@ -162,7 +173,7 @@ def progress_of_job(job: Job) -> JobProgress:
 
 
 def _size_and_owed(spec: JobSpec, done: int) -> tuple[int, int]:
-    """Return how many Pods a Job runs at once, and how many it still wants to run after `done` have finished."""
+    """Return how many Pods a Job runs at once, and how many it still runs at once after `done` have finished."""
     size = 1 if spec.parallelism is None else spec.parallelism
     if spec.completions is None:
         return size, 0 if done else size  # a work queue creates no Pod after the first success
@@ -171,6 +182,7 @@ def _size_and_owed(spec: JobSpec, done: int) -> tuple[int, int]:
 
 
 def _evictions_left(spec: JobSpec, status: JobStatus) -> int | None:
+    """Return how many evictions of its Pods a Job survives, or None if its podFailurePolicy ignores them all."""
     actions = {_action_on_eviction(spec.pod_failure_policy, code) for code in _EXIT_CODES_OF_SIGNALS}
     if actions == {"Ignore"}:
         return None
@@ -181,7 +193,10 @@ def _evictions_left(spec: JobSpec, status: JobStatus) -> int | None:
 
 
 def _action_on_eviction(policy: Any, exit_code: int) -> str:
-    """Follows matchPodFailurePolicy: the first rule that matches decides."""
+    """Return the action of a podFailurePolicy for an evicted Pod that ends with this exit code.
+
+    As in Kubernetes' `matchPodFailurePolicy`, the first rule that matches decides.
+    """
     rules = at(policy).get("rules")
     if not isinstance(rules, list):
         return "Count"
@@ -197,21 +212,27 @@ def _action_on_eviction(policy: Any, exit_code: int) -> str:
 
 
 def _count_done(status: JobStatus) -> int:
-    """An index that has used up its retries is not replaced either."""
+    """Count the Pods that will not be replaced: those that have succeeded, and the indexes without retries left."""
     uncounted = (status.uncounted_terminated_pods or UncountedPods()).succeeded or ()
     failed = sum(int(last or first) - int(first) + 1 for first, last in _INDEXES.findall(status.failed_indexes or ""))
     return (status.succeeded or 0) + len(uncounted) + failed
 
 
 def _as_owner(job: PodMeta) -> GangOwner:
-    """A Job that was created by hand from a CronJob has any name, so only its own reference shows the CronJob."""
+    """Return a Job as the owner of a gang's members.
+
+    A Job that was created by hand from a CronJob can have any name, so only its owner reference shows the CronJob.
+    """
     cron_job = [title for title in owners_of(job) if title.startswith("CronJob/")]
     titles = (*cron_job, f"{JOB}/{job.name}") if cron_job else owners_above(JOB, job)
     return GangOwner(titles, job.uid, job_set_of(job.labels or {}))
 
 
 def _group_of(spec: JobSpec, job: PodMeta) -> tuple[str, Declaration | None]:
-    """Return the group that a Job's template names, and what it declares. The Workload API overrides a declaration."""
+    """Return the name of the group of a Job's Pods or "", and the gang that the template's metadata declares or None.
+
+    If the Job uses the Workload API, any such declaration is ignored.
+    """
     template = spec.template or JobPodTemplate()
     match template.spec:
         case JobPodSpec(scheduling_group={"podGroupName": str(name)}):
@@ -223,7 +244,7 @@ def _group_of(spec: JobSpec, job: PodMeta) -> tuple[str, Declaration | None]:
 
 
 def _declared_by(metadata: Any) -> Declaration | None:
-    """Read the metadata of a template, which nothing has validated if it comes from a file."""
+    """Return the gang that a template's metadata declares. If the template comes from a file, it may be malformed."""
 
     def texts(section: str) -> dict[str, str]:
         values = metadata.get(section) if isinstance(metadata, dict) else None
@@ -233,7 +254,10 @@ def _declared_by(metadata: Any) -> Declaration | None:
 
 
 def missing_of_job(job: Job, wanted: int) -> MissingReplicas | None:
-    """Return what a Job lacks of the Pods that it owes. After a failure it waits on purpose, which does not count."""
+    """Return what a Job lacks of the `wanted` Pods that it owes, or None.
+
+    After a failure the Job controller waits on purpose, so those Pods do not count as missing.
+    """
     spec = job.spec or JobSpec()
     status = job.status or JobStatus()
     active = status.active or 0

@@ -1,4 +1,8 @@
-"""Parses the parts of a Pod that ask for devices."""
+"""Parses the two ways in which a Pod asks for devices: `spec.resourceClaims`, and extended resources.
+
+An extended resource, such as `nvidia.com/gpu`, may be backed by a DeviceClass. The scheduler then creates a claim for
+it, and needs to know which container asks for how many. `kinds.pod.devices` allocates the devices.
+"""
 
 from math import ceil
 from typing import Any
@@ -32,8 +36,8 @@ def claim_entries(raw: Any, reason: str, faults: Faults) -> tuple[ClaimEntry, ..
         faults.unsupported(path, raw)
         return ()
     entries = []
-    for index, one in enumerate(raw or ()):
-        entry = ClaimEntry.of(dict(mapping(one, f"{path}[{index}]", faults)))
+    for index, raw_entry in enumerate(raw or ()):
+        entry = ClaimEntry.of(dict(mapping(raw_entry, f"{path}[{index}]", faults)))
         if entry is None:
             problem = "set name, and either resourceClaimName or resourceClaimTemplateName"
             faults.invalid(reason, f"{path}[{index}]", problem)

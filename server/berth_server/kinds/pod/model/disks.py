@@ -2,6 +2,8 @@
 
 Kubernetes has migrated five in-tree disk plugins to CSI drivers. Such a disk counts against the attach limit of that
 driver, and the zone in its node affinity is read from the driver's own topology label.
+
+A disk is *inline* if a Pod names it directly in `spec.volumes`, such as `awsElasticBlockStore`, without a claim.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -26,6 +28,7 @@ class Migration(Frozen):
     plugin: str
     driver: str
     id_field: str
+    """The field of the volume source that identifies the disk."""
     zone_key: str = ""
     """The driver's topology label. If it is empty, the node affinity is not translated."""
 
@@ -57,9 +60,10 @@ class InlineDisk:
     """The Ceph monitors of an RBD image."""
     driver: str = ""
     handle: str = field(default="", metadata=PSEUDONYM)
+    """The ID by which `driver` knows the disk. Both are empty for a type that has no CSI driver."""
 
     def conflicts(self, other: "InlineDisk") -> bool:
-        """Whether two Pods on one Node cannot use both. They can share a disk read-only, unless it is an EBS volume."""
+        """Whether both name one disk that two Pods on a Node cannot share. Read-only use is fine, except on EBS."""
         if not self.identity or (self.source, self.identity) != (other.source, other.identity):
             return False
         if self.source == "rbd" and self.monitors.isdisjoint(other.monitors):
@@ -83,7 +87,11 @@ def migrated(spec: PersistentVolumeSpec, labels: Mapping[str, str]) -> tuple[Mig
 def translated_affinity(
     terms: tuple[NodeTerm, ...] | None, labels: Mapping[str, str], zone_key: str
 ) -> tuple[NodeTerm, ...] | None:
-    """Return a volume's node affinity with the driver's zone key. Without a zone in it, the zone label supplies one."""
+    """Return the node affinity of an in-tree PersistentVolume as its CSI driver would state it.
+
+    The standard zone key becomes the driver's `zone_key`. If the affinity names no zone, the zone in the volume's
+    `labels` is added, where `a__b` means two zones. None means that the volume has no affinity.
+    """
     if not zone_key or terms == ():
         return terms
     keys = {requirement.key for term in terms or () for requirement in term.requirements}
@@ -96,21 +104,15 @@ def translated_affinity(
         added = (NodeRequirement(zone_key, NodeOperator.IN, tuple(labels[zone].split("__"))),)
     if terms is None:
         return (NodeTerm(added),) if added else None
-    return tuple(
-        NodeTerm(
-            (
-                *(
-                    replace(requirement, key=renamed.get(requirement.key, requirement.key))
-                    for requirement in term.requirements
-                ),
-                *added,
-            )
-        )
-        for term in terms
-    )
+
+    def with_new_key(requirement: NodeRequirement) -> NodeRequirement:
+        return replace(requirement, key=renamed.get(requirement.key, requirement.key))
+
+    return tuple(NodeTerm((*map(with_new_key, term.requirements), *added)) for term in terms)
 
 
 def _sources(holder: Volume | PersistentVolumeSpec, names: Sequence[str]) -> Iterator[tuple[str, Mapping[str, Any]]]:
+    """Yield (field name, JSON) for each of the volume sources in `names` that is set."""
     return ((name, raw) for name in names if isinstance(raw := getattr(holder, name), dict))
 
 
@@ -142,6 +144,7 @@ def _handle(source: str, raw: Mapping[str, Any], zones: str) -> str:
     if source == _EBS and name.startswith("aws://"):
         return name.rstrip("/").rpartition("/")[2]
     if source == _GCE:
+        # A regional disk has several zones, such as `us-central1-a__us-central1-b`.
         first, several, _ = zones.partition("__")
         place = f"regions/{first.rpartition('-')[0]}" if several else f"zones/{first or 'UNSPECIFIED'}"
         return f"projects/UNSPECIFIED/{place}/disks/{name}"

@@ -1,6 +1,7 @@
 """Infers which features a Node must list in `status.declaredFeatures` to run a Pod.
 
-The features are those that kube-scheduler 1.38 infers from a Pod's spec.
+For example, a Pod with a restart rule RestartAllContainers needs a kubelet that declares
+RestartAllContainersOnContainerExits. The features are those that kube-scheduler 1.38 infers from a Pod's spec.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -30,12 +31,16 @@ def _field(raw: Any, name: str) -> Any:
 
 
 def _restarts_all(spec: PodSpec) -> bool:
-    rules = (
+    rule_lists = (
         container.restart_policy_rules
         for container in _containers(spec)
         if isinstance(container.restart_policy_rules, list)
     )
-    return any(_field(rule, "action") == "RestartAllContainers" for some in rules for rule in some)
+    return any(
+        _field(rule, "action") == "RestartAllContainers"
+        for rules_of_container in rule_lists
+        for rule in rules_of_container
+    )
 
 
 def _has_oci_profile(spec: PodSpec) -> bool:

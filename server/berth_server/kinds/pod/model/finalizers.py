@@ -1,4 +1,7 @@
-"""Keeps and words the finalizers that hold a Pod or a claim while it is being deleted."""
+"""Describes the finalizers that keep a Pod or a claim from going away after its deletion, for `berth why`.
+
+The description is stored in a `Stall`, the record for anything that holds a Pod up.
+"""
 
 from berth_server.kinds.pod.model.reports import Stall, shortened
 

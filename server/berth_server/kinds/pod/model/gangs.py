@@ -1,4 +1,9 @@
-"""Joins a Pod to the gang that it declares outside the Workload API, or keeps it from being placed alone."""
+"""Joins a Pod to the gang that it declares outside the Workload API, or keeps it from being placed alone.
+
+A Pod can declare a gang with a label or an annotation: see `objects.declarations`. If Berth cannot honour the
+declaration, placing the Pods one by one could start only a part of the gang. So they wait, unless the configuration
+*accepts a split*.
+"""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -15,7 +20,10 @@ _WORKLOAD_REF: Final = Declaration(refusal=f"spec.workloadRef of Kubernetes 1.35
 
 
 def with_gang(item: Item, pod: Pod, is_ours: Callable[[Item], bool], *, accepts_split: bool) -> Item:
-    """Add what the Pod declares. A Pod of another scheduler joins no group: that scheduler may ignore the labels."""
+    """Return the item with the gang that its Pod declares. A member of a PodGroup is returned as it is.
+
+    A Pod of another scheduler gets the declaration but joins no group, because that scheduler may ignore the labels.
+    """
     if item.group is not None:
         return item
     declaration = declaration_of_pod(pod.metadata)
@@ -29,7 +37,7 @@ def with_gang(item: Item, pod: Pod, is_ours: Callable[[Item], bool], *, accepts_
         return replace(item, declaration=declaration, group=group, owner_uid=owner_uid_of(pod.metadata))
     if declaration.accepts_split:
         return item
-    # There is no group that could wait, so the refusal is a constraint of the Pod itself.
+    # Berth cannot tell which gang this is, so there is no group that could wait. A caveat blocks the Pod itself.
     needs = needs_of(item)
     return replace(item, spec=replace(needs, caveats=(*needs.caveats, f"Gang ({declaration.refusal})")))
 

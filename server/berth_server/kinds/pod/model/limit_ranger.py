@@ -1,4 +1,7 @@
-"""Reads the annotation in which the API server lists the defaults that LimitRanges have given a Pod."""
+"""Reads the annotation in which the API server lists the defaults that LimitRanges have given a Pod.
+
+Only this annotation shows that a stored Pod's request comes from a LimitRange, and not from the Pod's author.
+"""
 
 from collections.abc import Iterator
 from typing import Final, NamedTuple

@@ -1,4 +1,8 @@
-"""Recognizes the other programs that manage capacity, from what they leave on Pods and Nodes."""
+"""Recognizes the other programs that manage capacity, such as Kueue, Cluster Autoscaler and Karpenter.
+
+The signs are the labels and taints that they leave on Pods and Nodes, and the names of their own Pods. For example, a
+Node with the label `karpenter.sh/nodepool` was added by Karpenter.
+"""
 
 from collections.abc import Mapping
 from typing import Final
@@ -24,12 +28,13 @@ _OF_NODE_GROUPS: Final = (
     "doks.digitalocean.com/node-pool",
     "worker.gardener.cloud/pool",
 )
+"""The labels in which clouds and installers name a Node's group or pool. The first that is set counts."""
 _OF_KUEUE: Final = frozenset(f"kueue.x-k8s.io/{name}" for name in ("podset", "cluster-queue-name", "managed"))
 """Kueue adds the first two when it admits a workload. A Pod with the last has a scheduling gate until then."""
 
 
 def is_admitted_by_kueue(labels: Mapping[str, str]) -> bool:
-    """Whether a Pod with these labels has had its turn in Kueue by the time that a scheduler tries it."""
+    """Whether Kueue manages a Pod with these labels. Kueue has then admitted the Pod before a scheduler tries it."""
     return not _OF_KUEUE.isdisjoint(labels)
 
 
@@ -39,12 +44,15 @@ def runs_autoscaler(item: Item) -> bool:
 
 
 def is_of_karpenter(candidate: Candidate) -> bool:
-    """Whether Karpenter has added a Node. That is its only sign if it runs outside the cluster."""
+    """Whether Karpenter has added a Node. If Karpenter runs outside the cluster, nothing else shows that it exists."""
     return _OF_KARPENTER in (candidate.labels or {})
 
 
 def is_autoscaled(candidate: Candidate, *, has_autoscaler: bool) -> bool:
-    """Whether an autoscaler counts a candidate's free capacity. It also counts the Nodes that it does not manage."""
+    """Whether an autoscaler counts a candidate's free capacity when it decides if a Pod needs a new Node.
+
+    An autoscaler also counts the Nodes that it does not manage. `has_autoscaler` says whether the cluster has one.
+    """
     labels = candidate.labels or {}
     if candidate.kind != BaseNode.kind or labels.get(AUTOSCALED) == "false":
         return False
@@ -52,7 +60,7 @@ def is_autoscaled(candidate: Candidate, *, has_autoscaler: bool) -> bool:
 
 
 def is_being_set_up(node: Candidate) -> bool:
-    """Whether Karpenter still waits for the start of a Node. Its startup taints can have any key."""
+    """Whether Karpenter is still starting a Node. Its startup taints can have any key, so the labels must tell."""
     labels = node.labels or {}
     if any(taint.key == "karpenter.sh/unregistered" for taint in facts_of(node).taints):
         return True
@@ -66,7 +74,10 @@ def node_group_of(node: Candidate) -> str:
 
 
 def runs_program(item: Item, program: str) -> bool:
-    """Whether a Pod runs a program or is about to. A chart puts the name of its release before the program's."""
+    """Whether a Pod runs a program or is about to, judged by its labels and the name of its controller.
+
+    A Helm chart puts the name of its release first, so `prod-karpenter` runs `karpenter`.
+    """
     is_labelled = program in (item.labels.get("app"), item.labels.get("k8s-app"))
     is_named = is_labelled or (program in item.name and controller_name(item).endswith(program))
     return is_named and item.kind == BasePod.kind and item.stage is not Stage.TERMINAL

@@ -1,4 +1,8 @@
-"""Translates a Node's allocatable resources, taints and images to a Candidate."""
+"""Translates a Node to a `Candidate`, so that the rest of the scheduler does not depend on the Node API.
+
+The allocatable resources become the candidate's capacity. What only Nodes have, such as taints and images, goes into a
+`NodeFacts`, which plugins read with `facts_of`.
+"""
 
 from collections.abc import Mapping
 from dataclasses import field, replace
@@ -53,7 +57,7 @@ class NodeFacts:
 
     @property
     def traits(self) -> "NodeFacts":
-        """The part that belongs to `Candidate.traits`."""
+        """The facts that belong to `Candidate.traits`. The images are left out, because they change often."""
         return replace(self, images=None)
 
     @property

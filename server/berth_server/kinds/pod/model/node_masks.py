@@ -1,4 +1,8 @@
-"""Computes masks of the Nodes that node selector terms select. A mask has one boolean for each Node."""
+"""Evaluates node selector terms for all Nodes at once. The result is a mask, with one boolean for each Node.
+
+The rules are those of `NodeTerm.matches`, which evaluates one Node. Here a requirement is decided for each distinct
+value of its label, such as three zones, and every Node then looks up the result for its value.
+"""
 
 from collections.abc import Iterable
 
@@ -21,23 +25,24 @@ def any_term(view: View, terms: Iterable[NodeTerm]) -> Mask:
 
 
 def term_rows(view: View, term: NodeTerm) -> Mask:
-    """Return the rows that one term selects."""
+    """Return the rows that one term selects. An empty term selects none."""
     size = len(view.columns)
     if not term.requirements and not term.names:
         return np.zeros(size, np.bool_)
     mask = np.ones(size, np.bool_)
     for requirement in term.requirements:
         mask &= _holding(view.domains(requirement.key), requirement)
-    for name, equal in term.names:
-        here = np.zeros(size, np.bool_)
+    for name, must_equal in term.names:
+        is_named = np.zeros(size, np.bool_)
         row = view.columns.row_of_name.get(name)
         if row is not None:
-            here[row] = True
-        mask &= here if equal else ~here
+            is_named[row] = True
+        mask &= is_named if must_equal else ~is_named
     return mask
 
 
 def _holding(domains: Domains, requirement: NodeRequirement) -> Mask:
+    """Return the rows whose label meets a requirement. `domains` has a code for each value of that label."""
     # The extra last entry is for Nodes without the label, whose code is ABSENT (-1).
     holds = np.zeros(len(domains.values) + 1, np.bool_)
     match requirement.operator:

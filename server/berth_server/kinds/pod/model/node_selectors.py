@@ -67,16 +67,19 @@ class NodeTerm(Frozen):
         """Whether the term selects a Node with this name and these labels."""
         if not self.requirements and not self.names:
             return False
-        return all((name == wanted) is equal for wanted, equal in self.names) and all(
-            requirement.holds(labels.get(requirement.key)) for requirement in self.requirements
-        )
+        if not all((name == wanted) is must_equal for wanted, must_equal in self.names):
+            return False
+        return all(requirement.holds(labels.get(requirement.key)) for requirement in self.requirements)
 
 
 def names_its_nodes(terms: Sequence[NodeTerm] | None, host_label: str) -> bool:
-    """Whether every term selects Nodes by their names. No Node that an autoscaler adds would then match."""
+    """Whether every term selects Nodes by name, with matchFields or with the label `host_label`.
+
+    No Node that an autoscaler adds would then match.
+    """
 
     def is_by_name(term: NodeTerm) -> bool:
-        by_label = any(each.key == host_label and each.operator is NodeOperator.IN for each in term.requirements)
+        by_label = any(rule.key == host_label and rule.operator is NodeOperator.IN for rule in term.requirements)
         return by_label or any(is_equal for _, is_equal in term.names)
 
     return terms is not None and all(map(is_by_name, terms))
@@ -113,9 +116,9 @@ def compile_term(raw: Any, path: str, faults: Faults) -> NodeTerm:
     expressions = _list(raw.get("matchExpressions"), f"{path}.matchExpressions", faults)
     fields = _list(raw.get("matchFields"), f"{path}.matchFields", faults)
     requirements = [
-        _requirement(one, f"{path}.matchExpressions[{index}]", faults) for index, one in enumerate(expressions)
+        _requirement(entry, f"{path}.matchExpressions[{index}]", faults) for index, entry in enumerate(expressions)
     ]
-    names = [_name(one, f"{path}.matchFields[{index}]", faults) for index, one in enumerate(fields)]
+    names = [_name(entry, f"{path}.matchFields[{index}]", faults) for index, entry in enumerate(fields)]
     if None in requirements or None in names:
         return NodeTerm()
     return NodeTerm(
@@ -140,6 +143,7 @@ def _requirement(raw: Any, path: str, faults: Faults) -> NodeRequirement | None:
 
 
 def _problem(operator: NodeOperator, values: tuple[str, ...]) -> str:
+    """Return why the number of values does not suit the operator, or "" if it does."""
     if operator in (NodeOperator.GT, NodeOperator.LT):
         # An API server accepts a value that is not a number. Its term then matches no Node.
         return "" if len(values) == 1 else f"{operator} needs one whole number"
@@ -149,6 +153,7 @@ def _problem(operator: NodeOperator, values: tuple[str, ...]) -> str:
 
 
 def _name(raw: Any, path: str, faults: Faults) -> tuple[str, bool] | None:
+    """Parse one entry of matchFields to (name of a Node, True for In or False for NotIn). None if it is malformed."""
     parts = _parts(raw, path, faults)
     if parts is None:
         return None
@@ -165,6 +170,7 @@ def _name(raw: Any, path: str, faults: Faults) -> tuple[str, bool] | None:
 
 
 def _parts(raw: Any, path: str, faults: Faults) -> tuple[str, Any, tuple[str, ...]] | None:
+    """Return the key, the unchecked operator and the values of a requirement, or None if it is malformed."""
     if not isinstance(raw, dict):
         faults.unsupported(path, raw)
         return None
@@ -173,9 +179,9 @@ def _parts(raw: Any, path: str, faults: Faults) -> tuple[str, Any, tuple[str, ..
     if not isinstance(key, str) or not key:
         faults.invalid(INVALID_AFFINITY, f"{path}.key", "a label key is required")
         return None
-    odd = next((index for index, value in enumerate(values) if not isinstance(value, str)), None)
-    if odd is not None:
-        faults.unsupported(f"{path}.values[{odd}]", values[odd])
+    bad_index = next((index for index, value in enumerate(values) if not isinstance(value, str)), None)
+    if bad_index is not None:
+        faults.unsupported(f"{path}.values[{bad_index}]", values[bad_index])
         return None
     return key, raw.get("operator"), tuple(values)
 

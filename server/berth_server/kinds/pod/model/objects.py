@@ -1,7 +1,7 @@
 """The resources that Pod placement reads, as msgspec structs, and the list of resources to watch.
 
 Fields that may be malformed in a manifest (selectors, quantities, tolerations) stay untyped, so that the `spec` and
-`candidate` modules can report the error with its path. Unused fields are skipped. This module only decodes.
+`node` modules can report the error with its path. Unused fields are skipped. This module only decodes.
 """
 
 from operator import attrgetter
@@ -30,7 +30,10 @@ class SecurityContext(msgspec.Struct, frozen=True, gc=False, rename="camel", omi
 
 
 class VolumeMount(msgspec.Struct, frozen=True, gc=False, rename="camel", omit_defaults=True):
-    """The field of a volume mount that needs a feature of the Node. The name differs from Pod to Pod, so is skipped."""
+    """The one field of a volume mount that needs a feature of the Node.
+
+    The mount's name is not decoded. It differs between the Pods of one template, which must have equal specs.
+    """
 
     bind_mount_options: Any = None
 
@@ -84,7 +87,7 @@ class Volume(msgspec.Struct, frozen=True, gc=False, rename="camel"):
         return [source.pod_certificate for source in sources or () if source.pod_certificate is not None]
 
     @property
-    def bears(self) -> bool:
+    def affects_placement(self) -> bool:
         """Whether the volume affects filtering or the ImageLocality score."""
         if _SOURCES(self) != _NO_SOURCES:
             return True
@@ -106,6 +109,7 @@ INLINE_DISKS: Final = (
 )
 """The Volume fields that declare a disk inline."""
 _SOURCES: Final = attrgetter("persistent_volume_claim", "ephemeral", "image", *INLINE_DISKS)
+"""Returns all fields of a Volume that affect placement, except `projected`, in one fast call."""
 _NO_SOURCES: Final = _SOURCES(Volume())
 
 
@@ -207,10 +211,10 @@ class PodStatus(resources.BasePodStatus, frozen=True, rename="camel", omit_defau
 
 
 def _without_history(containers: list[ContainerStatus] | None) -> list[ContainerStatus] | None:
-    """Leave out the restarts, whose time differs from Pod to Pod."""
+    """Return the statuses without their restarts, whose times differ between the Pods of one template."""
     for container in containers or ():
         if container.restart_count:
-            return [msgspec.structs.replace(each, last_state=None, restart_count=0) for each in containers or ()]
+            return [msgspec.structs.replace(status, last_state=None, restart_count=0) for status in containers or ()]
     return containers
 
 
@@ -245,7 +249,10 @@ class _RawPodStatus(PodStatus, frozen=True, rename="camel"):
 
 
 class Pod(resources.BasePod, frozen=True, rename="camel"):
-    """A Pod, with all fields that affect placement. It refers to its input buffer, so keep only its translation."""
+    """A Pod, with all fields that affect placement.
+
+    Its raw fields keep the whole input buffer alive. So store the Pod's translation, and never this struct.
+    """
 
     metadata: PodMeta
     spec: _RawPodSpec | None = None

@@ -2,6 +2,9 @@
 
 A Pod names only its direct controller. The controllers above it follow from the names and labels that they generate, so
 Berth needs no right to read them, and a dump need not contain them.
+
+For example, a Pod of the ReplicaSet `web-5d8f`, with the label `pod-template-hash: 5d8f`, has the owners
+`("Deployment/web", "ReplicaSet/web-5d8f")`.
 """
 
 import re
@@ -18,8 +21,10 @@ _LABELS: Final = {
     "jobset.sigs.k8s.io/jobset-name": "JobSet",
     "leaderworkerset.sigs.k8s.io/name": "LeaderWorkerSet",
 }
+"""The kind of workload whose name each of these labels holds."""
 _OF_APPS: Final = ("StatefulSet", "DaemonSet", "ReplicaSet")
 _READ: Final = ("pod-template-hash", *_LABELS)
+"""The labels whose values `_owners` takes, in the order of its arguments."""
 
 
 def owners_of(metadata: PodMeta) -> tuple[str, ...]:
@@ -31,7 +36,11 @@ def owners_of(metadata: PodMeta) -> tuple[str, ...]:
 
 
 def owner_uid_of(metadata: PodMeta) -> str:
-    """Return the UID of a Pod's direct controller, or ""."""
+    """Return the UID of a Pod's direct controller, or "".
+
+    The UID gets the prefix NAMESAKE if the controller's kind only shares its name with a kind of `apps`, as
+    OpenKruise's StatefulSet does.
+    """
     for reference in metadata.owner_references or ():
         if reference.controller and reference.uid:
             is_namesake = reference.kind in _OF_APPS and not (reference.api_version or "apps/").startswith("apps/")
@@ -48,13 +57,16 @@ def parent_of(metadata: PodMeta) -> ParentRef | None:
 
 
 def owners_above(kind: str, metadata: PodMeta) -> tuple[str, ...]:
-    """Return what `owners_of` returns for the Pods of a controller."""
+    """Return what `owners_of` would return for the Pods of a controller. The controller itself comes last."""
     return _owners(kind, metadata.name, *map((metadata.labels or {}).get, _READ))
 
 
 @lru_cache(maxsize=8192)
 def _owners(kind: str | None, name: str | None, template_hash: str | None, *named: str | None) -> tuple[str, ...]:
-    """The result is cached, so that the Pods of one controller share it. `named` has the values of _LABELS."""
+    """Derive the workloads from the kind and name of the direct controller. `named` has the values of _LABELS.
+
+    The result is cached, so that the Pods of one controller share one tuple.
+    """
     if not (kind and name):
         return ()
     above = [f"{owner}/{value}" for owner, value in zip(_LABELS.values(), named, strict=True) if value is not None]

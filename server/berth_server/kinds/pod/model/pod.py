@@ -1,4 +1,8 @@
-"""Translates a Pod to an Item, so that the rest of the scheduler does not depend on the Pod API."""
+"""Translates a Pod to an Item, so that the rest of the scheduler does not depend on the Pod API.
+
+`item_of` runs for every version of every Pod. The requirements in the Pod's spec become `Item.spec`: see `spec`.
+Anything else that only Pods have becomes a `Routing` in `Item.status`. Read them with `needs_of` and `routing_of`.
+"""
 
 import re
 from collections.abc import Container, Iterable, Sequence
@@ -38,7 +42,11 @@ from berth_server.objects.timestamps import micros
 from berth_server.objects.workload import direct_owner
 
 GROUP_EVICTION: Final = "berth.dev/GroupEviction"
-"""Carries the mark of an `all` unit. DisruptionTarget cannot, because Kubernetes resets it after two minutes."""
+"""The condition that says that a Pod's whole group is being evicted. See `placement.preemption.marks`.
+
+Its message ends with a *mark*: the time, and a digest of the members. The condition DisruptionTarget cannot carry the
+mark, because Kubernetes resets it after two minutes.
+"""
 _MARK: Final = re.compile(r".*\(([0-9]{1,12}-[0-9a-f]{16})\)")
 
 RUNTIME_LABEL: Final = "runtime"
@@ -54,13 +62,15 @@ _STAGE_OF_PHASE: Final = {
 
 
 class Routing(Frozen):
-    """The Pod fields that decide which scheduler places it, and when."""
+    """The Pod-specific part of an item's status: which scheduler places the Pod and when, and what holds it up."""
 
     scheduler: str
     gates: tuple[str, ...] = ()
+    """The names of the scheduling gates."""
     is_runtime: bool = False
+    """Whether the Pod has RUNTIME_LABEL."""
     made_claims: tuple[tuple[str, str], ...] = ()
-    """The claim that was created for each entry with a template, or "" if none is needed."""
+    """(entry of `spec.resourceClaims`, claim that was created from its template). "" means that none is needed."""
     extended_claim: str = ""
     """The claim for extended resources that the status names."""
     allocates: bool = True
@@ -72,6 +82,7 @@ class Routing(Frozen):
     failed_by_node: bool = False
     """Whether the kubelet has failed the Pod itself, as opposed to a container that failed or a deadline."""
     stall: Stall | None = None
+    """What the kubelet reports about a Pod that has not started, has failed, or waits for a resize."""
     deletion_cost: int = 0
     """A ReplicaSet deletes the Pods with the lowest cost first."""
     defaulted: frozenset[str] = frozenset()
@@ -91,7 +102,11 @@ def routing_of(item: Item) -> Routing:
 
 
 def tolerations_of(item: Item) -> tuple[Toleration, ...]:
-    """Return a Pod's tolerations. Berth's own Pods also ignore the taint of a preemption: its hold applies to them."""
+    """Return a Pod's tolerations.
+
+    Berth's own Pods also tolerate the taint of a preemption. That taint is for other schedulers: Berth keeps its own
+    Pods off the freed capacity with the preemptor's hold.
+    """
     stated = needs_of(item).tolerations
     return (*stated, IGNORES_PREEMPTING) if routing_of(item).is_ours else stated
 
@@ -105,7 +120,7 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
     node = spec.node_name or ""
     phase = status.phase or ""
     stage = _stage(phase, assigned=bool(node))
-    grouped = _group(spec)
+    group_name = _group(spec)
     labels = metadata.labels or {}
     owners = owners_of(metadata)
     if before is not None and before.spec == needs:
@@ -113,11 +128,11 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
     message, conditions = _scheduling_status(pod, status, stage)
     is_terminating = metadata.deletion_timestamp is not None
     ended = _ended_outside_job(status, stage, owners)
-    owner_uid = owner_uid_of(metadata) if grouped else ""
+    owner_uid = owner_uid_of(metadata) if group_name else ""
     resizing_from = _resizing_from(spec, metadata, status) if stage is Stage.ACTIVE else None
     if resizing_from is not None:
         conditions = resize_evaluation(status)
-    eviction_mark = _eviction_mark(status.conditions) if grouped and node and status.conditions else ""
+    eviction_mark = _eviction_mark(status.conditions) if group_name and node and status.conditions else ""
     return Item(
         uid=metadata.uid,
         kind=POD,
@@ -136,7 +151,7 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
         arrival=micros(metadata.creation_timestamp) or 0,
         terminating=is_terminating,
         assigned_name=_shared_text(node),
-        group=grouped,
+        group=group_name,
         terms=needs.terms,
         nominated=_shared_text(status.nominated_node_name or ""),
         message=message,
@@ -157,7 +172,10 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
 
 
 def _ended_outside_job(status: PodStatus, stage: Stage, owners: Sequence[str]) -> int | None:
-    """Return when a Pod has ended. That tells the runs of a gang apart, unless a Job does."""
+    """Return when a Pod has ended. None if it has not, or if it belongs to a Job.
+
+    The time tells one run of a gang from the next. For the Pods of a Job, the Job itself does that.
+    """
     if stage is not Stage.TERMINAL or (owners and direct_owner(owners).startswith(f"{JOB}/")):
         return None
     return _ended(status)
@@ -173,12 +191,13 @@ def _scheduling_status(pod: Pod, status: PodStatus, stage: Stage) -> tuple[str, 
 
 
 def _stage(phase: str, *, assigned: bool) -> Stage:
+    """Return the stage for a phase. A bound Pod is active, and so uses capacity, until it has ended."""
     stage = _STAGE_OF_PHASE.get(phase, Stage.ACTIVE if assigned else Stage.UNKNOWN)
     return Stage.ACTIVE if assigned and stage is Stage.PENDING else stage
 
 
 def _ended(status: PodStatus) -> int | None:
-    """The kubelet marks a Pod as not ready when its containers end."""
+    """Return when a finished Pod stopped being Ready, which is when its containers ended. None if that is unknown."""
     for condition in status.conditions or ():
         if condition.type == "Ready" and condition.status != TRUE:
             return micros(condition.last_transition_time)
@@ -192,7 +211,7 @@ def _max_run_time(spec: PodSpec) -> int | None:
 
 
 def _grace_seconds(metadata: PodMeta, spec: PodSpec) -> int:
-    """A deletion can override the Pod's own grace period."""
+    """Return the Pod's grace period, or the one that its deletion has set instead."""
     seconds = metadata.deletion_grace_period_seconds
     if seconds is None:
         seconds = spec.termination_grace_period_seconds
@@ -200,19 +219,19 @@ def _grace_seconds(metadata: PodMeta, spec: PodSpec) -> int:
 
 
 def _resizing_from(spec: PodSpec, metadata: PodMeta, status: PodStatus) -> Requests | None:
-    """Return what the kubelet has granted, if it defers the resize that the current spec asks for."""
+    """Return the requests that the kubelet has granted, if it defers the resize in the current spec, or else None."""
     for condition in status.conditions or ():
         if condition.type == RESIZE_PENDING and condition.reason == "Deferred" and metadata.deletion_timestamp is None:
             if 0 < (condition.observed_generation or 0) < (metadata.generation or 0):
-                return None
-            # The spec of an infeasible resize does not count, which leaves the amounts in the status.
+                return None  # the condition is about an earlier spec
+            # Parse the Pod as if the resize were infeasible. The spec then does not count, which leaves the status.
             granted = structs.replace(status, conditions=[PodCondition(RESIZE_PENDING, reason=INFEASIBLE)])
             return parse_pod(spec, metadata, granted).requests
     return None
 
 
 def _is_unready(conditions: Iterable[PodCondition]) -> bool:
-    """Only a Pod from a file runs without the condition Ready. It counts as ready."""
+    """Whether the condition Ready is present and not True. Only a Pod from a file runs without that condition."""
     for condition in conditions:
         if condition.type == "Ready":
             return condition.status != TRUE
@@ -227,8 +246,8 @@ def _routing(needs: PodNeeds, metadata: PodMeta, status: PodStatus, schedulers: 
     routing = _with_troubles(routing, metadata, status)
     if metadata.annotations and (cost := metadata.annotations.get("controller.kubernetes.io/pod-deletion-cost")):
         routing = replace(routing, deletion_cost=integer(cost) or 0)
-    if status.phase != "Running" and (said := (metadata.annotations or {}).get(LIMIT_RANGER)):
-        routing = replace(routing, defaulted=_defaulted(shortened(said)))
+    if status.phase != "Running" and (annotation := (metadata.annotations or {}).get(LIMIT_RANGER)):
+        routing = replace(routing, defaulted=_defaulted(shortened(annotation)))
     return _with_made_claims(routing, status)
 
 
@@ -245,6 +264,7 @@ def _with_troubles(routing: Routing, metadata: PodMeta, status: PodStatus) -> Ro
 
 
 def _obstacles_if_in_trouble(status: PodStatus) -> tuple[Stall, ...]:
+    """Return what keeps a Pod from being ready. Most Pods are fine, and skip that search."""
     is_fine = status.phase == "Succeeded" or (status.phase == "Running" and not _is_unready(status.conditions or ()))
     has_reports = status.container_statuses or status.init_container_statuses or status.phase == "Running"
     return obstacles_of(status) if has_reports and not is_fine else ()
@@ -279,6 +299,7 @@ def _stall(status: PodStatus, obstacles: tuple[Stall, ...]) -> Stall | None:
 
 
 def _group(spec: PodSpec) -> str | None:
+    """Return the name of the Pod's PodGroup, or None."""
     name = spec.scheduling_group.get("podGroupName") if isinstance(spec.scheduling_group, dict) else None
     return name if isinstance(name, str) and name else None
 

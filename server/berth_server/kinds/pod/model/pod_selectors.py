@@ -1,6 +1,10 @@
-"""Services and controllers, whose selectors say which Pods default topology spreading keeps apart.
+"""The structs of Services and of the controllers that keep a number of Pods, such as ReplicaSets.
 
-The state stores one Selector for each object. An object that selects nothing, or everything, is not stored.
+Placement needs their selectors. A Pod without spread constraints of its own is spread by default, away from the other
+Pods of its Services and its controller. So the state stores one Selector for each object. An object that selects
+nothing, or everything, is not stored.
+
+The other fields, such as the template and the status, are for `controllers` and `stored`.
 """
 
 from typing import Any, ClassVar, Final
@@ -61,7 +65,7 @@ class Selecting(Resource, frozen=True, rename="camel"):
 
 
 class ServiceResource(Selecting, frozen=True):
-    """A Service. It applies to every Pod of its namespace that it selects."""
+    """A Service. Default spreading uses its selector for every Pod of its namespace that it selects."""
 
     kind: ClassVar[str] = "Service"
     has_label_map: ClassVar[bool] = True
@@ -110,20 +114,20 @@ class Replicating(Selecting, frozen=True):
 
 
 class ReplicationController(Replicating, frozen=True):
-    """A ReplicationController. It applies to the Pods that name it as their controller."""
+    """A ReplicationController. Default spreading uses its selector for the Pods that it controls."""
 
     kind: ClassVar[str] = "ReplicationController"
     has_label_map: ClassVar[bool] = True
 
 
 class ReplicaSet(Replicating, frozen=True):
-    """A ReplicaSet. It applies to the Pods that name it as their controller."""
+    """A ReplicaSet. Default spreading uses its selector for the Pods that it controls."""
 
     kind: ClassVar[str] = "ReplicaSet"
 
 
 class StatefulSet(Replicating, frozen=True):
-    """A StatefulSet. It applies to the Pods that name it as their controller."""
+    """A StatefulSet. Default spreading uses its selector for the Pods that it controls."""
 
     kind: ClassVar[str] = "StatefulSet"
 
@@ -149,6 +153,7 @@ def controller_of(owner: OwnerReference | None) -> Controller | None:
 
 
 def _compiled(raw: Any) -> Selector | None:
+    """Compile a LabelSelector, or return None if it is absent, empty or malformed."""
     selector = compile_selector(raw, "", Faults())
     return selector if selector is not None and selector.requirements else None
 

@@ -1,4 +1,8 @@
-"""Reads from a Pod's status what keeps it from being ready, and which of its containers have restarted."""
+"""Reads from a Pod's status what keeps it from being ready, and which of its containers have restarted.
+
+Each finding is a `Stall`, with a reason. The reason is the kubelet's, such as CrashLoopBackOff, or one of the constants
+below. An *obstacle* is a stall that keeps the Pod from being ready. `advice.unready` puts them into words.
+"""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -10,7 +14,9 @@ from berth_server.kinds.pod.model.reports import ContainerState, EarlierState, S
 
 INIT_RUNNING: Final = "InitContainerRunning"
 NOT_READY: Final = "ContainerNotReady"
+"""The container runs, but has not passed its probes."""
 STILL_RUNNING: Final = "ContainerStillRunning"
+"""The container runs and is ready. That is an obstacle only if another container has finished."""
 COMPLETED: Final = "Completed"
 READINESS_GATES: Final = "ReadinessGatesNotReady"
 RESTARTED: Final = "ContainerRestarted"
@@ -21,9 +27,9 @@ _GATE: Final = re.compile(r'readiness gate "([^"]+)"')
 
 def obstacles_of(status: PodStatus) -> tuple[Stall, ...]:
     """Return the containers and readiness gates that a Pod waits for or has failed with, the likeliest cause first."""
-    # A container often fails its probe because another one is down.
-    last = {NOT_READY: 1, STILL_RUNNING: 2, COMPLETED: 3}
-    return tuple(sorted(_obstacles(status), key=lambda stall: last.get(stall.reason, 0)))
+    # Any other reason, such as a crash, comes first. A container often fails its probe because another one is down.
+    rank = {NOT_READY: 1, STILL_RUNNING: 2, COMPLETED: 3}
+    return tuple(sorted(_obstacles(status), key=lambda stall: rank.get(stall.reason, 0)))
 
 
 def restarts_of(status: PodStatus) -> tuple[Stall, ...]:
@@ -66,14 +72,19 @@ def _unmet_gates(conditions: Sequence[PodCondition]) -> Iterator[Stall]:
 
 def _state_of_gate(gate: str, conditions: Sequence[PodCondition]) -> str:
     """Quote the gate's own condition, in which its controller says why, such as `the load balancer gets 503`."""
-    own = next((condition for condition in conditions if condition.type == gate), None)
-    if own is None:
+    gate_condition = next((condition for condition in conditions if condition.type == gate), None)
+    if gate_condition is None:
         return f"No controller has set the condition of readiness gate {gate}: check that its controller runs."
-    parts = [f"Readiness gate {gate} is {shortened(own.status)}", shortened(own.reason), shortened(own.message)]
+    parts = [
+        f"Readiness gate {gate} is {shortened(gate_condition.status)}",
+        shortened(gate_condition.reason),
+        shortened(gate_condition.message),
+    ]
     return ": ".join(filter(None, parts)).removesuffix(".") + "."
 
 
 def _obstacles_to_start(inits: list[Stall], mains: list[Stall]) -> list[Stall]:
+    """Return the stuck containers of a Pending Pod or, if none is stuck, the init container that it waits for."""
     # Init containers start in order, so any earlier one that still runs is a sidecar.
     running = [replace(stall, reason=INIT_RUNNING) for stall in inits if stall.reason in _RUNNING]
     stuck = [stall for stall in (*inits, *mains) if stall.reason not in ("", COMPLETED, *_RUNNING)]
@@ -81,7 +92,10 @@ def _obstacles_to_start(inits: list[Stall], mains: list[Stall]) -> list[Stall]:
 
 
 def _has_finished(container: ContainerStatus) -> bool:
-    """A container that was restarted after one success will be restarted after this one too."""
+    """Whether a container has succeeded and will not run again.
+
+    A container that was restarted after one success will be restarted after this one too.
+    """
     return _is_success(container.state) and not _is_success(container.last_state)
 
 
@@ -90,7 +104,7 @@ def _is_success(state: ContainerState | EarlierState | None) -> bool:
 
 
 def _stall_of(container: ContainerStatus, *, is_init: bool) -> Stall:
-    """The reason is empty if the state says nothing about this container."""
+    """Describe the state of one container. The reason is empty if the state says nothing about this container."""
     state = container.state or ContainerState()
     reason = message = ""
     if state.running:

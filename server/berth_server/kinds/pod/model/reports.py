@@ -19,15 +19,20 @@ _HEALTHY: Final = {
     "Ready": "True",
     **dict.fromkeys(("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable"), "False"),
 }
+"""The healthy status of each condition for which Kubernetes taints a Node."""
 _OF_STARTING_NODE: Final = (("Ready", "False"), ("NetworkUnavailable", "True"))
+"""The unhealthy conditions, as (type, status), that are normal while a Node starts."""
 _FIRST_REPORT_WITHIN: Final = 60 * SECOND
-"""The first conditions of a Node come from other programs than its creation time, and from other clocks."""
+"""A condition that was set this soon after the Node's creation counts as its first state.
+
+The two times come from different programs, and from different clocks.
+"""
 STARTS_WITHIN: Final = 15 * 60 * SECOND
 """By default, Cluster Autoscaler and Karpenter give up on a new Node after this time."""
 
 
 class Running(msgspec.Struct, frozen=True):
-    """The state of a running container. Its start time differs from Pod to Pod, so is skipped."""
+    """The state of a running container. The start time is not decoded, because it differs from Pod to Pod."""
 
 
 class Waiting(msgspec.Struct, frozen=True):
@@ -76,7 +81,11 @@ class NodeCondition(msgspec.Struct, frozen=True, gc=False, rename="camel"):
 
 @read_only
 class Stall:
-    """The state of a container or, without `container`, why the Pod has failed, is not ready or is not resized."""
+    """One thing that holds a Pod up, for explanations.
+
+    With `container` it is the state of that container, such as CrashLoopBackOff. Without, it says why the Pod as a
+    whole has failed, is not ready, is not resized or is not deleted.
+    """
 
     reason: str
     container: str = field(default="", metadata=OMITTED)
@@ -106,10 +115,10 @@ def is_starting(conditions: Iterable[NodeCondition], created: int) -> bool:
     unhealthy = list(filter(_is_unhealthy, conditions))
     for condition in unhealthy:
         changed = time_of(condition.last_transition_time)
-        heard = time_of(condition.last_heartbeat_time) or changed
+        last_heartbeat = time_of(condition.last_heartbeat_time) or changed
         is_from_birth = created and changed and changed - created <= _FIRST_REPORT_WITHIN
         is_usual = (str(condition.type), str(condition.status)) in _OF_STARTING_NODE
-        if not (is_usual and is_from_birth and heard - created <= STARTS_WITHIN):
+        if not (is_usual and is_from_birth and last_heartbeat - created <= STARTS_WITHIN):
             return False
     return bool(unhealthy)
 

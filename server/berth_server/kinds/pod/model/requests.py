@@ -4,6 +4,9 @@ Containers run together. Init containers run one at a time, alongside the sideca
 resources of the Pod's devices are added, Pod-level resources replace that sum, and overhead is added last. During a
 resize, the largest of the desired, the allocated and the actuated amount counts. cpu is in millicores and other
 resources are in base units. Amounts stay exact and are rounded up only at the end.
+
+A resize has three steps: the spec has the *desired* amount, the kubelet admits it as the *allocated* one, and the
+running container gets it as the *actuated* one. So a Pod that shrinks from 4 cpu to 2 counts with 4 until the end.
 """
 
 from collections.abc import Iterator, Mapping
@@ -28,7 +31,10 @@ PODS: Final = "pods"
 ASSUMED_CPU: Final = "assumed:cpu"
 ASSUMED_MEMORY: Final = "assumed:memory"
 TALLIED: Final = (ASSUMED_CPU, ASSUMED_MEMORY)
-"""The pseudo-resources under which scores track a Node's usage. A container without a request adds a default."""
+"""The pseudo-resources under which scores track a Node's usage.
+
+They differ from cpu and memory in that a container without a request counts with a default amount.
+"""
 INVALID_RESOURCES: Final = "InvalidResources"
 
 _ASSUMED: Final = {CPU: 100, MEMORY: 200 * 2**20}
@@ -54,7 +60,7 @@ class RequestSource(NamedTuple):
     """Such as `init container migrate`."""
     is_init: bool = False
     is_limit: bool = False
-    """Whether it has the same limit. A stored Pod does not show whether the request was left out."""
+    """Whether the container's limit equals its request. The request may then have been left out and defaulted."""
 
 
 @read_only
@@ -70,7 +76,7 @@ class Asked:
     overhead: Requests = ()
     """The part of `requests` that the Pod's RuntimeClass adds."""
     sources: tuple[RequestSource, ...] = field(default=(), metadata=OMITTED)
-    """For explanations. The plain request of a Pod's only container has none."""
+    """For explanations: where the requests come from. The plain request of a Pod's only container has no entry."""
 
 
 def asked_by(spec: PodSpec, status: PodStatus | None, faults: Faults) -> Asked:
@@ -159,7 +165,9 @@ class _PodAmounts:
         self._has_both_totals = None not in totals
         self._has_pod_status = status.allocated_resources is not None or status.resources is not None
         # Outside a resize, the status only repeats the spec.
-        is_settled = all(one.desired == one.allocated == one.actuated for one in self._containers)
+        is_settled = all(
+            container.desired == container.allocated == container.actuated for container in self._containers
+        )
         self._is_spec_only = is_settled and not (self._infeasible or self._has_both_totals)
 
     def total(self, missing: Mapping[str, Amount]) -> Amounts:
@@ -175,7 +183,10 @@ class _PodAmounts:
         return added(largest(desired, *held) | self._effective_pod_level(), self.overhead)
 
     def source(self, resource: str) -> RequestSource | None:
-        """Return where most of a request comes from, if that could surprise the Pod's author."""
+        """Return where most of a request comes from, if that could surprise the Pod's author, or else None.
+
+        It could if the source is `spec.resources`, an init container, a sidecar, one of several containers, or a limit.
+        """
         if resource in self._pod_level:
             return RequestSource(resource, _bounded(resource, self._pod_level), "spec.resources")
         asking = [container for container in self._containers if container.desired.get(resource)]
@@ -184,18 +195,18 @@ class _PodAmounts:
         later = sum(container.desired[resource] for container in running if not container.is_init)
         peaks = [container for container in asking if container.is_init and not container.is_sidecar]
         peaks = [container for container in peaks if container.desired[resource] > later]
-        first = max(peaks or running, key=lambda container: container.desired[resource], default=None)
-        if first is None or first.spec is None:
+        biggest = max(peaks or running, key=lambda container: container.desired[resource], default=None)
+        if biggest is None or biggest.spec is None:
             return None
-        limit = at(first.spec.resources, "limits").get(resource)
-        is_limit = _amount(resource, limit) == first.desired[resource]
-        if not (peaks or is_limit or first.is_sidecar or len(running) > 1):
+        limit = at(biggest.spec.resources, "limits").get(resource)
+        is_limit = _amount(resource, limit) == biggest.desired[resource]
+        if not (peaks or is_limit or biggest.is_sidecar or len(running) > 1):
             return None
-        title = f"{first.role} {shortened(first.spec.name)}".rstrip()
-        return RequestSource(resource, _bounded(resource, first.desired), title, bool(peaks), is_limit)
+        title = f"{biggest.role} {shortened(biggest.spec.name)}".rstrip()
+        return RequestSource(resource, _bounded(resource, biggest.desired), title, bool(peaks), is_limit)
 
     def _sum(self, step: Literal["desired", "allocated", "actuated"], missing: Mapping[str, Amount]) -> Amounts:
-        """Return the peak of the containers' amounts at one step of a resize."""
+        """Return the most that the containers need at one time, with their amounts at one step of a resize."""
         running: Amounts = {}
         sidecars: Amounts = {}
         peak: Amounts = {}
@@ -227,6 +238,7 @@ class _PodAmounts:
         *,
         is_init: bool,
     ) -> Iterator[_ContainerAmounts]:
+        """Yield the amounts of the containers, or of the init containers, each matched with its status by name."""
         path = "spec.initContainers" if is_init else "spec.containers"
         unmatched = {status.name: status for status in statuses or () if isinstance(status.name, str)}
         for index, container in enumerate(containers or ()):
@@ -245,13 +257,17 @@ class _PodAmounts:
         explicit = _reported_requests(resources) or {}
         for name in (CPU, MEMORY):
             # The API server defaults a Pod-level request to the limit only if no container requests the resource.
-            if name in requests and name not in explicit and any(name in one.desired for one in self._containers):
+            is_from_limit = name in requests and name not in explicit
+            if is_from_limit and any(name in container.desired for container in self._containers):
                 del requests[name]
         return {name: amount for name, amount in requests.items() if _is_pod_level(name)}
 
 
 def _held(status: ContainerStatus | None, default: Amounts) -> tuple[Amounts, Amounts]:
-    """Return the allocated and the actuated requests of a container. Each defaults to the step before it."""
+    """Return the allocated and the actuated requests of a container.
+
+    If the status lacks the allocated ones, they are `default`. If it lacks the actuated ones, they are the allocated.
+    """
     if status is None:
         return default, default
     allocated = _reported(status.allocated_resources)
@@ -288,6 +304,7 @@ def largest(*lists: Mapping[str, Amount]) -> Amounts:
 
 
 def _less(total: Amounts, part: Amounts) -> Amounts:
+    """Subtract `part` from `total`, by resource, and stop at 0."""
     return {name: max(amount - part.get(name, 0), 0) for name, amount in total.items()}
 
 
@@ -316,6 +333,7 @@ def requests_of(resources: Any, path: str, faults: Faults) -> Amounts:
 
 
 def _amount(name: str, value: Any) -> Amount | None:
+    """Parse the quantity of the resource `name`, with cpu in millicores. None if it is malformed."""
     if isinstance(value, str):
         parsed = parse_quantity(value)
     else:
@@ -327,6 +345,7 @@ def _amount(name: str, value: Any) -> Amount | None:
 
 
 def _bounded(name: str, requested: Mapping[str, Amount]) -> int:
+    """Return the amount of one resource as a whole number, at most MAX_UNITS."""
     return min(ceil(requested.get(name, 0)), MAX_UNITS)
 
 

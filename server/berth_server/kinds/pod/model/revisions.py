@@ -1,4 +1,7 @@
-"""Digests a Pod template, so that a manifest can be compared with what an API server has stored for it.
+"""Computes a digest of a Pod template, to tell whether applying a manifest would start a rollout.
+
+The stored template has the API server's defaults, and the manifest usually does not. So both are first brought into one
+form: defaults and empty values are dropped, and `1Gi` equals `1024Mi`.
 
 A default that is not known here makes equal templates differ. That is the safe error: a rollout is then simulated.
 """
@@ -37,6 +40,7 @@ _DEFAULTS: Final[dict[str, Any]] = {
     "user": "admin",
     "keyring": "/etc/ceph/keyring",
 }
+"""The API server's default for each field name, wherever in the template the field is."""
 _QUANTITIES: Final = frozenset({"sizeLimit", "divisor"})
 _UNSET_IF_ZERO: Final = ("hostPort", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold")
 _FREE_FORM: Final = ("nodeSelector", "matchLabels", "labels", "annotations", "volumeAttributes", "options")
@@ -46,7 +50,10 @@ RESTARTED: Final = "kubectl.kubernetes.io/restartedAt"
 
 
 def revision_of(template: Any, *, is_stored: bool = False) -> str:
-    """Return a digest that two templates of a controller share only if they are the same, or "" for a malformed one."""
+    """Return a digest that two templates of a controller share only if they are the same, or "" for a malformed one.
+
+    `is_stored` says that the template comes from the cluster, and not from a manifest.
+    """
     match template:
         case {"spec": dict() as given}:
             metadata = template.get("metadata")
@@ -57,9 +64,10 @@ def revision_of(template: Any, *, is_stored: bool = False) -> str:
         "serviceAccountName": given.get("serviceAccountName") or given.get("serviceAccount"),
     }
     spec.pop("serviceAccount", None)
-    # Applying a manifest keeps what the controller and `kubectl rollout restart` have added. It may also restart.
+    # Applying a manifest keeps what the controller and `kubectl rollout restart` have added to the stored template. But
+    # a manifest that has the restart annotation itself may start a rollout, so there the annotation counts.
     ignored = (_HASH, RESTARTED) if is_stored else (_HASH,)
-    marks = [_marks(metadata, field, ignored) for field in ("labels", "annotations")]
+    marks = [_labels_or_annotations(metadata, field, ignored) for field in ("labels", "annotations")]
     try:
         plain = _plain(spec)
     except RecursionError:  # the API server stores the managedFields of a volumeClaimTemplate at any depth
@@ -67,7 +75,7 @@ def revision_of(template: Any, *, is_stored: bool = False) -> str:
     return sha256(msgspec.json.encode([marks, plain], order="sorted")).hexdigest()[:32]
 
 
-def _marks(metadata: Any, field: str, ignored: tuple[str, ...]) -> Any:
+def _labels_or_annotations(metadata: Any, field: str, ignored: tuple[str, ...]) -> Any:
     marks = metadata.get(field) if isinstance(metadata, dict) else None
     return {key: value or "" for key, value in marks.items() if key not in ignored} if isinstance(marks, dict) else {}
 
@@ -105,12 +113,13 @@ def _plain_field(key: str, given: Any) -> Any:
 
 
 def _amount(quantity: object) -> str:
-    """The API server rounds up to thousandths."""
+    """Return a quantity in thousandths, rounded up as the API server does."""
     amount = parse_quantity(str(quantity or 0))
     return repr(quantity) if amount is None else str(ceil(amount * 1000))
 
 
 def _pull_policy(image: str) -> str:
+    """Return the API server's default pull policy for an image."""
     name, has_digest, _ = image.partition("@")
     tag = name.rpartition("/")[2].partition(":")[2]
     return "Always" if tag == "latest" or not (tag or has_digest) else "IfNotPresent"

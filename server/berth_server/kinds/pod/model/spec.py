@@ -1,7 +1,15 @@
-"""Parses a Pod's scheduling requirements into one value, which Pods with equal requirements share.
+"""Parses a Pod's scheduling requirements into one value, a `PodNeeds`, which Pods with equal requirements share.
 
 Parsing never raises. A malformed field becomes the Pod's `fault`, with a path and a message. A constraint that Berth
 cannot evaluate becomes a caveat. This module does not read Nodes.
+
+Thousands of Pods come from a few templates, so `parse_pod` avoids parsing each of them:
+
+1. It drops what differs between the Pods of a template, such as the nodeName. The rest, a `_Manifest`, is encoded as
+   JSON and looked up in a cache.
+2. The Pods of a DaemonSet still differ in their required node affinity, and those of a StatefulSet in their claims. For
+   such *siblings* it parses only that part, and takes the rest from a second cache.
+3. Otherwise `_parse` does the whole work.
 """
 
 import json
@@ -98,7 +106,9 @@ class PodNeeds:
     tolerations: tuple[Toleration, ...]
     affinities: Affinities
     spreads: tuple[Spread, ...]
+    """The topology spread constraints with DoNotSchedule."""
     preferred_spreads: tuple[Spread, ...]
+    """The topology spread constraints with ScheduleAnyway."""
     host_ports: tuple[HostPort, ...]
     images: tuple[str, ...] = field(metadata=PSEUDONYM)
     """The normalized image name of each container and image volume."""
@@ -125,6 +135,7 @@ class PodNeeds:
     """What custom plugins read of the metadata. See `framework.metadata`."""
     resource_claims: tuple[ClaimEntry, ...] = ()
     extended: tuple[ExtendedRequest, ...] = ()
+    """The containers' requests for extended resources, which devices may provide."""
 
     @property
     def requests(self) -> Requests:
@@ -140,13 +151,16 @@ class PodNeeds:
     def terms(self) -> tuple[Hashable, ...]:
         """The affinity terms, host ports and volumes through which the Pod affects other Pods. See `Item.terms`."""
         terms = (*self.affinities.bearings, *self.host_ports, *self.claims, *self.disks)
-        return (
-            (*terms, *(NewClaim(template) for _, template in self.claim_templates)) if self.claim_templates else terms
-        )
+        if not self.claim_templates:
+            return terms
+        return (*terms, *(NewClaim(template) for _, template in self.claim_templates))
 
     @property
     def claim_names(self) -> list[str]:
-        """The `Kind/name` of the volume and device claims that the Pod names. Generated ones end with the Pod."""
+        """The `Kind/name` of the Pod's PersistentVolumeClaims, and of the ResourceClaims that its spec names.
+
+        A ResourceClaim from a template is left out. It ends with its Pod.
+        """
         volumes = [f"PersistentVolumeClaim/{use.name}" for use in self.claims]
         return volumes + [f"ResourceClaim/{entry.claim}" for entry in self.resource_claims if entry.claim]
 
@@ -162,9 +176,12 @@ class _Manifest(msgspec.Struct, frozen=True):
 
     spec: PodSpec
     kubelet: PodStatus | None
+    """The resources that the kubelet reports for a bound Pod."""
     namespace: str
     name: str
+    """The Pod's name if it has an ephemeral volume, whose claim is named after the Pod. Otherwise ""."""
     labels: dict[str, str]
+    """The Pod's labels if a term reads them. Otherwise empty."""
     controller: OwnerReference | None
 
 
@@ -173,10 +190,10 @@ _manifests: Final = msgspec.json.Decoder(_Manifest)
 
 def parse_pod(spec: PodSpec, metadata: PodMeta, status: PodStatus | None = None) -> PodNeeds:
     """Parse a Pod. `status` provides the resources that a bound Pod holds. Never raises, for any JSON."""
-    volumes = [volume for volume in spec.volumes or () if volume.bears]
-    names_claims = bool(volumes) and any(volume.ephemeral is not None for volume in volumes)
-    # A binding adds the Node's topology labels, so a Pod whose labels count is parsed a second time.
-    # Only matchLabelKeys and mismatchLabelKeys read them.
+    volumes = [volume for volume in spec.volumes or () if volume.affects_placement]
+    has_ephemeral_volume = bool(volumes) and any(volume.ephemeral is not None for volume in volumes)
+    # Only matchLabelKeys and mismatchLabelKeys read the labels, and this search finds both. Other Pods leave their
+    # labels out of the key: a binding adds the Node's topology labels, so the Pod would be parsed a second time.
     looks_at_labels = b"matchLabelKeys" in msgspec.json.encode((spec.affinity, spec.topology_spread_constraints))
     labels = (metadata.labels or {}) if looks_at_labels else {}
     manifest = _Manifest(
@@ -184,7 +201,7 @@ def parse_pod(spec: PodSpec, metadata: PodMeta, status: PodStatus | None = None)
         # A pending Pod holds nothing. Extra resources in its status are left from a binding that failed.
         status.of_resources() if status is not None and spec.node_name else None,
         metadata.namespace,
-        metadata.name if names_claims else "",
+        metadata.name if has_ephemeral_volume else "",
         labels,
         metadata.controller(),
     )
@@ -207,7 +224,7 @@ def _decoded_leniently(data: bytes) -> _Manifest:
     return msgspec.convert(value, _Manifest)
 
 
-@lru_cache(maxsize=8192)  # each Pod of a DaemonSet has its own, and is seen again once it is bound
+@lru_cache(maxsize=8192)  # each Pod of a DaemonSet has its own entry, and is seen again once it is bound
 def _parse_template(data: bytes) -> PodNeeds:
     """Parse an encoded manifest. The result is cached, because thousands of Pods often share a few templates."""
     manifest = _manifests.decode(data)
@@ -219,7 +236,8 @@ def _parse_template(data: bytes) -> PodNeeds:
 def _parse_as_sibling(manifest: _Manifest) -> PodNeeds | None:
     """Parse only the Node of a DaemonSet's Pod, or the claims of a StatefulSet's, and take the rest from the cache.
 
-    Return None for a Pod that has neither, and for one with errors: `_parse` decides which of them is the first.
+    Return None for a Pod that has neither. Also return None for a Pod with errors, because only `_parse` knows which
+    error comes first.
     """
     spec = manifest.spec
     faults = Faults()
@@ -245,6 +263,7 @@ def _parse_as_sibling(manifest: _Manifest) -> PodNeeds | None:
 
 
 def _with_any_claim(volume: Volume) -> Volume:
+    """Give a volume's claim a fixed name, so that siblings have equal volumes."""
     claim = at(volume.persistent_volume_claim)
     if not claim.get("claimName"):
         return volume
@@ -253,7 +272,7 @@ def _with_any_claim(volume: Volume) -> Volume:
 
 @lru_cache(maxsize=1024)
 def _parse_common(data: bytes) -> tuple[PodNeeds, int]:
-    """Return what siblings have in common, and its points."""
+    """Parse what siblings have in common. Also return its cost, in the points of the module `points`."""
     manifest = _manifests.decode(data)
     needs = _parse(manifest)
     return needs, sum(_points_by_field(manifest.spec, needs).values())
@@ -326,6 +345,7 @@ def _points_by_field(spec: PodSpec, needs: PodNeeds) -> dict[str, int]:
 
 
 def _too_costly(spec: PodSpec, needs: PodNeeds) -> Fault | None:
+    """Return a fault if the Pod's constraints would take too long to evaluate, or else None. See `points`."""
     by_field = _points_by_field(spec, needs)
     total = sum(by_field.values())
     if total <= points.MAX_STORED_POINTS:
@@ -362,9 +382,9 @@ def preferred_nodes(affinity: Mapping[str, Any], path: str, faults: Faults) -> t
         faults.unsupported(f"{path}.{name}", raw)
         return ()
     entries = []
-    for index, one in enumerate(raw):
+    for index, raw_entry in enumerate(raw):
         where = f"{path}.{name}[{index}]"
-        entry = mapping(one, where, faults)
+        entry = mapping(raw_entry, where, faults)
         weight = parse_weight(entry.get("weight"), f"{where}.weight", faults)
         term = compile_term(entry.get("preference"), f"{where}.preference", faults)
         if weight is not None:
@@ -410,6 +430,7 @@ def _images(spec: PodSpec, containers: tuple[Container, ...]) -> tuple[str, ...]
 
 
 def _claims(manifest: _Manifest, volumes: list[Volume]) -> tuple[ClaimUse, ...]:
+    """Return the distinct claims of the volumes. That of an ephemeral volume is named `<Pod>-<volume>`."""
     uses: dict[ClaimUse, None] = {}
     for volume in volumes:
         claim = volume.persistent_volume_claim
@@ -428,7 +449,7 @@ def _gates(raw: Any, faults: Faults) -> tuple[str, ...]:
     if not isinstance(raw, list):
         faults.unsupported(path, raw)
         return ()
-    names = [mapping(one, f"{path}[{index}]", faults).get("name") for index, one in enumerate(raw)]
+    names = [mapping(gate, f"{path}[{index}]", faults).get("name") for index, gate in enumerate(raw)]
     return tuple(name for name in names if isinstance(name, str))
 
 

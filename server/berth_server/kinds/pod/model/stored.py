@@ -1,4 +1,4 @@
-"""What the state keeps of a controller, so that its next Pods can be foreseen.
+"""What the state keeps of a controller, so that forecasts can predict its next Pods. See `controllers.census`.
 
 Of the template it keeps only what affects placement. Commands, variables and annotations are large, and may be secret.
 """
@@ -15,40 +15,44 @@ from berth_server.objects.template import JSON, at
 from berth_server.objects.workload import direct_owner
 
 _OF_POD: Final = frozenset((*objects.PodSpec.__struct_encode_fields__, "priorityClassName", "runtimeClassName", "os"))
+"""The fields that are kept of a template's spec."""
 _OF_ENTRIES: Final = {
     "containers": frozenset(objects.Container.__struct_encode_fields__),
     "initContainers": frozenset(objects.Container.__struct_encode_fields__),
     "volumes": frozenset(objects.Volume.__struct_encode_fields__),
 }
+"""The fields that are kept of each entry of these lists."""
 _COUNTERS: Final = {
     "deployment.kubernetes.io/desired-replicas": "desired",
     "deployment.kubernetes.io/max-replicas": "allowed",
     "deployment.kubernetes.io/revision": "serial",
     "deprecated.daemonset.template.generation": "serial",
 }
+"""The field of `StoredController` that holds the number in each of these annotations."""
 
 
 class StoredController(msgspec.Struct, frozen=True, omit_defaults=True):
     """A ReplicaSet, ReplicationController, StatefulSet or DaemonSet. `Related.controller` has it as JSON."""
 
     owners: tuple[str, ...]
-    """As `Item.owners` of its Pods."""
+    """The `Item.owners` that the controller's Pods have."""
     spec: ReplicatingSpec
     status: ReplicatingStatus
     created: str = ""
     serial: int = 0
-    """Counts the templates that its workload has had."""
+    """The number of the template among those that its workload has had. The latest has the highest."""
     desired: int | None = None
+    """For a Deployment's ReplicaSet: the Deployment's `replicas` when it last scaled the ReplicaSet."""
     allowed: int | None = None
-    """See `SetSize`."""
+    """Likewise, `replicas` plus maxSurge."""
 
     @property
     def replicas(self) -> int:
-        """The number of Pods that it wants."""
+        """The number of Pods that the controller wants."""
         return 1 if self.spec.replicas is None else max(self.spec.replicas, 0)
 
     def manifest(self, namespace: str) -> JSON:
-        """Return it in the form of a manifest."""
+        """Return the controller in the form of a manifest."""
         kind, _, name = direct_owner(self.owners).partition("/")
         return {
             "kind": kind,
@@ -78,7 +82,7 @@ def stored_controller(controller: Replicating, spec: ReplicatingSpec) -> bytes:
 
 
 def deleted_controller(controller: Replicating) -> bytes:
-    """Like `stored_controller`, for one that is being deleted. It wants no Pods, and has no template."""
+    """Like `stored_controller`, for a controller that is being deleted. It wants no Pods, and has no template."""
     owners = owners_above(controller.kind, controller.metadata)
     return msgspec.json.encode(StoredController(owners, ReplicatingSpec(replicas=0), ReplicatingStatus()))
 

@@ -1,4 +1,8 @@
-"""Parses and matches taints and tolerations, by the rules of `Toleration.ToleratesTaint` in k8s.io/api."""
+"""Parses and matches taints and tolerations, by the rules of `Toleration.ToleratesTaint` in k8s.io/api.
+
+For advice and simulations, each taint also gets a `TaintRole` from its key. For example, a toleration is good advice
+for `nvidia.com/gpu`, which dedicates a Node, but not for `node.kubernetes.io/not-ready`.
+"""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -29,11 +33,15 @@ CONTROL_PLANE_KEYS: Final = frozenset(
 )
 """The keys of the labels and taints of control-plane Nodes."""
 _OF_CONDITION: Final = "node.kubernetes.io/"
+"""The prefix of the taints that Kubernetes sets for a Node's conditions, and for a cordon."""
 _OF_START: Final = re.compile(
     r"(not-?ready|/uninitialized|/unregistered)$|^((startup|ignore)-taint\.cluster-autoscaler\.|readiness\.k8s\.io/)",
     re.IGNORECASE,
 )
-"""A Node starts with such a taint. An agent, such as Cilium's, or a controller removes it once the Node is set up."""
+"""Matches the keys of the taints that a Node starts with.
+
+An agent, such as Cilium's, or a controller removes such a taint once the Node is set up.
+"""
 _OF_TRANSITION: Final = (
     "node.cloudprovider.kubernetes.io/",
     "status-taint.cluster-autoscaler.kubernetes.io/",
@@ -43,6 +51,7 @@ _OF_TRANSITION: Final = (
     "cloud.google.com/impending-node-termination",
     "aws-node-termination-handler/",
 )
+"""The prefixes of the taints with which clouds and autoscalers mark a Node that is coming or going."""
 
 
 class TaintRole(Enum):
@@ -84,12 +93,12 @@ class Taint:
             return TaintRole.CONTROL_PLANE
         if self.key.startswith(_OF_CONDITION):
             return TaintRole.CORDON if self.key == UNSCHEDULABLE.key else TaintRole.CONDITION
-        is_passing = self.key.startswith(_OF_TRANSITION) or _OF_START.search(self.key)
-        return TaintRole.TRANSITION if is_passing else TaintRole.DEDICATED
+        is_temporary = self.key.startswith(_OF_TRANSITION) or _OF_START.search(self.key)
+        return TaintRole.TRANSITION if is_temporary else TaintRole.DEDICATED
 
     @property
     def is_defect(self) -> bool:
-        """Whether it says that the Node does not work, as opposed to what somebody has decided about the Node."""
+        """Whether the taint says that the Node does not work, as opposed to what somebody has decided about it."""
         return self.role is TaintRole.CONDITION or bool(_OF_START.search(self.key))
 
     @property
@@ -152,7 +161,7 @@ def parse_tolerations(raw: Any, faults: Faults) -> tuple[Toleration, ...]:
     if len(raw) > _MAX_TOLERATIONS:
         faults.invalid(INVALID_TOLERATION, path, f"{len(raw)} tolerations; the limit is {_MAX_TOLERATIONS}")
         return ()
-    tolerations = [_toleration(one, f"{path}[{index}]", faults) for index, one in enumerate(raw)]
+    tolerations = [_toleration(entry, f"{path}[{index}]", faults) for index, entry in enumerate(raw)]
     return tuple(toleration for toleration in tolerations if toleration is not None)
 
 
@@ -165,15 +174,16 @@ def parse_taints(raw: Any, faults: Faults) -> tuple[Taint, ...]:
         faults.unsupported(path, raw)
         return ()
     taints = []
-    for index, one in enumerate(raw):
-        texts = _texts(one, ("key", "value", "effect"), f"{path}[{index}]", faults)
+    for index, entry in enumerate(raw):
+        texts = _texts(entry, ("key", "value", "effect"), f"{path}[{index}]", faults)
         if texts is None:
             continue
-        if not texts[0] or texts[2] not in _EFFECTS[1:]:
+        key, value, effect = texts
+        if not key or not effect or effect not in _EFFECTS:
             faults.invalid(INVALID_TAINT, f"{path}[{index}]", "a taint needs a key and a known effect")
             continue
-        added = one.get("timeAdded")
-        taints.append(Taint(texts[0], texts[1], texts[2], added if isinstance(added, str) else ""))
+        added = entry.get("timeAdded")
+        taints.append(Taint(key, value, effect, added if isinstance(added, str) else ""))
     return tuple(taints)
 
 
@@ -194,6 +204,7 @@ def _toleration(raw: Any, path: str, faults: Faults) -> Toleration | None:
 
 
 def _texts(raw: Any, names: Sequence[str], path: str, faults: Faults) -> list[str] | None:
+    """Return the named string fields of an object, with "" for an absent one. None if a type is wrong."""
     if not isinstance(raw, dict):
         faults.unsupported(path, raw)
         return None
