@@ -1,1 +1,18 @@
-"""Forecasts drains and upgrades by playing the models of the controllers on a fork. See docs/design/forecasts.md."""
+"""Forecasts whether a drain or an upgrade gets to its end, or gets stuck on the way.
+
+That the final Pods would fit is not enough: a rolling update may need capacity for an old and a new Pod at once, and a
+PodDisruptionBudget may refuse an eviction. So Berth plays the change on a fork (a private copy of the cluster state),
+with the models of `kinds/pod/controllers/`. One such play is a rehearsal. See docs/design/forecasts.md.
+
+In reading order:
+
+- `survey`: the facts about the cluster from which every rehearsal starts.
+- `rehearsal`: controllers, schedulers and kubelets take turns until none has work left.
+- `templates`: makes the Pods that a controller asks for.
+- `scheduler`: places those Pods, and preempts for them.
+- `drain`: plays `kubectl drain` in a rehearsal.
+- `upgrade`: plays a release, with its Helm hooks, in a rehearsal.
+- `blockers`: words why a workload is stuck, and the fix.
+- `new_nodes`: checks whether one more Node would be such a fix.
+- `forecaster`: the entry point. It runs several rehearsals, and compares how they end.
+"""

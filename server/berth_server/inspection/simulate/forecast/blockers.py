@@ -1,4 +1,8 @@
-"""Says what a workload waits for when a rehearsal has come to rest, and what would end the wait.
+"""Words what a workload waits for when a rehearsal has come to rest, and what would end the wait.
+
+`drain` and `upgrade` find that a workload is not done, and call the `of_...` function for what they see. That function
+follows the chain to its cause: a budget refuses an eviction, because a replacement is Pending, because no Node has
+enough cpu. The fix is then for the last link: add a Node.
 
 The texts about rollouts name no Node, because their caller may have no right to list Nodes.
 """
@@ -30,6 +34,7 @@ _FOR_CLAIMS: Final = (
     *("PersistentVolumeClaim", "PersistentVolume", "StorageClass"),
     *("ResourceClaim", "ResourceClaimTemplate", "DeviceClass"),
 )
+"""The kinds of objects that a Pod's volume claims and device claims may need."""
 
 
 def _stuck(reason: str, message: str, fix: str) -> StepForecast:
@@ -37,7 +42,7 @@ def _stuck(reason: str, message: str, fix: str) -> StepForecast:
 
 
 def of_refusal(problem: str, fix: str) -> StepForecast:
-    """Explain a rollout that does not start."""
+    """Explain a rollout that does not start, because the API server refuses the new manifest."""
     return _stuck("UpdateRefused", f"the API server refuses the update: {problem}", fix)
 
 
@@ -56,7 +61,8 @@ def of_controller(rehearsal: Rehearsal, owner: Participant) -> StepForecast:
     if pod is None:
         message = "the Deployment cannot follow a change of its replicas while its last rollout is unfinished"
         return _stuck("UnfinishedRollout", message, "apply this release with the present replicas first")
-    if pod.node not in rehearsal.dead and pod.item.uid and not pod.is_terminating and model.must_be_deleted(pod):
+    exists_in_cluster = bool(pod.item.uid)
+    if pod.node not in rehearsal.dead and exists_in_cluster and not pod.is_terminating and model.must_be_deleted(pod):
         state = "not ready" if pod.node else "Pending"
         message = f"{_title(pod)} is {state} with an earlier template, and its controller does not replace it"
         return _stuck("OutdatedPod", message, f"delete {_title(pod)} once the new template is applied")
@@ -88,12 +94,12 @@ def of_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
 
 
 def _of_unschedulable(rehearsal: Rehearsal, pod: OwnedPod, verdict: Verdict) -> StepForecast:
-    """Advise a new Node only if the Pod would fit on it."""
+    """Explain a Pod that fits nowhere. Advise a new Node only if the Pod would fit on that Node."""
     survey = rehearsal.survey
     owner = rehearsal.owners[pod]
     if pod.item.kind != POD:
         return StepForecast(Completion.STUCK, verdict, "add a Runtime Pod that it fits on, or lower its requests")
-    if owner.row_of(pod) is not None:
+    if owner.row_of(pod) is not None:  # a DaemonSet's Pod can use no other Node
         return StepForecast(Completion.STUCK, verdict, f"make room on the Pod's own Node, or {_RELAX}")
     key = owner.census.key, verdict.reason
     if key not in survey.helpful_zones:
@@ -110,7 +116,9 @@ def _of_unschedulable(rehearsal: Rehearsal, pod: OwnedPod, verdict: Verdict) -> 
 def of_first_hook(result: StepResult, survey: Survey, pod: Item) -> StepResult:
     """Correct the fix of a pre-upgrade hook that fails only because the release's other objects come after it.
 
-    `pod` is the hook's Pod as admitted with those objects. If that is refused too, the hook keeps its own fix.
+    For example, a migration Job mounts a claim that the same release creates. Helm runs the Job before it creates the
+    claim. `pod` is the hook's Pod as admitted with the release's objects. If the API server would refuse that Pod too,
+    the hook keeps its own fix.
     """
     forecast = result.forecast
     if forecast is None:
@@ -118,7 +126,7 @@ def of_first_hook(result: StepResult, survey: Survey, pod: Item) -> StepResult:
     if forecast.verdict.code is VerdictCode.REFUSED:
         comes_too_early = survey.creator.admission.refusal([pod]) is None
     else:
-        new_kinds = {key[1] for key, earlier in survey.earlier.items() if earlier is None}
+        new_kinds = {kind for (_, kind, _, _), earlier in survey.earlier.items() if earlier is None}
         comes_too_early = forecast.verdict.reason in OF_CLAIMS and not new_kinds.isdisjoint(_FOR_CLAIMS)
     if not comes_too_early:
         return result
@@ -128,15 +136,15 @@ def of_first_hook(result: StepResult, survey: Survey, pod: Item) -> StepResult:
 
 def with_rejection(rehearsal: Rehearsal, result: StepResult, pending: Sequence[OwnedPod]) -> StepResult:
     """Add to a result why Pods of one workload fit nowhere."""
-    # The quotas have it already.
     owner = rehearsal.owners[pending[0]]
+    # The quotas were charged when the Pod was created. With its admission, the Pod would count a second time.
     item = replace(pending[0].item, admitted=None)
     rows = [row for row in map(owner.row_of, pending) if row is not None and row >= 0]
     return rehearsal.survey.placer.explained(result, item, rows, has_preempted=rehearsal.scheduler.preempts(item))
 
 
 def of_eviction(rehearsal: Rehearsal, pod: OwnedPod, budgets: Sequence[BudgetModel]) -> StepForecast:
-    """Explain why the Eviction API refuses a Pod."""
+    """Explain why the Eviction API refuses a Pod. `budgets` are those that select the Pod."""
     if len(budgets) > 1:
         names = " and ".join(budget.name for budget in budgets[:2])
         message = f"{_title(pod)} cannot be evicted, because it has several PodDisruptionBudgets: {names}"
@@ -148,6 +156,7 @@ def of_eviction(rehearsal: Rehearsal, pod: OwnedPod, budgets: Sequence[BudgetMod
     message += f": {budget.needed} must stay ready, and {budget.healthy} {'is' if budget.healthy == 1 else 'are'}"
     if not pod.is_ready:
         return _stuck(_BUDGET, message, "set the budget's unhealthyPodEvictionPolicy to AlwaysAllow")
+    # The budget may only be waiting for another Pod. Then the fix is for that Pod.
     if rehearsal.owners[pod].refusal is not None:
         cause = of_controller(rehearsal, rehearsal.owners[pod])
         return _stuck(_BUDGET, f"{message}; a Pod is missing, and {cause.verdict.message}", cause.fix)
@@ -160,7 +169,7 @@ def of_eviction(rehearsal: Rehearsal, pod: OwnedPod, budgets: Sequence[BudgetMod
 
 
 def of_bare_pod(pod: OwnedPod) -> StepForecast:
-    """Explain why `kubectl drain` does not start."""
+    """Explain that `kubectl drain` does not start, because the Pod has no controller."""
     message = f"kubectl drain refuses to start, because {_title(pod)} has no controller"
     return _stuck("NoController", message, "move it by hand, or drain with --force, which deletes it for good")
 
@@ -174,7 +183,7 @@ def of_failing_job(name: str) -> StepForecast:
 
 
 def of_return(pod: OwnedPod) -> StepForecast:
-    """Explain a Pod that has gone to a drained Node."""
+    """Explain a replacement that was placed on a drained Node again."""
     message = f"{_title(pod)} goes to the drained Node {pod.node}, because a cordon does not keep it away"
     if pod.item.admitted is not None and pod.item.admitted.pinned_to:
         return _stuck("PodReturns", message, "remove nodeName from its template")
@@ -184,4 +193,5 @@ def of_return(pod: OwnedPod) -> StepForecast:
 
 
 def _title(pod: OwnedPod) -> str:
+    """Name a Pod for a message. A Pod that the rehearsal has created has no UID, and no name that a user knows."""
     return f"{pod.item.kind} {pod.item.name}" if pod.item.uid else f"a new {pod.item.kind}"

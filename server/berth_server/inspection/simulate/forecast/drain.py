@@ -1,6 +1,11 @@
-"""Rehearses `kubectl drain`.
+"""Plays `kubectl drain` in a rehearsal. `forecaster` calls `prepare`, `play` and `results`, in that order.
 
-A drain completes if its Nodes are empty, and each of their workloads has as many bound and ready Pods as before.
+The drained Nodes are cordoned already. Their Pods are evicted as the PodDisruptionBudgets allow, and the controllers
+create replacements. A drain completes if its Nodes are empty, and each of their workloads has as many bound and ready
+Pods as before.
+
+For example, the drained Node has both Pods of a Deployment whose budget has minAvailable 1. The first Pod is evicted at
+once, and the second when the first one's replacement is ready. If that replacement fits nowhere, the drain is stuck.
 """
 
 from collections import Counter
@@ -34,13 +39,17 @@ class _Move:
     owner: Participant
     pods: list[OwnedPod] = field(default_factory=list)
     bound: set[OwnedPod] = field(default_factory=set)
+    """The workload's bound Pods in the whole cluster, except those on dead Nodes that are not drained."""
     ready: int = 0
+    """How many of `bound` were available."""
     fails_job: bool = False
+    """Whether the workload is a Job that the evictions make fail."""
     forecast: StepForecast | None = None
+    """None until the drain has been played to its end."""
 
 
 class DrainRehearsal:
-    """`nodes` are the names of the drained candidates."""
+    """The drain in one rehearsal. `nodes` are the names of the drained candidates."""
 
     def __init__(self, rehearsal: Rehearsal, nodes: frozenset[str]) -> None:
         self._rehearsal = rehearsal
@@ -49,29 +58,41 @@ class DrainRehearsal:
         self._moves: list[_Move] = []
         self._budgets: dict[RelatedKey, BudgetModel] = {}
         self._budgets_of: dict[OwnedPod, list[BudgetModel]] = {}
+        """Every Pod to evict, with the budgets that select it."""
 
     async def prepare(self, items: Sequence[Item]) -> None:
         """Find the workloads and the budgets of the items on the drained candidates."""
         dead = self._rehearsal.dead
         overdue = self._survey.overdue
+        # A terminating Pod goes by itself, unless its Node is dead or it should have gone long ago.
         leaving = [item for item in items if not item.terminating or item.assigned_name in dead or item.uid in overdue]
         leaving.sort(key=lambda item: (-item.priority, item.arrival, item.namespace, item.name))
         uids = {item.uid for item in leaving}
         for key in dict.fromkeys(map(OwnerKey.of_item, leaving)):
-            owner = await self._rehearsal.join(key)
-            pods = [pod for pod in owner.model.pods if pod.item.uid in uids]
-            kind, _, name = controller_name(pods[0].item).partition("/")
-            owner.result = replace(owner.result, name=StepName(kind, key.namespace, name), pools=[pods[0].item.pool])
-            owner.is_asked_about = True
-            owner.evicted = [pod.item for pod in pods]
-            bound = {pod for pod in owner.model.active if pod.node and (pod.node not in dead or pod in pods)}
-            move = _Move(owner, pods, bound, sum(pod.is_available for pod in bound), self._fails_job(pods))
+            move = await self._begin_move(key, uids)
             self._moves.append(move)
-            async for pod in self._survey.limits.pause.each(pods):
-                self._budgets_of[pod] = [await self._budget(found) for found in self._selecting(pod.item)]
+            async for pod in self._survey.limits.pause.each(move.pods):
+                self._budgets_of[pod] = [await self._budget(budget) for budget in self._budgets_selecting(pod.item)]
+
+    async def _begin_move(self, key: OwnerKey, leaving_uids: set[str]) -> _Move:
+        """Let a workload join the rehearsal, and record what it has before the drain."""
+        dead = self._rehearsal.dead
+        owner = await self._rehearsal.join(key)
+        pods = [pod for pod in owner.model.pods if pod.item.uid in leaving_uids]
+        kind, _, name = controller_name(pods[0].item).partition("/")
+        owner.result = replace(owner.result, name=StepName(kind, key.namespace, name), pools=[pods[0].item.pool])
+        owner.is_asked_about = True
+        owner.evicted = [pod.item for pod in pods]
+        bound = {pod for pod in owner.model.active if pod.node and (pod.node not in dead or pod in pods)}
+        ready = sum(pod.is_available for pod in bound)
+        return _Move(owner, pods, bound, ready, self._fails_job(pods))
 
     async def play(self) -> None:
-        """Drain. What is left is then deleted by force, to find out whether it would fit elsewhere."""
+        """Evict the Pods, and record how the drain ends for each workload.
+
+        Pods that are left are then deleted by force, to find out whether they would fit elsewhere. That tells a drain
+        which only a budget blocks from one that also lacks capacity.
+        """
         rehearsal = self._rehearsal
         if not self._moves:
             return
@@ -79,6 +100,7 @@ class DrainRehearsal:
         await rehearsal.settle()
         async for move in self._survey.limits.pause.each(self._moves):
             move.forecast = self._forecast(move)
+            # A StatefulSet creates its Pods one at a time, so one stuck Pod would hide whether the others fit.
             if move.forecast is not blockers.COMPLETES and move.owner.census.key.kind == "StatefulSet":
                 move.owner.model.lift_limits()
                 rehearsal.wake(move.owner)
@@ -86,7 +108,7 @@ class DrainRehearsal:
         await rehearsal.settle()
 
     async def results(self, failure: Verdict | None) -> list[StepResult]:
-        """Return one result for each top owner. `failure` is why `play` was broken off."""
+        """Return one result for each top owner, such as a JobSet. `failure` is why `play` was broken off, if it was."""
         merged: dict[StepName, StepResult] = {}
         for move in self._moves:
             result = await self._result(move, failure)
@@ -97,6 +119,7 @@ class DrainRehearsal:
         return progress_of(self._survey.fork.related.get((item.kind, JOB, item.namespace, OwnerKey.of_item(item).name)))
 
     def _fails_job(self, pods: Sequence[OwnedPod]) -> bool:
+        """Whether evicting these Pods of one workload fails their Job, because it has too few retries left."""
         item = pods[0].item
         job = self._job_of(item) if owner_of(item).is_job else None
         if job is None or job.evictions_left is None or len(pods) <= job.evictions_left:
@@ -104,23 +127,26 @@ class DrainRehearsal:
         is_of_job_set = controller_name(item).startswith("JobSet/")
         return not (is_of_job_set and self._rehearsal.chance.assumes("whether its JobSet restarts a failed Job"))
 
-    def _selecting(self, item: Item) -> list[RelatedKey]:
+    def _budgets_selecting(self, item: Item) -> list[RelatedKey]:
         fork = self._survey.fork
         keys = sorted(fork.references.keys_to(item.kind, BUDGET, item.namespace))
         return [key for key in keys if fork.related[key].value.selector.matches(item.labels)]
 
     async def _budget(self, key: RelatedKey) -> BudgetModel:
+        """Return the model of a budget. Every workload that the budget selects joins, because its Pods count too."""
         if key not in self._budgets:
+            item_kind = key[0]
             budget = self._survey.fork.related[key]
             models = []
             async for census in self._survey.limits.pause.each(self._survey.by_namespace[budget.namespace]):
-                if any(item.kind == key[0] and budget.value.selector.matches(item.labels) for item in census.live):
+                if any(item.kind == item_kind and budget.value.selector.matches(item.labels) for item in census.live):
                     owner = await self._rehearsal.join(census.key)
                     models.append(owner.model)
             self._budgets[key] = BudgetModel(budget.name, budget.value, models)
         return self._budgets[key]
 
     def _forecast(self, move: _Move) -> StepForecast:
+        """Return what blocks the drain for one workload, or COMPLETES. The rehearsal must have come to rest."""
         rehearsal = self._rehearsal
         model = move.owner.model
         for pod in move.pods:
@@ -132,29 +158,32 @@ class DrainRehearsal:
                 return blockers.of_pod(rehearsal, pod)
         if move.fails_job:
             return blockers.of_failing_job(move.owner.census.key.name)
-        if returned := self._returned(move):
+        if returned := self._pod_on_drained_node(move):
             return blockers.of_return(returned)
-        if self._missing(move) or sum(pod.is_available for pod in model.pods) < min(move.ready, model.wanted):
+        if self._unplaced_count(move) or sum(pod.is_available for pod in model.pods) < min(move.ready, model.wanted):
             return blockers.of_controller(rehearsal, move.owner)
         return blockers.COMPLETES
 
-    def _returned(self, move: _Move) -> OwnedPod | None:
+    def _pod_on_drained_node(self, move: _Move) -> OwnedPod | None:
         return next((pod for pod in move.owner.model.active if pod.node in self._nodes), None)
 
-    def _elsewhere(self, move: _Move) -> list[OwnedPod]:
+    def _pods_elsewhere(self, move: _Move) -> list[OwnedPod]:
+        """Return the workload's Pods that are bound to a Node which is neither drained nor dead."""
         useless = {"", *self._nodes, *self._rehearsal.dead}
         return [pod for pod in move.owner.model.active if pod.node not in useless]
 
-    def _missing(self, move: _Move) -> int:
-        return max(min(len(move.bound), move.owner.model.wanted) - len(self._elsewhere(move)), 0)
+    def _unplaced_count(self, move: _Move) -> int:
+        """Return how many fewer Pods have a usable Node than before the drain, as far as the controller wants them."""
+        return max(min(len(move.bound), move.owner.model.wanted) - len(self._pods_elsewhere(move)), 0)
 
     async def _result(self, move: _Move, failure: Verdict | None) -> StepResult:
+        """Report how many of a workload's evicted Pods have a new place and, if not all do, why."""
         owner = move.owner
         count = len(move.pods)
         old = move.pods[0].item
         new = self._survey.reader.kind(old).simulation.recreated(old)
-        placed = 0 if move.fails_job else max(count - self._missing(move), 0)
-        nodes = [pod.node for pod in self._elsewhere(move) if pod not in move.bound]
+        placed = 0 if move.fails_job else max(count - self._unplaced_count(move), 0)
+        nodes = [pod.node for pod in self._pods_elsewhere(move) if pod not in move.bound]
         result = replace(
             await self._survey.placer.begun(owner.result, new),
             step=replace(owner.result.step, count=count),
@@ -172,6 +201,8 @@ class DrainRehearsal:
         return replace(result, last=self._forecast(move).verdict)
 
     def _caveats(self, owner: Participant, item: Item) -> Iterator[str]:
+        """Yield what the rehearsal could not take into account for a workload. `item` is one of its evicted items."""
+        # Only the pool of Nodes has no namespace, so the item is a Pod.
         if not item.pool.namespace:
             if owner.census.key.kind == JOB and self._job_of(item) is None:
                 yield _UNKNOWN_JOB
@@ -183,17 +214,17 @@ class DrainRehearsal:
             yield f"its PodGroup {item.group}: the members are placed one by one"
 
 
-def _merged(one: StepResult, other: StepResult) -> StepResult:
-    """Add up two results. The explanation is that of the first failure."""
-    items = one.items + other.items
-    placed = one.placed + other.placed
+def _merged(first: StepResult, second: StepResult) -> StepResult:
+    """Add up the results of two workloads with one top owner. The explanation is that of the first that fails."""
+    items = first.items + second.items
+    placed = first.placed + second.placed
     return replace(
-        other if one.fits else one,
-        step=replace(one.step, count=items),
+        second if first.fits else first,
+        step=replace(first.step, count=items),
         items=items,
         placed=placed,
         items_placed=placed,
-        placements=Counter(one.placements) + Counter(other.placements),
-        caveats=list(dict.fromkeys([*one.caveats, *other.caveats])),
-        forecast=other.forecast if one.forecast is blockers.COMPLETES else one.forecast,
+        placements=Counter(first.placements) + Counter(second.placements),
+        caveats=list(dict.fromkeys([*first.caveats, *second.caveats])),
+        forecast=second.forecast if first.forecast is blockers.COMPLETES else first.forecast,
     )

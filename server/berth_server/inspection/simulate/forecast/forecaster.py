@@ -1,8 +1,20 @@
-"""Rehearses a drain and an upgrade several times, with other ties and timings, and tells whether the ends agree."""
+"""Rehearses a drain and an upgrade several times, with other ties and timings, and reports whether the ends agree.
+
+`simulate/runner.py` calls `Forecaster.forecast`, which takes these steps:
+
+1. Rehearse up to 100 times, each time with other choices of `Chance`. The fork is rolled back in between.
+2. Choose the rehearsal to report: the first in which everything passes, or else the very first.
+3. For each rollout that got stuck in any rehearsal, look for a strategy with which it completes.
+4. Report a workload as "it depends" if it passes in the chosen rehearsal and fails in another.
+
+For example, a Deployment with maxUnavailable 1 has one old Pod on each of two full Nodes. Its two new Pods are half as
+large, and may run only on the first Node. The controller may delete either old Pod first, and only one choice frees the
+right Node. So the answer is that it depends on ties.
+"""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth_server.api.requests import HypotheticalItem
 from berth_server.api.simulation import Completion, Step, StepForecast, StepResult
@@ -19,19 +31,35 @@ from berth_server.kinds.pod.controllers.refusals import ALL_AT_ONCE
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.updates import IntOrPercent, Strategy, UpdatePolicy
 
+# The numbers of rehearsals. `_wanted_rehearsals` chooses among them.
 _FEWEST = 4
 _USUAL = 20
 _MOST = 100
-"""The numbers of rehearsals. The most are for a change that has always completed, but not without a wait."""
 _MAX_CYCLES: Final = 4000
 """Bounds the rehearsals of a large change by their work, so that the answer does not depend on the machine."""
 _OUT_OF_TIME: Final = "other ties and timings; the time ran out before enough were tried (see --timeout)"
 _TOO_LARGE: Final = "other ties and timings; the change is too large to try enough of them"
 
 
+class _LooserStrategy(NamedTuple):
+    """A strategy to try for a stuck rollout, and the advice to give if the rollout then completes."""
+
+    policy: UpdatePolicy
+    advice: str
+
+
 @dataclass(frozen=True)
 class Ending:
-    """The results of one rehearsal, by the field of their step or, for evicted items, by their title."""
+    """How one rehearsal has ended.
+
+    Attributes:
+        number: Selects the rehearsal's `Chance`. The same number gives the same ending again.
+        results: By the path of their step in the request or, for evicted items, by the title of their owner.
+        chance: Has the assumptions that were made.
+        cycles: The work that the rehearsal took, in scheduling cycles.
+        was_tight: Whether a Pod that the request asks about had to wait or to preempt.
+        is_broken_off: Whether a limit of the simulation, or a failing custom plugin, has ended the rehearsal early.
+    """
 
     number: int
     results: Mapping[str, StepResult]
@@ -47,7 +75,7 @@ class Ending:
 
 
 class Forecaster:
-    """Serves one simulation, and leaves the fork as the reported rehearsal does. Raises PlacementError."""
+    """Serves one simulation. Afterwards the fork is as the reported rehearsal has left it. Raises PlacementError."""
 
     def __init__(
         self,
@@ -56,7 +84,7 @@ class Forecaster:
         steps: Sequence[Step],
         place_others: Callable[[], Awaitable[list[StepResult]]],
     ) -> None:
-        """`steps` are those of an update that have a rollout, and `place_others` places the rest of them."""
+        """`steps` are the updated workloads whose controller Berth has a model of. `place_others` places the rest."""
         self._survey = survey
         self._evicted = [item for item in editor.evicted if item.uid in survey.fork.items]
         self._drained = frozenset(editor.drained)
@@ -64,19 +92,25 @@ class Forecaster:
         self._place_others = place_others
         self._reset = survey.checkpoint()
         self._last: Ending | None = None
+        """The ending that the fork shows now."""
         self._longest = 0.0
+        """The seconds that the slowest rehearsal took."""
 
     async def forecast(self) -> list[StepResult]:
-        """Return the results of the evicted items, which have no field, and of all steps."""
+        """Return a result for each owner of evicted items, and for each step. Only the latter have a `step.field`."""
         await self._survey.take()
         endings = await self._rehearse_several_times()
         shown = next((ending for ending in endings if not ending.failed), endings[0])
+        # For each workload that has failed, the first rehearsal in which it did.
         failures = {key: ending for ending in reversed(endings) for key in ending.failed}
         fixes = await self._better_strategies(failures)
+        # Play the reported rehearsal again, unless the fork still shows it and it was played in full, as only number 0
+        # is.
         if shown is not self._last or shown.number:
             shown = await self._rehearse(shown.number, self._steps, in_full=True)
-        enough = _USUAL if any(ending.was_tight for ending in endings) else min(_FEWEST, _wanted(endings))
-        why_few = _OUT_OF_TIME if len(endings) < _wanted(endings) else _TOO_LARGE
+        # A success that rests on too few rehearsals gets a caveat.
+        enough = _USUAL if any(ending.was_tight for ending in endings) else min(_FEWEST, _wanted_rehearsals(endings))
+        why_few = _OUT_OF_TIME if len(endings) < _wanted_rehearsals(endings) else _TOO_LARGE
         results = []
         for key, found in shown.results.items():
             result = found
@@ -92,7 +126,7 @@ class Forecaster:
     async def _rehearse_several_times(self) -> list[Ending]:
         """Play the steps in different orders of events, until there are enough endings or the time is up."""
         endings = [await self._rehearse(0, self._steps, in_full=True)]
-        while len(endings) < _wanted(endings) and self._has_time():
+        while len(endings) < _wanted_rehearsals(endings) and self._has_time():
             ending = await self._rehearse(len(endings), self._steps)
             if ending.is_broken_off:
                 break
@@ -100,26 +134,37 @@ class Forecaster:
         return endings
 
     def _has_time(self) -> bool:
-        """Keep enough for one more rehearsal, and to repeat the one that is reported."""
+        """Whether enough time is left for one more rehearsal, and then to repeat the reported one, with a margin."""
         limits = self._survey.limits
         return limits.clock.monotonic() + 4 * self._longest < limits.until
 
     async def _better_strategies(self, failures: Mapping[str, Ending]) -> dict[str, str]:
-        """Return the mildest change of its strategy with which each stuck rollout completes, where there is one."""
+        """Return, by step, the advice for the mildest change of strategy with which a stuck rollout completes."""
         fixes: dict[str, str] = {}
+        # A strategy must pass the first rehearsals, and also those in which something got stuck.
+        numbers = sorted({*range(_FEWEST), *(ending.number for ending in failures.values())})
         for loosen in (_more_unavailable, _all_at_once):
             offers = {key: loosen(ending.results[key]) for key, ending in failures.items() if key not in fixes}
-            tried = {key: offer for key, offer in offers.items() if offer is not None}
-            steps = [
-                replace(step, update=tried[step.field][0]) if step.field in tried else step for step in self._steps
-            ]
-            for number in sorted({*range(_FEWEST), *(ending.number for ending in failures.values())}):
-                failed = (await self._rehearse(number, steps)).failed if tried and self._has_time() else list(tried)
-                tried = {key: offer for key, offer in tried.items() if key not in failed}
-            fixes |= {key: advice for key, (_, advice) in tried.items()}
+            strategies = {key: offer for key, offer in offers.items() if offer is not None}
+            fixes |= await self._proven_advice(strategies, numbers)
         return fixes
 
+    async def _proven_advice(self, strategies: Mapping[str, _LooserStrategy], numbers: Sequence[int]) -> dict[str, str]:
+        """Apply all strategies together. Return the advice of those that pass each of the numbered rehearsals."""
+        steps = [
+            replace(step, update=strategies[step.field].policy) if step.field in strategies else step
+            for step in self._steps
+        ]
+        passing = list(strategies)
+        for number in numbers:
+            if not passing or not self._has_time():
+                return {}
+            failed = (await self._rehearse(number, steps)).failed
+            passing = [key for key in passing if key not in failed]
+        return {key: strategies[key].advice for key in passing}
+
     async def _rehearse(self, number: int, steps: Sequence[Step], *, in_full: bool = False) -> Ending:
+        """Roll the fork back, and play the drain and then the upgrade. See `UpgradeRehearsal.play` for `in_full`."""
         survey = self._survey
         others = list[StepResult]()
         started = survey.limits.clock.monotonic()
@@ -138,6 +183,7 @@ class Forecaster:
 
         await upgrade.prepare(steps)
         failure = failure or await _failure_of(upgrade.play(place_others, in_full=in_full))
+        # If the play was broken off before it placed the other steps, they still need their results.
         results = [*moved, *await upgrade.results(failure), *(others or await self._place_others())]
         by_key = {result.step.field or result.name.title: result for result in results}
         cycles = rehearsal.cycles + (sum(result.items for result in others) if rehearsal.cycles else 0)
@@ -147,6 +193,7 @@ class Forecaster:
 
 
 async def _failure_of(play: Awaitable[None]) -> Verdict | None:
+    """Run a play. Return why it was broken off, or None if it got to its end."""
     try:
         await play
     except CustomPluginError as error:
@@ -157,14 +204,25 @@ async def _failure_of(play: Awaitable[None]) -> Verdict | None:
 
 
 def _chance(number: int) -> Chance:
-    """The first rehearsals vary one thing each, so that a different end shows what it depends on."""
+    """Return the choices for a rehearsal. Early ones vary few things, so that a different end shows its cause.
+
+    - 0: nothing varies, and every doubt (a fact that Berth cannot know) ends well.
+    - 1: every doubt ends badly.
+    - From 2: ties vary. In 3 and 7, and from 10, the timing varies too.
+    - From 16: also, about half of the doubts end badly.
+    """
     if number <= 1:
         return Chance(distrust=number)
     varies_timing = number >= _USUAL // 2 or number % 4 == 3
     return Chance(number, ties=True, timing=varies_timing, distrust=0.5 if number >= _USUAL - _FEWEST else 0.0)
 
 
-def _wanted(endings: Sequence[Ending]) -> int:
+def _wanted_rehearsals(endings: Sequence[Ending]) -> int:
+    """Return how many rehearsals to play in all, given the endings so far.
+
+    One is enough if it was broken off, or if it left nothing to chance. The most are for a change that has always
+    completed, but not without a wait, because a rare order of events may get it stuck.
+    """
     first = endings[0]
     cycles = max(ending.cycles for ending in endings)
     if first.is_broken_off or not (cycles or first.chance.assumed or first.was_tight):
@@ -178,26 +236,29 @@ def _is_untouched(result: StepResult) -> bool:
     return result.rollout is not None and not result.rollout.replaces_pods and result.items <= result.existing
 
 
-def _difference(one: Chance, other: Chance) -> str:
-    questions = {**one.assumed, **other.assumed}
-    causes = [
-        question for question in questions if one.assumed.get(question, True) != other.assumed.get(question, True)
-    ]
-    if one.varies_timing or other.varies_timing:
+def _difference(good: Chance, bad: Chance) -> str:
+    """Word what may differ between two rehearsals, to follow "it depends on"."""
+    questions = {**good.assumed, **bad.assumed}
+    causes = [question for question in questions if good.assumed.get(question, True) != bad.assumed.get(question, True)]
+    if good.varies_timing or bad.varies_timing:
         causes.append("ties between Nodes, and the order in which Pods come and go")
-    elif one.varies_ties or other.varies_ties:
+    elif good.varies_ties or bad.varies_ties:
         causes.append("ties between equally good Nodes or Pods")
     return ", or ".join(causes)
 
 
 def _uncertain(good: StepResult, bad: StepResult, cause: str) -> StepResult:
-    """The cause is a caveat too, for callers that do not know forecasts."""
+    """Return the `good` result as "it depends on `cause`", with the blocker and the fix of the `bad` one.
+
+    The cause is a caveat too, for callers that do not know forecasts.
+    """
     stuck = bad.forecast or StepForecast(Completion.STUCK, bad.verdict)
     forecast = replace(stuck, outcome=Completion.DEPENDS, depends_on=cause)
     return replace(good, forecast=forecast, rollout=bad.rollout, caveats=[*good.caveats, cause])
 
 
-def _more_unavailable(stuck: StepResult) -> tuple[UpdatePolicy, str] | None:
+def _more_unavailable(stuck: StepResult) -> _LooserStrategy | None:
+    """Let a rollout that surges stop one more old Pod first. Return None if that does not apply."""
     policy = stuck.step.update
     rollout = stuck.rollout
     if policy is None or rollout is None or not rollout.replaces_pods or not rollout.max_surge:
@@ -205,12 +266,14 @@ def _more_unavailable(stuck: StepResult) -> tuple[UpdatePolicy, str] | None:
     count = rollout.max_unavailable + 1
     policy = replace(policy, max_unavailable=IntOrPercent(count))
     advice = f"set maxUnavailable to {count}"
-    if stuck.step.per_candidate:
-        return replace(policy, max_surge=IntOrPercent(0)), f"{advice} and maxSurge to 0"
-    return (policy, advice) if count < stuck.items else None  # otherwise the advice must name the outage
+    if stuck.step.per_candidate:  # a DaemonSet may not have both limits above 0
+        return _LooserStrategy(replace(policy, max_surge=IntOrPercent(0)), f"{advice} and maxSurge to 0")
+    # To stop all Pods is an outage, which the advice must name. `_all_at_once` does.
+    return _LooserStrategy(policy, advice) if count < stuck.items else None
 
 
-def _all_at_once(stuck: StepResult) -> tuple[UpdatePolicy, str] | None:
+def _all_at_once(stuck: StepResult) -> _LooserStrategy | None:
+    """Let a Deployment stop all old Pods first. Return None if that does not apply."""
     policy = stuck.step.update
     what = stuck.step.what
     is_deployment = isinstance(what, HypotheticalItem) and what.source.startswith("Deployment/")
@@ -218,4 +281,5 @@ def _all_at_once(stuck: StepResult) -> tuple[UpdatePolicy, str] | None:
         return None
     if policy.strategy is Strategy.RECREATE:
         return None
-    return replace(policy, max_surge=IntOrPercent(0), max_unavailable=IntOrPercent(100, is_percent=True)), ALL_AT_ONCE
+    policy = replace(policy, max_surge=IntOrPercent(0), max_unavailable=IntOrPercent(100, is_percent=True))
+    return _LooserStrategy(policy, ALL_AT_ONCE)

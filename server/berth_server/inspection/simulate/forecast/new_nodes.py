@@ -1,4 +1,8 @@
-"""Finds out whether one more Node would take a Pod, by adding a copy of each sort of Node to the fork for a moment."""
+"""Finds out whether one more Node would take a Pod, so that `blockers` advises a new Node only where it helps.
+
+Nodes are of one sort if they have the same zone, taints and size. An empty copy of each sort is added to the fork for a
+moment, and the filters are asked. For a Pod whose volume is in zone b, only the copies in zone b pass.
+"""
 
 from collections import Counter
 from dataclasses import replace
@@ -17,22 +21,23 @@ from berth_server.state.fork import Fork
 
 
 def zones_for_new_node(survey: Survey, pod: Item) -> set[str]:
-    """Return the zones in which a new Node like one of the cluster's would take the Pod. A zone may be ""."""
+    """Return the zones in which a new Node like an existing one would take the Pod. "" is for Nodes without a zone."""
     fork = survey.fork
     simulation = survey.reader.kind(pod).simulation
     added = []
     related = []
     for model in _one_of_each_sort(fork, pod):
-        copy, its_objects = simulation.replica(model, f"{model.name}-tried", fork.related)
+        copy, objects_of_copy = simulation.replica(model, f"{model.name}-tried", fork.related)
         added.append(replace(copy, uid=f"tried:{model.uid}", unavailable=0, capacity=_beside_daemons(fork, model)))
-        related += list(its_objects)
+        related += list(objects_of_copy)
     with fork.with_candidates(added, related):
-        codes = survey.placer.evaluation(pod).codes
+        rejections = survey.placer.evaluation(pod).codes
         rows = fork.view(pod).columns.row_of_uid
-        return {_zone(node) for node in added if not codes[rows[node.uid]]}
+        return {_zone(node) for node in added if not rejections[rows[node.uid]]}
 
 
 def _one_of_each_sort(fork: Fork, pod: Item) -> list[Candidate]:
+    """Return one Node for each zone, set of taints and size, among the Nodes that the Pod selects."""
     view = fork.view(pod)
     sorts: dict[tuple[object, ...], Candidate] = {}
     for row in np.flatnonzero(selected(view, needs_of(pod))):
@@ -44,6 +49,7 @@ def _one_of_each_sort(fork: Fork, pod: Item) -> list[Candidate]:
 
 
 def _beside_daemons(fork: Fork, node: Candidate) -> dict[str, int]:
+    """Return the Node's capacity less the requests of its DaemonSet Pods, which a new Node would run too."""
     free = Counter(node.capacity)
     for uid in fork.occupancy.ledger.items_on(node.uid):
         if uid in fork.items and fork.items[uid].is_daemon:

@@ -1,4 +1,9 @@
-"""Stands in for the schedulers of a rehearsal. Like kube-scheduler, it breaks ties by chance."""
+"""Stands in for all schedulers of the cluster in a rehearsal: it chooses a Node for a Pod, or victims.
+
+Berth's own filters and scores decide, also for the Pods of other schedulers. But kube-scheduler picks at random among
+equally good Nodes, and a rollout may complete after one pick and get stuck after another. So `Chance` breaks the ties.
+A row is the index of a Node in the pool.
+"""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -26,7 +31,11 @@ _LEAST_SCORED: Final = 100
 
 
 class RehearsedScheduler:
-    """Its methods raise LimitReachedError and CustomPluginError. A `row` is the only Node for a DaemonSet's Pod."""
+    """Schedules the Pods of one rehearsal. Its methods raise LimitReachedError and CustomPluginError.
+
+    The argument `row` is the only Node that a DaemonSet's Pod may use, or -1 if there is none. For other Pods it is
+    None.
+    """
 
     def __init__(self, survey: Survey, chance: Chance) -> None:
         self._survey = survey
@@ -44,12 +53,14 @@ class RehearsedScheduler:
         return None if row < 0 else Placed(item, cycle.view.columns.uids[row], cycle.reserve(row))
 
     def _best(self, evaluation: Evaluation) -> int:
+        """Return the row of a feasible Node with the highest score, or -1 if the item fits nowhere."""
         if not self._chance.varies_ties:
             return evaluation.row
         rows = np.flatnonzero(evaluation.codes == 0)
         if len(rows) <= 1:
             return next(map(int, rows), -1)
         if len(rows) > _LEAST_SCORED and not self._is_ours(evaluation.item):
+            # Score only 100 consecutive feasible Nodes, from a random start, as kube-scheduler may.
             rows = np.sort(np.roll(rows, self._chance.one_of(range(len(rows))))[:_LEAST_SCORED])
         totals = ranking(evaluation.cycle, rows).merit()
         return chosen(evaluation.cycle, self._chance.one_of(rows[totals == totals.max()].tolist()))
@@ -66,7 +77,7 @@ class RehearsedScheduler:
         return item.scheduler == DEFAULT_SCHEDULER or self._chance.assumes("whether its scheduler preempts")
 
     async def preempt(self, result: StepResult, item: Item, row: int | None) -> tuple[Placed, list[Item]] | None:
-        """Remove victims from the fork. Return the place of the item, and the items that are gone for it."""
+        """Remove victims from the fork. Return the item's place and the removed items, or None if none were."""
         survey = self._survey
         if row is not None:
             item = _tied_to(item, survey.fork.view(item).columns.names[row : row + 1])
@@ -78,18 +89,24 @@ class RehearsedScheduler:
             return None
         if not plan.victims:
             return None  # it waits for Pods that terminate already
-        spared: set[str] = set()
-        while self._chance.one_of((False, True, True)):
-            spared.add(self._chance.one_of(plan.items).uid)
-            other = await survey.preemptor.plan(item, spared, by_defaults=by_defaults)
-            if not isinstance(other, Preemption) or other.cost != plan.cost:
-                break
-            plan = other
+        plan = await self._equally_good_plan(item, plan, by_defaults=by_defaults)
         placed = await survey.preemptor.carry_out(result, item, plan)
         return None if placed is None else (placed, [*plan.items, *plan.awaited])
 
+    async def _equally_good_plan(self, item: Item, plan: Preemption, *, by_defaults: bool) -> Preemption:
+        """Break the tie between sets of victims: spare a random victim, and plan again while the cost is the same."""
+        spared: set[str] = set()
+        # If ties vary, the loop goes on with a chance of two in three. Otherwise `one_of` gives the first option.
+        while self._chance.one_of((False, True, True)):
+            spared.add(self._chance.one_of(plan.items).uid)
+            alternative = await self._survey.preemptor.plan(item, spared, by_defaults=by_defaults)
+            if not isinstance(alternative, Preemption) or alternative.cost != plan.cost:
+                break
+            plan = alternative
+        return plan
+
     def could_use(self, item: Item, node: str) -> bool:
-        """Whether a Node has the resources for the item, at least after a preemption. It is cheaper than a cycle."""
+        """Whether a Node has the resources for the item once all lower priorities are gone. Cheaper than a cycle."""
         fork = self._survey.fork
         candidate = fork.candidate_named(item.pool, node)
         if candidate is None or candidate.capacity is None:
@@ -107,11 +124,12 @@ class RehearsedScheduler:
 
 
 def depends_on_others(item: Item) -> bool:
-    """Whether an item may come to fit although no capacity is freed."""
+    """Whether an item may come to fit although no capacity is freed, as when the target of its affinity is bound."""
     return item.kind != POD or bool(needs_of(item).spreads or needs_of(item).affinities.required)
 
 
 def _tied_to(pod: Item, nodes: Sequence[str]) -> Item:
+    """Return the Pod with a node affinity for only these Nodes, as the DaemonSet controller would write it."""
     terms = [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]} for node in nodes]
     affinity = compile_node_selector({"nodeSelectorTerms": terms}, "", Faults())
     return replace(pod, spec=replace(needs_of(pod), nodes=affinity))

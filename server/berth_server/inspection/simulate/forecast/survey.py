@@ -1,4 +1,8 @@
-"""What all rehearsals of one simulation share: the cluster as it is before the first, and the means to change it."""
+"""What all rehearsals of one simulation share: facts about the cluster, and the tools that change the fork.
+
+A forecast plays up to 100 rehearsals from the same start. So the workloads, the unhealthy Nodes and the volumes in use
+are collected once, and `checkpoint` restores the fork (the simulation's copy of the state) between rehearsals.
+"""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager
@@ -31,13 +35,15 @@ class Survey:
     preemptor: Preemptor
     limits: SimulationLimits
     always_preempts: bool
+    """Whether the request asks for preemption. Otherwise a Pod preempts only if its own scheduler would."""
     named: Collection[str] = ()
-    """The UIDs of the items that steps place."""
+    """The UIDs of the items that steps of the request place. A rehearsal does not schedule them as well."""
     never_preempts: bool = False
+    """Set for the proof of a remedy, which must work without victims."""
     workloads: dict[OwnerKey, Census] = field(default_factory=dict)
     by_namespace: dict[str, list[Census]] = field(default_factory=dict)
     restless: dict[OwnerKey, None] = field(default_factory=dict)
-    """The workloads that may take or free capacity by themselves."""
+    """The workloads that may take or free capacity unasked, such as those with Pending Pods. They join a forecast."""
     unwell: dict[str, Candidate] = field(default_factory=dict)
     """The Nodes that may be dead, by name."""
     overdue: set[str] = field(default_factory=set)
@@ -47,19 +53,21 @@ class Survey:
     schedulers: set[str] = field(default_factory=lambda: {DEFAULT_SCHEDULER})
     """The names of the schedulers that are known to run."""
     admitted: dict[tuple[bytes, str, int], Item] = field(default_factory=dict)
-    """A cache of new Pods, by their manifest, its field and their index."""
+    """A cache of new Pods, by (manifest, its path in the request, number of the replica or -1 for any)."""
     earlier: dict[RelatedKey, Related | None] = field(default_factory=dict)
-    """What the cluster has in place of the related objects of the release."""
+    """Each claim, class or quota of the request as it was before the request. None if the cluster lacks the object."""
     helpful_zones: dict[tuple[OwnerKey, str], set[str]] = field(default_factory=dict)
-    """A cache of where a new Node would take a Pod, by its workload and the reason why it waits."""
+    """A cache of the zones in which a new Node would take a Pod, by (its workload, the reason why it waits)."""
 
     async def take(self, namespace: str = "") -> None:
-        """Read the fork, or one of its namespaces."""
+        """Collect the facts from the fork. With a `namespace`, collect only the workloads of that namespace."""
         each = self.limits.pause.each
-        worst = Chance(distrust=1.0)
+        worst_case = Chance(distrust=1.0)
         async for _ in each(take_census(self.fork, self.workloads, namespace)):
             pass
-        self.unwell = {node.name: node async for node in each(self.fork.candidates.values()) if is_dead(node, worst)}
+        self.unwell = {
+            node.name: node async for node in each(self.fork.candidates.values()) if is_dead(node, worst_case)
+        }
         async for census in each(self.workloads.values()):
             self.by_namespace.setdefault(census.key.namespace, []).append(census)
             if any(controller.missing_replicas for controller in census.controllers):
@@ -81,8 +89,9 @@ class Survey:
 
     @asynccontextmanager
     async def before_release(self) -> AsyncIterator[None]:
-        """Take the release's claims, classes and quotas off the fork for the block."""
+        """Undo the release's claims, classes and quotas during the block. Helm runs pre-upgrade hooks before those."""
         applied = {key: self.fork.related.get(key) for key in self.earlier}
+        # The cached Pods were admitted with the release's objects, so the block gets a cache of its own.
         admitted = self.admitted
         self.admitted = {}
         await self._put_related(self.earlier)
@@ -101,6 +110,7 @@ class Survey:
         self.fork.take_events()
 
     def _note(self, pod: Item, key: OwnerKey) -> None:
+        """Record what one Pod of the workload `key` shows about the cluster."""
         if not pod.assigned or pod.terminating or (pod.assigned_name in self.unwell and not pod.is_daemon):
             self.restless[key] = None
         if self.preemptor.is_overdue(pod):

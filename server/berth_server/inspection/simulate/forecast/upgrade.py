@@ -1,4 +1,14 @@
-"""Rehearses the upgrade of a release: its hooks one after another, and between them all rollouts together."""
+"""Plays the upgrade of a release in a rehearsal. `forecaster` calls `prepare`, `play` and `results`, in that order.
+
+A release is the set of manifests in a request, and each of its workloads is one step. They start in Helm's order:
+
+1. The pre-upgrade hooks, one after another.
+2. All ordinary workloads together, so that their rollouts compete for the free capacity.
+3. The post-upgrade hooks, and then one Job of each CronJob, one after another.
+
+For example, a release has a migration Job of 2 cpu as a pre-upgrade hook, and a Deployment whose surge Pod needs 2 cpu.
+With 2 cpu free it completes, because the Job has ended before the Deployment starts.
+"""
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -33,7 +43,21 @@ _IMMUTABLE: Final = ("Job", POD)
 
 @dataclass
 class _Rollout:
-    """One step, and what is known about it so far."""
+    """One workload of the release, also a Job or a hook, and what the rehearsal has found out about it so far.
+
+    Attributes:
+        step: The workload's step in the request.
+        what: The manifest of its new Pods.
+        policy: Its strategy, and its phase in the release.
+        owner: Its controller in the rehearsal.
+        template: A new Pod as the API server would admit it.
+        wanted: The number of Pods that it is to have.
+        existing: The number of its Pods that were bound before the upgrade.
+        replaces: Whether any bound Pod has to give way to the new template.
+        forecast: Whether it completes, or what blocks it. None until that is known.
+        progress: How far it had got when `forecast` was set.
+        result: Set early for a Job or a hook, before its Pods are removed or the cluster changes.
+    """
 
     step: Step
     what: HypotheticalItem
@@ -46,11 +70,10 @@ class _Rollout:
     forecast: StepForecast | None = None
     progress: RolloutResult | None = None
     result: StepResult | None = None
-    """Set once its Pods have ended."""
 
 
 class UpgradeRehearsal:
-    """Takes the steps whose controllers Berth has a model of."""
+    """The upgrade in one rehearsal. It gets only the steps whose controllers Berth has a model of."""
 
     def __init__(self, rehearsal: Rehearsal) -> None:
         self._rehearsal = rehearsal
@@ -58,7 +81,7 @@ class UpgradeRehearsal:
         self._rollouts: list[_Rollout] = []
 
     async def prepare(self, steps: Sequence[Step]) -> None:
-        """Find the workloads of the steps. Raises PlacementError INVALID_FIELD."""
+        """Let the workload of each step join the rehearsal, still unchanged. Raises PlacementError INVALID_FIELD."""
         taken = set()
         async for step in self._survey.limits.pause.each(steps):
             assert isinstance(step.what, HypotheticalItem)
@@ -81,32 +104,42 @@ class UpgradeRehearsal:
             self._rollouts.append(_Rollout(step, step.what, step.update, owner, template, wanted, existing))
 
     async def play(self, place_others: Callable[[], Awaitable[None]], *, in_full: bool) -> None:
-        """Apply the release. `in_full` also finds out whether the result of a stuck rollout would fit."""
-        rehearsal = self._rehearsal
+        """Apply the release, and record how each workload ends.
+
+        `place_others` places the steps without a model, such as gangs. With `in_full`, a stuck rollout is then forced
+        to its end, to find out whether its final Pods would fit.
+        """
         each = self._survey.limits.pause.each
         await self._run_first_hooks()
+
         # A DaemonSet has no other Node to go to, so it gets the free capacity first, unless the timing varies.
         rollouts = sorted(self._of_phase(ReleasePhase.ROLLOUT), key=lambda rollout: not rollout.step.per_candidate)
         async for rollout in each(rollouts):
             self._apply(rollout)
-        await rehearsal.settle()
+        await self._rehearsal.settle()
         await place_others()
         await self._end_jobs(rollouts)
         async for rollout in each(rollouts):
-            self._judge(rollout)
+            self._record_forecast(rollout)
+
         for rollout in rollouts:
             if in_full and rollout.forecast is not blockers.COMPLETES:
-                model = rollout.owner.model
-                model.lift_limits()
-                rehearsal.wake(rollout.owner)
-                await rehearsal.remove(pod for pod in model.pods if not model.keeps(pod))
-        await rehearsal.settle()
+                await self._force_to_end(rollout.owner)
+        await self._rehearsal.settle()
+
         await self._run_last_jobs()
         for rollout in rollouts:
             await self._delete_old_pods(rollout)
 
+    async def _force_to_end(self, owner: Participant) -> None:
+        """Remove all outdated Pods of a stuck workload, and let its controller create the new ones at once."""
+        model = owner.model
+        model.lift_limits()
+        self._rehearsal.wake(owner)
+        await self._rehearsal.remove(pod for pod in model.pods if not model.keeps(pod))
+
     async def results(self, failure: Verdict | None) -> list[StepResult]:
-        """Return the result of each step. `failure` is why `play` was broken off."""
+        """Return the result of each step. `failure` is why `play` was broken off, if it was."""
         return [rollout.result or await self._result(rollout, failure) for rollout in self._rollouts]
 
     def _of_phase(self, phase: ReleasePhase) -> list[_Rollout]:
@@ -114,9 +147,8 @@ class UpgradeRehearsal:
 
     async def _run_first_hooks(self) -> None:
         """Run the pre-upgrade hooks as Helm does: by weight and then by name, before the release's other objects."""
-        hooks = [
-            one for one in self._rollouts if one.policy.starts_early and one.policy.phase is not ReleasePhase.NEVER
-        ]
+        early = (rollout for rollout in self._rollouts if rollout.policy.starts_early)
+        hooks = [hook for hook in early if hook.policy.phase is not ReleasePhase.NEVER]
         if not hooks:
             return
         async with self._survey.before_release():
@@ -130,16 +162,21 @@ class UpgradeRehearsal:
                 hook.result = blockers.of_first_hook(hook.result, self._survey, hook.template)
 
     async def _start_early(self, hook: _Rollout) -> None:
-        """Start a hook for which Helm does not wait. A later hook may, as for a DaemonSet that pulls images."""
+        """Start a pre-upgrade hook that is neither a Job nor a Pod, so that Helm does not wait for it.
+
+        A later hook may wait for it all the same, as for a DaemonSet that pulls images. So if the hook cannot complete
+        now, chance decides whether that blocks the release.
+        """
         self._apply(hook)
         await self._rehearsal.settle()
         question = f"whether a later hook waits for the Pods of {hook.what.source}, which cannot start that early"
         if not hook.owner.model.is_complete and not self._rehearsal.chance.assumes(question):
-            self._judge(hook)
+            self._record_forecast(hook)
             hook.result = await self._result(hook, None)
 
     async def _run_last_jobs(self) -> None:
         """Run the post-upgrade hooks, and then one Job of each CronJob."""
+        # A hook that is both pre-upgrade and post-upgrade runs again, now beside the new Pods.
         for hook in self._of_phase(ReleasePhase.BEFORE):
             if hook.policy.runs_twice and hook.forecast is blockers.COMPLETES:
                 hook.forecast = hook.result = None
@@ -153,13 +190,16 @@ class UpgradeRehearsal:
             await self._run_to_end(rollout)
 
     async def _end_earlier_jobs(self, pod: Item) -> None:
-        """The next Job of a CronJob can wait for the capacity of the last one. `pod` has the CronJob's name."""
+        """End the running Jobs of a CronJob, as its next Job can wait for them. `pod` has the CronJob's name."""
         async for census in self._survey.limits.pause.each(self._survey.by_namespace.get(pod.namespace, ())):
             if any(f"CronJob/{pod.name}" in item.owners for item in census.live):
-                await self._stop(await self._rehearsal.join(census.key))
+                await self._remove_pods(await self._rehearsal.join(census.key))
 
     async def _delete_old_pods(self, rollout: _Rollout) -> None:
-        """Under OnDelete, a template that does not fit shows only once somebody deletes the Pods, one at a time."""
+        """If chance says so, replace the Pods of an OnDelete StatefulSet or DaemonSet one at a time, as a user would.
+
+        Under OnDelete the upgrade itself completes at once. A template that does not fit shows only at this point.
+        """
         if rollout.forecast is not blockers.COMPLETES or not _awaits_deletion(rollout):
             return
         question = "whether the Pods are deleted to get the new template, as OnDelete requires"
@@ -168,35 +208,40 @@ class UpgradeRehearsal:
             rollout.forecast = None
             self._apply(rollout)
             await self._rehearsal.settle()
-            self._judge(rollout)
+            self._record_forecast(rollout)
 
     async def _run_to_end(self, rollout: _Rollout) -> None:
         self._apply(rollout)
         await self._rehearsal.settle()
-        await self._end(rollout)
+        await self._finish(rollout)
 
     async def _end_jobs(self, rollouts: Sequence[_Rollout]) -> None:
-        """A rollout may only be waiting for the capacity of a Job."""
+        """Let the release's ordinary Jobs end, if chance says so. A stuck rollout may only need their capacity."""
         jobs = [rollout for rollout in rollouts if rollout.owner.census.key.kind == "Job"]
         others = (rollout.owner for rollout in rollouts if rollout.owner.census.key.kind != "Job")
         if not jobs or all(owner.model.is_complete for owner in others):
             return
         if self._rehearsal.chance.assumes("whether the Jobs of the release end"):
             for job in jobs:
-                await self._end(job)
+                await self._finish(job)
             await self._rehearsal.settle()
 
-    async def _end(self, rollout: _Rollout) -> None:
-        self._judge(rollout)
+    async def _finish(self, rollout: _Rollout) -> None:
+        """Record the result of a Job or a hook, and then free its capacity."""
+        self._record_forecast(rollout)
         rollout.result = await self._result(rollout, None)
-        await self._stop(rollout.owner)
+        await self._remove_pods(rollout.owner)
 
-    async def _stop(self, owner: Participant) -> None:
+    async def _remove_pods(self, owner: Participant) -> None:
         owner.model.wanted = 0
         await self._rehearsal.remove(owner.model.pods)
 
-    def _merge(self, rollout: _Rollout) -> None:
-        """Let chance decide whether the workload keeps the placement rules that its manifest lacks."""
+    def _keep_omitted_rules(self, rollout: _Rollout) -> None:
+        """Let chance decide whether the workload keeps the placement rules that its new manifest lacks.
+
+        For example, somebody has added a nodeSelector by hand. An upgrade keeps such a field, but drops one that the
+        last release had set, and Berth cannot tell which it is.
+        """
         policy = rollout.policy
         census = rollout.owner.census
         if policy.is_merged or policy.is_hook or census.newest is None:
@@ -211,29 +256,26 @@ class UpgradeRehearsal:
             rollout.policy = replace(policy, template=msgspec.json.encode(template))
 
     def _apply(self, rollout: _Rollout) -> None:
-        self._merge(rollout)
+        """Give the controller its new spec, as `kubectl apply` would. Its Pods change at the next `settle`."""
+        self._keep_omitted_rules(rollout)
         owner = rollout.owner
         policy = rollout.policy
-        step = rollout.step
         model = owner.model
         census = owner.census
         target = NEW
         if census.key.kind not in _IMMUTABLE:
             target = census.revision_with(policy.template) or self._likely_revision(rollout)
         elif policy.phase is ReleasePhase.ROLLOUT and all(resembles(item, rollout.template) for item in census.items):
-            # Its template cannot change, so it stays as it is. One that differs can only be replaced as a whole.
+            # The template of a Job or a Pod cannot change. If it seems to be the same, the existing Pods stay, and a
+            # Job that has succeeded does not run again. Otherwise the object can only be replaced as a whole.
             policy = replace(policy, strategy=Strategy.ON_DELETE)
             if any(item.succeeded for item in census.items):
                 rollout.wanted = min(rollout.wanted, len(model.active))
-        owner.factory.apply(target, _admitted_pods(policy, rollout.what) or rollout.what, step.manifest_field)
+        manifest = _admitted_pods(policy, rollout.what) or rollout.what
+        owner.factory.apply(target, manifest, rollout.step.manifest_field)
         model.apply(policy, min(rollout.wanted, MAX_REPLICAS), target)
         if isinstance(model, DaemonSetModel):
-            # The controller selects the Nodes before admission adds anything.
-            pod = self._survey.reader.translate(rollout.what, step.manifest_field)
-            view = self._survey.fork.view(pod)
-            model.select(daemon_candidates(pod, view), daemon_candidates(pod, view, is_running=True))
-            rollout.wanted = model.wanted
-            check_replicas(rollout.what, model.wanted, step.manifest_field)
+            self._select_nodes(rollout, model)
         rollout.replaces = any(pod.node and pod.revision != target and not model.keeps(pod) for pod in model.active)
         # After a refusal the rehearsal goes on, to tell whether the result would fit.
         if refusal := refusal_of_update(census, policy, self._rehearsal.chance):
@@ -241,8 +283,21 @@ class UpgradeRehearsal:
             rollout.progress = _progress(rollout, rollout.forecast.verdict)
         self._rehearsal.wake(owner)
 
+    def _select_nodes(self, rollout: _Rollout, model: DaemonSetModel) -> None:
+        """Find the Nodes for a DaemonSet's new template. Their number is the number of Pods that it wants."""
+        field = rollout.step.manifest_field
+        # The controller selects the Nodes before admission adds anything.
+        pod = self._survey.reader.translate(rollout.what, field)
+        view = self._survey.fork.view(pod)
+        model.select(daemon_candidates(pod, view), daemon_candidates(pod, view, is_running=True))
+        rollout.wanted = model.wanted
+        check_replicas(rollout.what, model.wanted, field)
+
     def _likely_revision(self, rollout: _Rollout) -> str:
-        """Of some revisions Berth knows only the Pods, as in the rollback of a StatefulSet."""
+        """Return a revision whose Pods look like the new template, if chance says that they have it. Otherwise NEW.
+
+        Of some revisions Berth knows only the Pods, and not the template, as in the rollback of a StatefulSet.
+        """
         census = rollout.owner.census
         for revision, items in census.by_revision.items():
             if rollout.owner.factory.typical(revision) is None and resembles(items[-1], rollout.template):
@@ -251,7 +306,8 @@ class UpgradeRehearsal:
                     return revision
         return NEW
 
-    def _judge(self, rollout: _Rollout) -> None:
+    def _record_forecast(self, rollout: _Rollout) -> None:
+        """Note whether the workload is complete now, or what blocks it. An earlier forecast stays."""
         if rollout.forecast is None:
             model = rollout.owner.model
             forecast = (
@@ -261,6 +317,7 @@ class UpgradeRehearsal:
             rollout.forecast = forecast
 
     async def _result(self, rollout: _Rollout, failure: Verdict | None) -> StepResult:
+        """Report how many of the wanted Pods have a Node now and, if not all do, why."""
         owner = rollout.owner
         result = replace(owner.result, step=replace(rollout.step, count=rollout.wanted), items=rollout.wanted)
         if rollout.policy.phase is ReleasePhase.NEVER:
@@ -288,7 +345,7 @@ class UpgradeRehearsal:
         )
 
     async def _with_caveats(self, result: StepResult, rollout: _Rollout) -> StepResult:
-        """Take those of the least certain new Pod. The Pods of a StatefulSet differ in their claims."""
+        """Add the scheduling caveats of a new Pod. If the Pods differ in their claims, take the first that has any."""
         placer = self._survey.placer
         item = rollout.template
         new = {id(pod.item): pod.item for pod in rollout.owner.model.pods if not pod.item.uid}
@@ -298,6 +355,7 @@ class UpgradeRehearsal:
         return replace(await placer.begun(result, item), last=placer.certainty(item))
 
     def _caveats(self, rollout: _Rollout) -> Iterator[str]:
+        """Yield what the rehearsal could not take into account for a workload."""
         owner = rollout.owner
         template = rollout.template
         survey = self._survey
@@ -325,7 +383,7 @@ def _hook_order(hook: _Rollout) -> tuple[int, str]:
 
 
 def _admitted_pods(policy: UpdatePolicy, what: HypotheticalItem) -> HypotheticalItem | None:
-    """Return the Pods of a workload as the real API server has admitted one, or None if it was not asked."""
+    """Return the manifest of a workload's Pods as a dry run on the real API server gave it, or None without one."""
     if not policy.admitted:
         return None
     name = at(msgspec.json.decode(what.manifest), "metadata").get("name")
@@ -342,6 +400,7 @@ def _awaits_deletion(rollout: _Rollout) -> bool:
 
 
 def _progress(rollout: _Rollout, verdict: Verdict) -> RolloutResult:
+    """Return how far the rollout has got now."""
     model = rollout.owner.model
     surge, unavailable = (min(limit, model.wanted) for limit in model.limits)
     return RolloutResult(not verdict.is_negative, rollout.replaces, model.updated, surge, unavailable, verdict)
