@@ -1,6 +1,11 @@
 """Applies a simulation's hypothetical changes to a fork, which is a private copy of the cluster state.
 
-Each `Kind` (the adapter for Pods or Runs) defines how to copy, cordon and resize its candidates.
+`simulator` applies them before any step is placed. A change adds copies of a candidate, resizes, cordons or drains one,
+or removes a candidate, an item or a group. Each `Kind` (the adapter for Pods or Runs) defines how to copy, cordon and
+resize its candidates.
+
+What needs scheduling is only noted here, and `runner` does it: to start the DaemonSet Pods of an added Node, and to
+move the Pods of a drained one.
 """
 
 from collections import Counter
@@ -33,13 +38,15 @@ class Editor:
         """`pools` are the pools that the simulation's steps use, and `changes` are all that will be applied."""
         self.added: list[Added] = []
         self.evicted: list[Item] = []
-        """The items that are to leave the drained candidates. They are still there."""
+        """The items that are to leave the drained candidates. They are still in the fork."""
         self.drained: set[str] = set()
+        """The names of the drained candidates."""
         self.removed_later: list[str] = []
         """The UIDs of the candidates to delete once they are drained."""
         self.daemons: list[tuple[Item, list[str]]] = []
         """Each DaemonSet item of a copied candidate, with the UIDs of the copies that still need it."""
         self._leaving = {change.what for change in changes if isinstance(change, Cordon | Drain | Without)}
+        """What the request cordons, drains or removes. Such a candidate is a poor model for new ones."""
         self._kinds = kinds
         self._fork = fork
         self._pause = pause
@@ -67,6 +74,7 @@ class Editor:
                 await self._delete_tree(group)
 
     async def _add(self, change: Add) -> None:
+        """Add copies of a candidate, such as `n1-new-1` and `n1-new-2`, each with its own related objects."""
         fork = self._fork
         key = change.what
         like = self._resized(self._named(key) if key.name else self._typical(change), change)
@@ -77,6 +85,7 @@ class Editor:
         names = (f"{like.name}-new-{number}" for number in count(1))
         unused = (name for name in names if fork.candidate_named(like.pool, name) is None)
         uids: list[str] = []
+        # All DaemonSets share this list, which the loop below fills.
         self.daemons += [(daemon, uids) for daemon in daemons]
         model = like
         related = dict(fork.related)
@@ -95,7 +104,10 @@ class Editor:
             uids.append(uid)
 
     async def _count_related(self, of_one_copy: Iterable[Related], change: Add) -> None:
-        """A request can give a Node thousands of ResourceSlices, and then copy the Node thousands of times."""
+        """Refuse a request whose copies would bring too many bytes of related objects.
+
+        A request can give a Node thousands of ResourceSlices, and then copy the Node thousands of times.
+        """
         async for thing in self._pause.each(of_one_copy):
             self._created += change.count * size_of(repr(thing.value).encode())
         check_created(self._created, f"{change.field}.count")
@@ -148,25 +160,31 @@ class Editor:
         return candidate
 
     def _typical(self, change: Add) -> Candidate:
-        """Return the first healthy worker with the most common capacity. The steps must use exactly one pool."""
+        """Return the first healthy worker with the most common capacity, for a request that names none to copy.
+
+        The steps must use exactly one pool.
+        """
         key = change.what
         field = f"{change.field}.like.name"
         candidates = self._kinds[key.kind].messages.candidates
-        pools = [pool for pool in self._pools if pool[:2] == (key.kind, key.namespace)]
+        pools = [pool for pool in self._pools if (pool.kind, pool.namespace) == (key.kind, key.namespace)]
         if not self._pools and not key.namespace:  # a drain needs no steps
             pools = [PoolKey(key.kind, "", "")]
         if len(pools) != 1:
             raise invalid_field(field, f"the steps use {len(pools)} pools of {candidates}: name the one to copy")
         if pools[0] not in self._fork.pools:
             raise invalid_field(field, f"the pool has no {candidates} to copy")
-        every = self._fork.pools[pools[0]].candidates()
-        kind = self._kinds[key.kind]
-        leaving = self._leaving
+        models = self._best_models(key, self._fork.pools[pools[0]].candidates())
+        shapes = [frozenset((candidate.capacity or {}).items()) for candidate in models]
+        most_common, _ = Counter(shapes).most_common(1)[0]
+        return models[shapes.index(most_common)]
+
+    def _best_models(self, key: CandidateKey, candidates: Sequence[Candidate]) -> list[Candidate]:
+        """Return the candidates that their kind ranks best for copying. A leaving one does not get the best rank, 0."""
+        simulation = self._kinds[key.kind].simulation
         ranks = [
-            max(kind.simulation.replica_rank(candidate), replace(key, name=candidate.name) in leaving)
-            for candidate in every
+            max(simulation.replica_rank(candidate), replace(key, name=candidate.name) in self._leaving)
+            for candidate in candidates
         ]
         best = min(ranks)
-        every = [candidate for candidate, rank in zip(every, ranks, strict=True) if rank == best]
-        shapes = [frozenset((candidate.capacity or {}).items()) for candidate in every]
-        return every[shapes.index(Counter(shapes).most_common(1)[0][0])]
+        return [candidate for candidate, rank in zip(candidates, ranks, strict=True) if rank == best]

@@ -1,4 +1,11 @@
-"""Creates the items of a simulation from their manifests, as controllers and the API server would."""
+"""Creates the items of a simulation from their manifests, as controllers and the API server would.
+
+Most copies of a manifest are equal, so one item serves for all. Numbered copies differ: the second Pod of StatefulSet
+`db` is `db-1`, and needs its own claim `data-db-1`, which is then created on the fork (the simulation's copy of the
+state). The bytes of what is created count against the simulation's limit.
+
+The argument `field` is the path of a manifest in the request, for error messages.
+"""
 
 from collections import Counter
 from collections.abc import Callable
@@ -14,7 +21,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.admission import Admission
 
 _INDEXED_LABEL: Final = 128
-"""What a label counts, in bytes. Numbered copies differ in their labels, so the state indexes those of each."""
+"""The bytes that one label counts for. Numbered copies differ in their labels, so the state indexes those of each."""
 
 
 class Creator:
@@ -24,9 +31,11 @@ class Creator:
         """`is_running` tells whether the name of an item is taken."""
         self._is_running = is_running
         self.admission = Admission(reader)
+        """Counts what the created items use of their ResourceQuotas."""
         self._reader = reader
         self._limits = limits
         self._ordinals = Counter[str]()
+        """The number of the next copy, by the path of its manifest."""
 
     def checkpoint(self) -> Callable[[], None]:
         """Return a function that forgets all that is created and placed from now on."""
@@ -49,20 +58,20 @@ class Creator:
         return self.copy(await self._next_replica(what, field), field)
 
     async def replica(self, what: HypotheticalItem, field: str, index: int) -> Item:
-        """Create one particular copy, also if an item of that name runs."""
+        """Create copy number `index` with its claims, even if an item of that name runs."""
         return self.copy(await self._with_claims(what, field, index), field)
 
     def copy(self, what: HypotheticalItem, field: str) -> Item:
-        """Create an item without its claims. It counts with what admission has added to it."""
+        """Create an item without its claims. Its size counts against the limit, with what admission has added."""
         item = self._reader.hypothetical(what, field, is_copy=True)
         assert item.admitted is not None
         self._limits.created += max(item.admitted.size, _INDEXED_LABEL * len(item.labels))
         return item
 
     async def tree(self, inline: InlineGroup) -> InlineGroup:
-        """Create the claims for the next copy of a tree. Return the tree with a manifest for each Pod that has some.
+        """Create the claims for the next copy of a tree. Raises LimitReachedError.
 
-        Raises LimitReachedError.
+        In the tree that is returned, each Pod with claims has a manifest of its own, which names them.
         """
         objects: list[InlineObject] = []
         for given in inline.objects:
@@ -88,6 +97,7 @@ class Creator:
                 return manifest
 
     async def _with_claims(self, what: HypotheticalItem, field: str, index: int) -> HypotheticalItem:
+        """Create the missing claims of copy number `index`, and return the manifest of that copy."""
         assert what.numbered is not None
         await self._limits.pause()
         manifest, *claims = what.numbered(index)
@@ -97,6 +107,6 @@ class Creator:
 
 
 def check_replicas(what: HypotheticalItem, count: int, field: str) -> None:
-    """Refuse too many replicas, for a caller that creates all of them before it places the first."""
+    """Raise PlacementError if `count` numbered copies are too large. For callers that create all before placing any."""
     if what.numbered is not None:
         check_created(count * sum(size_of(part.manifest) for part in what.numbered(0)), field)

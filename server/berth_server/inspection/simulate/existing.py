@@ -1,4 +1,12 @@
-"""Finds the Pods that the workloads of a simulation have already."""
+"""Finds the Pods that the workloads of a simulation already have in the cluster. `runner` is the only caller.
+
+Say that a step places Deployment `web`, and `web` runs with 3 Pods. What happens to those depends on the request:
+
+- Without `update`, they stay, and the result reports that the new Pods were placed beside 3 existing ones.
+- With `update`, `forecast/` plays the rollout, if Berth has a model of the controller (`has_rollout`).
+- With `update` and no model, as for a gang or a custom resource, the old Pods are all removed before the step is
+  placed. The result has a caveat about that.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -25,13 +33,14 @@ _Owner = tuple[str, str]
 
 
 class _Workload(Mutable):
-    """What the steps of one object have in common."""
+    """One object of the request, with its Pods in the cluster. A custom resource can have several steps."""
 
     manifests: list[tuple[HypotheticalItem, str]] = msgspec.field(default_factory=list)
-    """Each with its path in the request."""
+    """The manifests of its Pods, each with its path in the request."""
     templates: list[Item] = msgspec.field(default_factory=list)
     """An item for each manifest."""
     existing: list[Item] = msgspec.field(default_factory=list)
+    """Its items in the cluster that have not ended."""
 
     @property
     def running(self) -> list[Item]:
@@ -47,11 +56,12 @@ class ExistingPods:
         self._creator = creator
         self._limits = limits
         self._workloads: dict[str, _Workload] = {}
-        """By the field of the first step."""
+        """By the path of the workload's first step in the request."""
         self._by_owner: dict[_Owner, _Workload] = {}
+        """By each owner that the workload's Pods may name."""
 
     async def name_workloads(self, steps: Sequence[Step]) -> None:
-        """Take note of the objects that the steps come from. Call it first."""
+        """Note which object each step comes from. Call this before the other methods."""
         async for step in self._limits.pause.each(steps):
             for what, path in self._manifests(step):
                 key = what.namespace, step.owner or what.source
@@ -68,7 +78,7 @@ class ExistingPods:
         return self._workload_of(item) is not None
 
     async def find_existing(self, *, updates: bool) -> None:
-        """Collect the items of each workload, before any step is placed."""
+        """Collect the items of each workload, before any step is placed. `updates` is True for an update."""
         pause = self._limits.pause
         if not self._by_owner:
             return
@@ -83,11 +93,11 @@ class ExistingPods:
                 check_created(self._limits.created, path)
 
     def with_existing(self, result: StepResult) -> StepResult:
-        """Add to the result of a step that is no update how many running Pods it was placed beside."""
+        """Add to the result of a step that is no update how many running Pods its workload has besides."""
         workload = self._workloads.get(result.step.field)
         if workload is None or result.last.code is VerdictCode.PLACED:
             return result
-        # A tree counts the members that its groups have.
+        # The existing members of the step's own groups are left out, because the result of a tree counts them.
         groups = {template.group for template in workload.templates} - {None}
         return replace(result, existing=sum(item.group not in groups for item in workload.running))
 
@@ -97,14 +107,14 @@ class ExistingPods:
         return is_built_in and not self._workloads[step.field].templates[0].group
 
     async def remove(self, step: Step) -> None:
-        """Remove the items of a step that has no rollout."""
+        """Remove from the fork, and from the quotas, the existing items of an updated step that has no rollout."""
         workload = self._workloads.get(step.field) or _Workload()
         async for item in self._limits.pause.each(workload.existing):
             self._creator.admission.release(item, workload.templates)
             self._fork.delete(item.uid)
 
     def as_replacement(self, result: StepResult) -> StepResult:
-        """Add to the result of such a step how many running Pods it has replaced."""
+        """Add to the result of a step whose items `remove` took how many running Pods it has replaced, and caveats."""
         workload = self._workloads.get(result.step.field)
         if result.step.may_lack_deployments and not result.fits:
             result = replace(result, caveats=[*result.caveats, _UNREAD_DEPLOYMENTS])
@@ -116,6 +126,7 @@ class ExistingPods:
         return replace(result, existing=len(workload.running), caveats=caveats)
 
     def _manifests(self, step: Step) -> list[tuple[HypotheticalItem, str]]:
+        """Return the manifests of a step's items, each with its path in the request."""
         if isinstance(step.what, InlineGroup):
             return [(given.what, given.field) for given in step.what.objects if given.what.kind in self._reader.kinds]
         return [(step.what, step.manifest_field)] if isinstance(step.what, HypotheticalItem) else []
@@ -126,7 +137,10 @@ class ExistingPods:
         return next(filter(None, workloads), None)
 
     def _owner_of_controller(self, item: Item) -> list[str]:
-        """A Pod names only its controller. An operator's StatefulSet in turn names, say, its Prometheus."""
+        """Return the `Kind/name` that owns the item's controller, as a list of at most one.
+
+        A Pod names only its StatefulSet, while the request has the Prometheus resource that owns the StatefulSet.
+        """
         if not item.owners:
             return []
         kind, _, name = direct_owner(item.owners).partition("/")

@@ -17,7 +17,7 @@ class LimitReachedError(Exception):
 
 
 class SimulationLimits(Mutable):
-    """Counts the placed items. No further copy is tried after the monotonic time `until`."""
+    """Counts what one simulation has placed and created. No further copy is tried after the monotonic time `until`."""
 
     clock: Clock
     pause: ShortSteps
@@ -35,7 +35,7 @@ class SimulationLimits(Mutable):
         return "the simulation ran out of time" if self.clock.monotonic() >= self.until else ""
 
     async def check(self) -> bool:
-        """Yield to the event loop if that is due. Raises LimitReachedError."""
+        """Raise LimitReachedError at a limit. Otherwise yield to the event loop if due, and return whether it did."""
         if limit := self.limit():
             raise LimitReachedError(limit)
         return await self.pause()

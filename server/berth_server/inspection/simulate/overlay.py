@@ -1,6 +1,8 @@
-"""Lays the manifests of related objects, such as claims and classes, over the fork of a simulation.
+"""Applies the manifests of related objects, such as claims and classes, to a simulation's copy of the state.
 
-An object that no kind of item follows as a related object is ignored. Bad input raises PlacementError INVALID_FIELD.
+A chart may bring a StorageClass and a claim along with the Deployment that uses them. Without these objects, the
+simulated Pods would wait for a missing claim. An object that placement does not read, such as a Service, is ignored.
+Bad input raises PlacementError INVALID_FIELD.
 """
 
 from collections.abc import Iterator, Sequence
@@ -26,16 +28,17 @@ async def apply_objects(
     pause: ShortSteps,
     earlier: dict[RelatedKey, Related | None],
 ) -> list[StepResult]:
-    """Apply a request's objects, as `kubectl apply` would. Return a result for each one that would be refused.
+    """Apply a request's objects, as `kubectl apply` would. Return a result for each object that would be refused.
 
-    `earlier` gets what the pre-upgrade hooks see in place of each object.
+    This also fills `earlier` with what each object has replaced, or None for a new object. Helm's pre-upgrade hooks run
+    in that earlier state. An object that is such a hook itself gets no entry, so the other hooks see it.
     """
     state = reader.state
     followed = reader.kinds.followed
     refused = []
     known = [(f"objects[{index}]", what) for index, what in enumerate(objects) if what.kind in followed]
-    # The admission of a claim reads classes, LimitRanges and quotas, wherever they are in the request.
-    known.sort(key=lambda pair: pair[1].kind.endswith("Claim"))
+    # Claims go last, because their admission reads the classes, LimitRanges and quotas of the request.
+    known.sort(key=lambda entry: _is_claim(entry[1]))
     async for field, what in pause.each(known):
         for admitted, new in _admitted(reader, what, field):
             if refusal := admission.refusal((), [admitted]):
@@ -53,7 +56,7 @@ async def apply_objects(
 async def create_missing(
     reader: Reader, objects: Sequence[HypotheticalItem], field: str, pause: ShortSteps
 ) -> tuple[Admitted, ...]:
-    """Create the objects that do not exist, as a controller would. Return their admission."""
+    """Create those of a Pod's claims that do not exist, as a controller would. Return the admission of each new one."""
     state = reader.state
     created = []
     async for what in pause.each(objects):
@@ -65,8 +68,12 @@ async def create_missing(
     return tuple(created)
 
 
+def _is_claim(what: HypotheticalItem) -> bool:
+    return what.kind.endswith("Claim")
+
+
 def _admitted(reader: Reader, what: HypotheticalItem, field: str) -> Iterator[tuple[Admitted, Related]]:
-    """Yield what each kind of item that follows the object makes of it."""
+    """Yield the object's admission and its form in the state, once for each kind of item that reads such objects."""
     if what.kind not in reader.kinds.followed:
         return
     for kind, role in reader.kinds.followers(what.kind):

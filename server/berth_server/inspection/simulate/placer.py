@@ -1,6 +1,10 @@
 """Places single items on the fork of a simulation, with the same engine as real scheduling.
 
-A fork is a private copy of the cluster state. A row is the index of a candidate in the item's pool.
+A fork is a private copy of the cluster state. For a step such as "10 replicas of this Pod", `run` places one copy after
+another. If the eighth fits nowhere, the result has 7 placed, and the diagnosis of the eighth. A DaemonSet instead gets
+one copy on each Node that it selects. `forecast/` uses the other public methods for the Pods of its rehearsals.
+
+A row is the index of a candidate in the item's pool.
 """
 
 from collections import Counter
@@ -45,7 +49,7 @@ class Placer:
         limits: SimulationLimits,
         preemptor: Preemptor | None,
     ) -> None:
-        """`reader` must read the fork."""
+        """`reader` must read the fork. `preemptor` is None unless the request asks for preemption."""
         self._reader = reader
         self._fork = fork
         self._engines = engines
@@ -60,7 +64,9 @@ class Placer:
         if isinstance(step.what, HypotheticalItem):
             item = await self._creator.item(step.what, step.manifest_field, is_copy=step.copies)
         else:
-            item = (None if step.copies else fork.items.get(subject.uid)) or kind.simulation.recreated(subject)
+            # An item of the cluster is placed itself, unless the step wants copies or a change has removed the item.
+            stored = None if step.copies else fork.items.get(subject.uid)
+            item = stored or kind.simulation.recreated(subject)
         of_admission = () if item.admitted is None else item.admitted.caveats
         result = StepResult(step, StepName.of(subject), [item.pool], items=step.requested, caveats=of_admission)
         obstacle = self.evaluation(item).obstacle()
@@ -69,7 +75,8 @@ class Placer:
         # A refusal is left to the loop over copies, because a DaemonSet that selects no Node creates nothing.
         if obstacle is not None and obstacle.code is not VerdictCode.REFUSED:
             return replace(result, last=obstacle)
-        return await self._placed(await self.begun(result, item), item, None if step.copies or item.uid else subject)
+        removed = None if step.copies or item.uid else subject
+        return await self._place_all(await self.begun(result, item), item, removed)
 
     async def begun(self, result: StepResult, item: Item) -> StepResult:
         """Prepare for placing copies of an item, and add its caveats to the result."""
@@ -80,11 +87,11 @@ class Placer:
         return replace(result, diagnosis=replace(EMPTY_DIAGNOSIS, caveats=caveats), caveats=of_admission)
 
     def certainty(self, item: Item) -> Verdict:
-        """Return the verdict on an item that has got a place: FITS, or NOT_JUDGED."""
+        """Return the verdict on an item that has a place: FITS, or NOT_JUDGED if it has unsupported constraints."""
         return self.evaluation(item).if_unjudged() or FITS
 
     def explained(self, result: StepResult, item: Item, rows: Sequence[int], *, has_preempted: bool) -> StepResult:
-        """Add why an item fits on none of the `rows`, or else nowhere."""
+        """Add to the result why an item fits on none of the `rows` or, if `rows` is empty, on no candidate at all."""
         evaluation = self.evaluation(item)
         if obstacle := evaluation.obstacle():
             return replace(result, last=obstacle)
@@ -119,26 +126,29 @@ class Placer:
         name = item.assigned_name if candidate is None else candidate.name
         return Verdict(VerdictCode.PLACED, ASSIGNED, f"{item.title} is already placed on {name}.")
 
-    async def _placed(self, result: StepResult, item: Item, removed: Item | None) -> StepResult:
-        """Place the copies. A limit, or a custom plugin that fails, ends only this step. The earlier copies stay."""
+    async def _place_all(self, result: StepResult, item: Item, removed: Item | None) -> StepResult:
+        """Place a step's copies. A limit, or a failing custom plugin, ends only this step. The earlier copies stay."""
         placements = Counter[str]()
         try:
             if result.step.per_candidate:
                 rows = self._daemon_rows(result.step, item)
                 result = replace(result, step=replace(result.step, count=len(rows)), items=len(rows))
-                result = await self._on_each(result, item, rows, placements)
+                result = await self._place_on_each(result, item, rows, placements)
             else:
-                result = await self._copies(result, item, removed, placements)
+                result = await self._place_copies(result, item, removed, placements)
         except CustomPluginError as error:
             result = replace(result, last=Verdict(VerdictCode.FAILED, SCHEDULER_ERROR, str(error)))
         except LimitReachedError as error:
             result = replace(result, last=limit_reached(str(error)))
         return replace(result, placed=placements.total(), items_placed=placements.total(), placements=placements)
 
-    async def _copies(
+    async def _place_copies(
         self, result: StepResult, item: Item, removed: Item | None, placements: Counter[str]
     ) -> StepResult:
-        """If `item` replaces one that was `removed`, it gets that identity, so that later steps find it."""
+        """Place copies until the step has enough or one does not fit. Count them in `placements`, by candidate name.
+
+        If `item` replaces an item that a change has `removed`, it gets that identity, so that later steps find it.
+        """
         step = result.step
         verdict = FITS
         for number in count() if step.fill else range(step.requested):
@@ -156,13 +166,13 @@ class Placer:
                     return self._rejected(result, item, has_preempted=self._preemptor is not None)
                 verdict = self.certainty(item)
             else:
-                placed = _on(evaluation.cycle, evaluation.row)
+                placed = _reserved_on(evaluation.cycle, evaluation.row)
             placements[self._fork.candidates[placed.candidate].name] += 1
             self._place(placed, removed)
         return replace(result, last=verdict)
 
     def _rejected(self, result: StepResult, item: Item, *, has_preempted: bool) -> StepResult:
-        """Say why an item fits nowhere."""
+        """Add to the result why an item fits nowhere, and hints at what would help."""
         evaluation = self.evaluation(item)
         kind = evaluation.kind
         cycle = evaluation.cycle
@@ -174,12 +184,12 @@ class Placer:
         return replace(result, last=unschedulable(kind, diagnosis), diagnosis=diagnosis, would_fit_if=would_fit_if)
 
     def _daemon_rows(self, step: Step, item: Item) -> Sequence[int]:
-        """Return the rows that a DaemonSet selects, which it does before admission applies a RuntimeClass."""
+        """Return the rows that a DaemonSet selects. Its controller selects before admission applies a RuntimeClass."""
         if isinstance(step.what, HypotheticalItem):
             item = self._reader.translate(step.what, step.manifest_field)
         return daemon_candidates(item, self._fork.view(item))
 
-    async def _on_each(
+    async def _place_on_each(
         self, result: StepResult, item: Item, rows: Sequence[int], placements: Counter[str]
     ) -> StepResult:
         """Place one copy on each of the rows that a DaemonSet selects."""
@@ -193,7 +203,7 @@ class Placer:
                 failed.append(row)
                 continue
             placements[evaluation.cycle.view.columns.names[row]] = 1
-            self._place(_on(evaluation.cycle, row))
+            self._place(_reserved_on(evaluation.cycle, row))
             item = await self._next_copy(result.step, item)
         if not failed:
             return replace(result, last=self.certainty(item))
@@ -210,6 +220,10 @@ class Placer:
         return item
 
     def _place(self, placed: Placed, removed: Item | None = None) -> None:
+        """Record a placement in the fork and in the quotas.
+
+        A copy without a UID is stored in a cheaper form, to which no later step can refer.
+        """
         if removed is not None and removed.holds_capacity:
             self._fork.move(replace(removed, terms=placed.item.terms), placed.candidate, placed.assumed)
         elif uid := (removed or placed.item).uid:
@@ -225,5 +239,5 @@ def _diagnose_rows(evaluation: Evaluation, rows: Sequence[int]) -> Diagnosis:
     return diagnose_rows(evaluation.cycle, indexes, evaluation.codes[indexes], evaluation.kind)
 
 
-def _on(cycle: Cycle, row: int) -> Placed:
+def _reserved_on(cycle: Cycle, row: int) -> Placed:
     return Placed(cycle.item, cycle.view.columns.uids[row], cycle.reserve(row))

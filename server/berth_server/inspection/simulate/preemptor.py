@@ -1,7 +1,10 @@
-"""Preempts on the fork of a simulation, for the copies that do not fit.
+"""Preempts on the fork of a simulation (its copy of the state), for the copies that do not fit.
 
-The copies that a step places are never victims, so a later step never undoes an earlier one. Only a forecast places
-victims again.
+The scheduler's own planner chooses the victims. They are deleted from the fork at once, and summed up for each step:
+"these 10 replicas would evict 4 Pods".
+
+The copies that a step places are never victims, so a later step never undoes an earlier one. Victims stay gone, except
+in a forecast, where their controllers replace them.
 """
 
 from collections import Counter
@@ -45,20 +48,22 @@ class Preemptor:
         self.is_enabled = bool(planner.config.enabled)
         """Whether the scheduler really evicts."""
         self.is_overdue = planner.is_overdue
-        flight = planner.in_flight()
-        self._spent = Counter(flight.spent)
+        in_flight = planner.in_flight()
+        self._spent = Counter(in_flight.spent)
+        """The real and simulated evictions that count against each budget, by (its UID, its version)."""
         self._reader = reader = copy(reader)
         reader.default_engines = engines
-        self._planner = replace(planner, reader=reader, in_flight=lambda: replace(flight, spent=self._spent))
+        self._planner = replace(planner, reader=reader, in_flight=lambda: replace(in_flight, spent=self._spent))
         self._fork = fork
         self._engines = engines
         self._limits = limits
         self._summaries: dict[str, EvictionSummary] = {}
-        """By step, across all copies."""
+        """The evictions for all copies of a step, by `_key`."""
         self._priorities: dict[str, int] = {}
+        """The priority with which each step preempts, by `_key`."""
 
     def checkpoint(self) -> Callable[[], None]:
-        """Return a function that forgets the evictions. Call it before the first."""
+        """Return a function that forgets all simulated evictions. Call `checkpoint` before the first eviction."""
         spent = self._spent.copy()
 
         def reset() -> None:
@@ -74,7 +79,10 @@ class Preemptor:
     async def plan(
         self, item: Item, spared: Container[str] = (), *, by_defaults: bool = False
     ) -> Preemption | NoPreemption:
-        """Choose victims whose UIDs are not `spared`. Another scheduler goes `by_defaults`, not by Berth's settings."""
+        """Choose victims whose UIDs are not in `spared`. Nothing is evicted yet.
+
+        `by_defaults` ignores Berth's preemption settings, for a Pod that another scheduler places.
+        """
         flight = self._planner.in_flight()
         sparing = replace(flight, protects=lambda victim: victim.uid in spared or flight.protects(victim))
         config = PreemptionConfig() if by_defaults else self._planner.config
@@ -83,7 +91,7 @@ class Preemptor:
 
     async def carry_out(self, step: StepResult, item: Item, plan: Preemption | NoPreemption) -> Placed | None:
         """Evict the victims of a plan, and return the item's placement. Without a plan, only note the reason."""
-        if not self._is_possible(step, item.priority, plan):
+        if not self._record_plan(step, item.priority, plan):
             return None
         assert isinstance(plan, Preemption)
         cycle = self._without(plan).cycle(item)
@@ -99,7 +107,7 @@ class Preemptor:
         if len(before.placed) == sum(len(leaf.pending) for leaf in leaves(ready.tree)):
             return before
         plan = await self._planner.for_tree(ready, pause=self._limits.check, after=before)
-        if not self._is_possible(step, ready.objects[ready.tree.uid].priority, plan):
+        if not self._record_plan(step, ready.objects[ready.tree.uid].priority, plan):
             return before
         assert isinstance(plan, Preemption)
         # As in a real preemption, the members are nominated, and an ordinary evaluation then places them.
@@ -125,7 +133,8 @@ class Preemptor:
             step = replace(step, caveats=(*step.caveats, NO_BUDGETS))
         return replace(step, preemption=preview)
 
-    def _is_possible(self, step: StepResult, priority: int, plan: Preemption | NoPreemption) -> bool:
+    def _record_plan(self, step: StepResult, priority: int, plan: Preemption | NoPreemption) -> bool:
+        """Return whether `plan` can be carried out. If not, note the reason for the step's result."""
         self._priorities[_key(step)] = priority
         summary = self._summaries.setdefault(_key(step), EvictionSummary())
         summary.refusal = plan if isinstance(plan, NoPreemption) else None
@@ -137,6 +146,7 @@ class Preemptor:
         return PlacementContext(self._fork, self._engines, self._reader.kinds, trial, self._limits.check)
 
     async def _evict(self, step: StepResult, plan: Preemption) -> None:
+        """Delete the victims and the terminating items that the plan awaits. Charge the victims' budgets."""
         await self._summaries[_key(step)].add(self._fork, plan, self._limits.pause)
         self._spent.update({(use.budget.uid, use.budget.version): use.evictions for use in plan.budgets})
         async for item in self._limits.pause.each([*plan.items, *plan.awaited]):
@@ -144,7 +154,7 @@ class Preemptor:
 
 
 def _key(step: StepResult) -> str:
-    """Identify a step. The items that a drain evicts have no field, and are identified by their title."""
+    """Identify a step by its path in the request. The items that a drain evicts have none, so their title serves."""
     return step.step.field or step.name.title
 
 

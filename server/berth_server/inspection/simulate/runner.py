@@ -1,6 +1,16 @@
-"""Runs the steps of a simulation on a fork: DaemonSets first, then evicted items, then the other steps in order."""
+"""Runs the steps of a simulation on its fork (a private copy of the state), and collects their results.
+
+The order is that of a real cluster, whatever the order in the request:
+
+1. DaemonSets, whose Pods reach a Node before other Pods do.
+2. The items that a drain evicts. `forecast/` plays that.
+3. The other steps, in the order of the request. With `copies` or `fill`, they are repeated in rounds.
+
+In an update, `forecast/` also plays all steps, including the DaemonSets among them.
+"""
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from berth_server.api.requests import HypotheticalItem, InlineGroup
 from berth_server.api.results import SnapshotInfo
@@ -24,6 +34,14 @@ from berth_server.state.fork import Fork
 
 Subject = Item | Group | IncompleteTree | InlineGroup
 """The object that a step places. An item that is not in the cluster has no UID."""
+
+
+class _PlacedSteps(NamedTuple):
+    """The result of each step in the request's order, whether the request fits, and how many rounds did."""
+
+    results: list[StepResult]
+    fits: bool
+    rounds: int
 
 
 class Runner:
@@ -53,6 +71,7 @@ class Runner:
         self._reader = reader
         self._admission = creator.admission
         self._refused: list[StepResult] = []
+        """The related objects of the request that the API server would refuse."""
         self._snapshot = snapshot
         self._limits = limits
 
@@ -72,6 +91,7 @@ class Runner:
         results = await self._place_daemons(request, steps, editor)
         await existing.find_existing(updates=request.update)
         forecasts = await self._forecast(request, steps, editor) if request.update or editor.evicted else []
+        # A result without a path in the request is about the evicted items of one owner.
         moved = [result for result in forecasts if not result.step.field]
         for uid in editor.removed_later:
             self.survey.fork.delete(uid)
@@ -92,8 +112,9 @@ class Runner:
     async def _place_daemons(
         self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], editor: Editor
     ) -> dict[str, StepResult]:
-        """Place the Pods of DaemonSets, which reach a Node before other Pods. Return the steps' results by field."""
+        """Place the DaemonSet Pods of added Nodes, and the DaemonSet steps. Return the steps' results by `field`."""
         for daemon, candidates in editor.daemons:
+            # A DaemonSet that the request updates gets its Pods on the new Nodes in the forecast.
             if not (request.update and self._existing.owns(daemon)):
                 await self._items.place_daemon(daemon, candidates)
         if request.update:
@@ -102,8 +123,8 @@ class Runner:
 
     async def _place_others(
         self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], of_daemons: dict[str, StepResult]
-    ) -> tuple[list[StepResult], bool, int]:
-        """Place the other steps. Return the results of all steps, whether all fit, and how many copies were placed."""
+    ) -> _PlacedSteps:
+        """Place the steps that are not DaemonSets, and join their results with those `of_daemons`."""
         others = [(step, subject) for step, subject in steps if not step.per_candidate]
         last, copies = await self._rounds(request, others)
         daemons_fit = all(result.fits for result in of_daemons.values())
@@ -111,7 +132,7 @@ class Runner:
         results = of_daemons | {result.step.field: result for result in last}
         each = self._limits.pause.each
         ordered = [self._existing.with_existing(results[step.field]) async for step, _ in each(steps)]
-        return ordered, daemons_fit and others_fit, copies
+        return _PlacedSteps(ordered, daemons_fit and others_fit, copies)
 
     async def _rounds(
         self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]]
@@ -123,6 +144,7 @@ class Runner:
             last = [await self._step(step, subject) for step, subject in steps]
             fits = all(result.fits for result in last)
             copies += fits
+            # With `fill`, a round that fits and places nothing would repeat for ever.
             if not fits or copies == request.rounds or not any(result.items_placed for result in last):
                 return last, copies
 
@@ -133,9 +155,10 @@ class Runner:
     async def _forecast(
         self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], editor: Editor
     ) -> list[StepResult]:
-        """Drain, and then apply the steps if the request is an update."""
+        """Play the drain, and then the steps if the request is an update. Return the results of both."""
         existing = self._existing
         release = steps if request.update else []
+        # Berth has no model of the controllers of these steps, so it replaces all their Pods at once.
         others = [(step, subject) for step, subject in release if not existing.has_rollout(step)]
         for step, _ in others:
             await existing.remove(step)

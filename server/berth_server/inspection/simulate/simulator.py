@@ -1,7 +1,10 @@
 """Simulate: looks up what a request names, forks (copies) the state, applies the changes, and runs the steps.
 
-A step is one item or group to place. No other module of this package reads the live state. A simulation must not update
-a metric, record a decision, or touch the queue.
+A step is one item or group to place, and its subject is the object that it names. `inspector` calls `simulate`. The
+search for remedies calls `prepared`, so that it can change the fork further before anything is placed.
+
+No other module of this package reads the live state. A simulation must not update a metric, record a decision, or touch
+the queue.
 """
 
 import asyncio
@@ -86,7 +89,10 @@ class Simulator:
 
     @asynccontextmanager
     async def prepared(self, request: SimulateRequest, only: Sequence[str] | None = None) -> AsyncIterator[Simulation]:
-        """Fork the state and apply the request's changes. See `Fork.copy_from` for `only`."""
+        """Fork the state, and apply the request's objects and changes. The fork is valid during the block.
+
+        With `only`, the fork has just the candidates with these UIDs, and the items on them.
+        """
         read = request.read
         await self._reader.require_view(read)
         pause = ShortSteps(self._reader.clock)
@@ -96,6 +102,7 @@ class Simulator:
         subjects = [subject for _, subject in steps]
         async with self._slots:
             with closing(Fork()) as fork:
+                # Check again, because the wait for a slot may have been long.
                 await self._reader.require_view(read)
                 snapshot = self._reader.snapshot_of_all()
                 reader = self._reader.on(fork)
@@ -130,6 +137,7 @@ class Simulator:
         return step, await self._trees.find(what, read)
 
     def _of_manifest(self, step: Step, what: HypotheticalItem) -> tuple[Step, Subject]:
+        """Return the step and the subject for an item's manifest. Copies of a group's member become one group step."""
         reader = self._reader
         field = step.manifest_field
         reader.check_kind(what.kind, field)
@@ -142,6 +150,7 @@ class Simulator:
         return replace(step, count=None, per_candidate=False), inline
 
     async def _target(self, change: Change, read: ReadOptions) -> CandidateKey | Item | Group:
+        """Look up the item or group that a change names. A candidate is looked up later, on the fork."""
         reader = self._reader
         what = change.what
         if isinstance(what, GroupRef):
@@ -163,12 +172,14 @@ class Simulator:
                 yield from {self._reader.state.items[uid].pool for uid in members_below(self._reader.state, root)}
 
     def _until(self, read: ReadOptions) -> float:
+        """Return the monotonic time at which the simulation must stop."""
         now = self._reader.clock.monotonic()
         left = MAX_SECONDS if read.deadline is None else (read.deadline - now) * SHARE_OF_DEADLINE
         return now + min(left, MAX_SECONDS)
 
 
 def _as_copy(step: Step) -> Step:
+    """Make a step place a new copy instead of the object itself, so that it can be repeated."""
     return step if step.copies else replace(step, count=1)
 
 

@@ -1,4 +1,9 @@
-"""Places trees of groups on the fork of a simulation, with the same evaluation as real scheduling."""
+"""Places trees of groups on the fork of a simulation, with the same evaluation as real scheduling.
+
+A fork is a private copy of the cluster state. A step names a tree of the cluster, or gives one as manifests (an
+`InlineGroup`). For "3 copies of this gang of 8", the whole gang is evaluated three times, each time beside the earlier
+copies. A `Draft` is the tree with those of its groups and members that exist only as manifests.
+"""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -56,6 +61,7 @@ class TreePlacer:
         self._preemptor = preemptor
         self._trees = Trees(reader)
         self._planner = GroupPlanner(reader, self._trees)
+        # How many members and topology domains the results so far describe.
         self._described = self._domains = 0
 
     def forget_results(self) -> None:
@@ -86,11 +92,13 @@ class TreePlacer:
     async def _assembled(
         self, subject: Group | IncompleteTree | InlineGroup
     ) -> tuple[ReadyTree | IncompleteTree | InvalidTree, Draft]:
+        """Collect the groups and members of a tree. For manifests, also create the claims of one copy."""
         if isinstance(subject, InlineGroup):
             return await self._trees.resolved(await self._creator.tree(subject), self._read, self._limits.pause)
         return await self._trees.assembled_in_steps(subject, self._limits.pause), Draft(self._fork, subject)
 
     async def _copies(self, result: StepResult, ready: ReadyTree, draft: Draft) -> StepResult:
+        """Place copies of the tree until the step has enough, a copy places no member, or a limit is reached."""
         fork = self._fork
         step = result.step
         limits = self._limits
@@ -125,11 +133,11 @@ class TreePlacer:
         return result if outcome is None else replace(result, group=self._described_plan(ready, outcome, draft))
 
     def _refusal(self, draft: Draft) -> Verdict | None:
-        """A quota must admit all members, also those that would not be placed."""
+        """Return why the API server would refuse the tree. A quota must admit all members, even unplaced ones."""
         return self._creator.admission.refusal(draft.new_members, draft.new_groups)
 
     def _described_plan(self, ready: ReadyTree, outcome: Outcome, draft: Draft) -> PlanGroupResult:
-        # Bound the members and domains in the response, regardless of the number of trees.
+        """Describe an outcome in full, or briefly once the response has many members or domains of earlier trees."""
         in_full = self._described < MAX_MEMBERS and self._domains < MAX_DOMAINS
         self._domains += _domains_in(outcome)
         self._described += sum(draft.state.groups.size(group) for group in ready.objects.values())
@@ -139,6 +147,7 @@ class TreePlacer:
         return replace(plan, snapshot=self._snapshot)
 
     async def _decide(self, context: PlacementContext, result: StepResult, ready: ReadyTree) -> Outcome:
+        """Evaluate one copy of the tree, and preempt for it if the request asks for that."""
         outcome = await evaluate(context, ready.tree, self._planner.explain)
         explain = self._planner.explain
         return outcome if self._preemptor is None else await self._preemptor.for_tree(result, ready, outcome, explain)
@@ -159,4 +168,5 @@ class TreePlacer:
 
 
 def _domains_in(outcome: Outcome) -> int:
+    """Count the topology domains that were tried for a tree and all its descendants."""
     return len(outcome.tried) + sum(map(_domains_in, outcome.children))
