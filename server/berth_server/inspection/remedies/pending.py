@@ -1,7 +1,15 @@
-"""Proves remedies for a pending item, together with the other pending items of its controller or with its group.
+"""Finds remedies for a pending item. `explain/advisor.py` asks for them.
 
-A change to the items is tried on a trial. A change to the cluster needs a fork, which costs much more. If a
-controller would act on the change, `rollouts` has the last word.
+A remedy must place all that waits together: the pending replicas of the item's revision, or the item's group. If 5
+replicas are Pending and a new Node takes 2 of them, the remedy is 3 more Nodes, not 1.
+
+The item's kind proposes changes, `search` chooses which to try, and `RemedyFinder._prove` tries each in the cheapest
+way that is enough:
+
+- A change to the items, such as lower requests, or the end of terminating items: on a `Trial`, which is a light overlay
+  on the live state.
+- A change to the cluster, such as another Node: on a fork, which is a copy of the state and costs much more.
+- A change after which a Deployment or a StatefulSet would create or delete Pods: in a rehearsal, by `rollouts`.
 """
 
 import asyncio
@@ -47,27 +55,32 @@ from berth_server.placement.groups.verdict import if_unjudged
 from berth_server.state.trial import Trial
 
 _MAX_TEMPLATES: Final = 8
-"""The most kinds of members of one group among which the one that fits nowhere is looked for."""
+"""At most this many different templates of a group are filtered, to find a member that fits nowhere."""
 _NOT_REHEARSED: Final = "This is checked only for the Pods that are Pending now, not for the rest of the rollout."
 
 
 class Goal(NamedTuple):
-    """An item that is to fit. See `WaitCause` for the last two fields."""
+    """The item that remedies are wanted for, and `ref`, by which the request names it."""
 
     item: Item
     ref: ItemRef
     is_surplus: bool = False
+    """Whether the item's group fits without it. Then a remedy must place all members, not only the minimum."""
     domain: tuple[str, str] | None = None
+    """The label, as (key, value), of the topology domain in which the item's group comes nearest to fitting."""
 
 
 class _Request(Frozen):
-    """What is to fit: `tree`, of which `item` is a pending member. `ref` names it."""
+    """All that a remedy must place: `tree`, of which `item` is a pending member. `ref` names the item.
+
+    For an item without a group, `tree` is a made-up gang of the item and its pending replicas.
+    """
 
     item: Item
     ref: ItemRef
     tree: Tree
     needs_all: bool = True
-    """False for a gang that waits for its minimum."""
+    """Whether every pending member must fit. False for a gang that waits for its minimum."""
     rollout: CurrentRollout | None = None
 
     @property
@@ -76,18 +89,23 @@ class _Request(Frozen):
 
     @property
     def missing(self) -> int:
-        """At most this many items have to be placed."""
+        """The most items that have to be placed, with those that a rollout has yet to create."""
         if not self.needs_all:
             return sum(max(leaf.needed, 0) for leaf in leaves(self.tree))
         return max(len(self.members), self.rollout.unplaced if self.rollout else 0)
 
     @property
     def is_uniform(self) -> bool:
+        """Whether the members are equal replicas without a group."""
         return not self.item.group and all(member.template == self.item.template for member in self.members)
 
 
+_Propose = Callable[[_Request], tuple[Cycle, list[Ladder]]]
+"""Returns the proposals for a request, with the cycle of the member that they were made for."""
+
+
 class RemedyFinder:
-    """Finds the remedies of one call, which share its effort."""
+    """Finds the remedies for all items of one call. They share its limits on work, and its caches."""
 
     def __init__(
         self,
@@ -97,9 +115,10 @@ class RemedyFinder:
         work: int,
         begin_reading: Callable[[float], Reading],
     ) -> None:
+        """`begin_reading` starts to read from the API server. It takes the seconds that earlier reads have used."""
         self._begin_reading = begin_reading
         self._waited = 0.0
-        """The seconds spent on reading strategies. Computing does not count against their time limit."""
+        """The seconds spent on reading Deployments. Computing does not count against the time limit for reads."""
         self._reader = reader
         self._simulator = simulator
         self._read = read
@@ -111,13 +130,16 @@ class RemedyFinder:
         self._pause = ShortSteps(reader.clock)
         self._terminating: list[Item] = []
         self._without_terminating: Trial | None = None
+        """The live state without its terminating items. None until `_scanned` has run."""
         self._replicas: defaultdict[Hashable, list[Item]] = defaultdict(list)
+        """The pending items that have an owner and no group, by (namespace, `Kind/name` of the direct owner)."""
         self._workloads: dict[OwnerKey, Census] = {}
         self._is_autoscaled: bool | None = None
         self._waits: dict[Hashable, search.Remedies] = {}
+        """The results of `waiting`, which the items that wait together share."""
 
     async def waiting(self, goal: Goal) -> search.Remedies:
-        """Return the terminating items to wait for, if that is enough."""
+        """Return the remedy "wait for these terminating items" if their end is enough, or else no remedy."""
         item = goal.item
         trial = await self._scanned()
         if not self._terminating:
@@ -128,21 +150,25 @@ class RemedyFinder:
         return self._waits[key]
 
     async def changes(self, goal: Goal) -> search.Remedies:
-        """Return the changes with which an item that does not fit would."""
+        """Return proven changes with which an item that does not fit now would fit."""
         await self._scanned()
         census = await self._rollout_census(goal.item)
         rollout = await self._with_stated_policy(census)
-        searched = partial(self._searched, goal, self._effort, partial(self._proposals, goal.domain))
-        found = await searched(rollout)
+        propose = partial(self._proposals, goal.domain)
+        found = await self._searched(goal, self._effort, propose, rollout)
         if rollout is None:
             return _unrehearsed(found) if may_create_more(census) else found
         if found.proven or not found.incomplete or rollout.is_outdated(goal.item):
             return found
-        # The cluster or the workload is too large to rehearse.
-        return replace(_unrehearsed(await searched()), incomplete=True)
+        # The cluster or the workload is too large to rehearse. Settle for remedies that place the Pending Pods.
+        found = await self._searched(goal, self._effort, propose)
+        return replace(_unrehearsed(found), incomplete=True)
 
     async def of_rollout_alone(self, goal: Goal) -> search.Remedies:
-        """Return the change of its Deployment's strategy with which a bound Pod would get what an old Pod holds."""
+        """Return whether waiting, or another maxUnavailable, gets a Deployment's rollout to its end, as a remedy.
+
+        This is for a new Pod that is bound, and waits for a volume that an old Pod has on another Node.
+        """
         rollout = await self._with_stated_policy(await self._rollout_census(goal.item))
         if rollout is None:
             return search.Remedies()
@@ -153,6 +179,7 @@ class RemedyFinder:
         return await self._searched(goal, self._effort, propose, rollout)
 
     async def _with_stated_policy(self, census: Census | None) -> CurrentRollout | None:
+        """Return the workload's rollout, with a Deployment's strategy as the API server has it, if that is readable."""
         started = asyncio.get_running_loop().time()  # the clock of a snapshot is stopped
         policy = await policy_of(self._begin_reading(self._waited), census.key) if census else None
         self._waited += asyncio.get_running_loop().time() - started
@@ -162,7 +189,7 @@ class RemedyFinder:
         """Return sentences about what an autoscaler will do for a member whose group has a topology key."""
         if not goal.item.group or goal.is_surplus or not await self._has_autoscaler():
             return []
-        with suppress(PlacementError, CustomPluginError):  # it was deleted meanwhile, or no Node would help
+        with suppress(PlacementError, CustomPluginError):  # the item was deleted meanwhile, or no Node would help
             request = await self._request(goal, None)
             if request and (key := next(_topology_keys(request.tree), "")):
                 fits = await self._fits_without_keys(request)
@@ -170,7 +197,10 @@ class RemedyFinder:
         return []
 
     async def _fits_without_keys(self, request: _Request) -> bool:
-        """Ask what an autoscaler asks: does each pending member have a place? False if that takes too long."""
+        """Whether each pending member has a place if topology keys are ignored, which is what an autoscaler asks.
+
+        Return False if finding that out takes too much work.
+        """
         members = request.members
         try:
             self._effort_for_waiting.spend(len(self._reader.state.candidates) * len(members))
@@ -193,10 +223,11 @@ class RemedyFinder:
         return list(rollout.facts(self._reader, item, self._read.profile)) if rollout else []
 
     async def _rollout_census(self, item: Item) -> Census | None:
+        """Return the item's Deployment or StatefulSet, or None. The members of a group are never rehearsed."""
         return None if item.group or item.is_daemon else await self.census_of(item)
 
     async def census_of(self, item: Item) -> Census | None:
-        """Return the workload of an item, if that is one which rolls out new templates."""
+        """Return the Deployment, StatefulSet or DaemonSet of an item of the cluster, or None for any other item."""
         key = OwnerKey.of_item(item)
         state = self._reader.state
         if item.admitted is not None or not (item.is_daemon or key.kind in CurrentRollout.KINDS):
@@ -212,9 +243,10 @@ class RemedyFinder:
         self,
         goal: Goal,
         effort: search.Effort,
-        propose: Callable[[_Request], tuple[Cycle, list[Ladder]]],
+        propose: _Propose,
         rollout: CurrentRollout | None = None,
     ) -> search.Remedies:
+        """Collect what must fit together with the goal's item, and search the proposals of `propose` for remedies."""
         try:
             effort.spend(len(self._reader.state.candidates))
             request = await self._request(goal, rollout)
@@ -223,9 +255,10 @@ class RemedyFinder:
             cycle, ladders = propose(request)
         except search.OutOfEffortError:
             return search.Remedies(incomplete=True)
-        except (PlacementError, CustomPluginError):  # it was deleted meanwhile, or no change would place it
+        except (PlacementError, CustomPluginError):  # the item was deleted meanwhile, or no change would place it
             return search.Remedies()
-        # A row-local item that fits nowhere can only go where the cluster changes, so a fork needs no other candidate.
+        # "Local" means that the verdict on one candidate does not depend on the others, as it would with topology
+        # spread. Such items can only go where the cluster changes, so a fork needs only the changed candidates.
         is_local = cycle.cycle_state.row_local and request.is_uniform and not cycle.view.holds
         return await search.search(ladders, partial(self._prove, request, effort, is_local=is_local))
 
@@ -242,11 +275,15 @@ class RemedyFinder:
         return self._without_terminating
 
     def _fits_with(self, item: Item) -> str:
-        """Return the revision whose items are to fit together. Those of a DaemonSet are each about their own Node."""
+        """Return the `Kind/name` of the owner whose pending items must fit together with this one, or "" for none.
+
+        The Pods of a DaemonSet are each about their own Node, so each stands alone.
+        """
         is_alone = item.admitted is not None or item.is_daemon
         return "" if is_alone or not item.owners else revision_name(item)
 
     async def _request(self, goal: Goal, rollout: CurrentRollout | None) -> _Request | None:
+        """Return all that must fit together with the goal's item, or None if its group cannot be evaluated."""
         reader = self._reader
         item = goal.item
         ref = goal.ref
@@ -263,22 +300,24 @@ class RemedyFinder:
         return _Request(item, ref, self._with_replicas(item, self._fits_with(item)), rollout=rollout)
 
     def _with_replicas(self, item: Item, revision: str) -> Leaf:
-        """Join an item and the other pending ones of a revision. A gang of equal items is fast to evaluate."""
+        """Return the item and the other pending items of a revision as one gang, which is fast to evaluate."""
         eligibility = self._reader.kind(item).eligibility
         items = [item]
-        for other in self._replicas.get((item.namespace, revision), ()):
-            is_held_back = eligibility.settled(other) or other.gates or other.uid in self._reader.state.reserved
-            if other.uid != item.uid and not is_held_back:
-                items.append(other)
+        for replica in self._replicas.get((item.namespace, revision), ()):
+            is_held_back = eligibility.settled(replica) or replica.gates or replica.uid in self._reader.state.reserved
+            if replica.uid != item.uid and not is_held_back:
+                items.append(replica)
         return Leaf("", len(items), tuple(items))
 
     def _awaiting(self, trial: Trial, request: _Request) -> tuple[Cycle, list[Ladder]]:
+        """Propose to wait for terminating items. `trial` is the state without them."""
         afterwards = self._reader.new_cycle(request.item, self._read.profile, trial)
         if request.is_uniform and _most_copies(afterwards) < len(request.members):
             return afterwards, []
         return afterwards, list(search.waiting(self._terminating, afterwards))
 
     def _proposals(self, domain: tuple[str, str] | None, request: _Request) -> tuple[Cycle, list[Ladder]]:
+        """Return the proposals of the rollout, and then those of the item's kind."""
         reader = self._reader
         item = request.item
         rollout = request.rollout
@@ -287,12 +326,13 @@ class RemedyFinder:
         cycle = self._hardest(request.members) if item.group else reader.new_cycle(item, self._read.profile)
         if not len(cycle.view.columns):
             return cycle, []
+        # This many of the missing Pods are created only after an old Pod has given up its capacity.
         replacing = min(rollout.replaced, request.missing - len(request.members)) if rollout else 0
         shortage = Shortage(cycle, cycle.verdicts(), reader.state, request.missing, domain=domain, replacing=replacing)
         return cycle, [*(rollout.ladders() if rollout else ()), *reader.kind(cycle.item).advice.ladders(shortage)]
 
     def _hardest(self, members: list[Item]) -> Cycle:
-        """Return the cycle of a member that fits nowhere, or else of the most frequent kind of member."""
+        """Return the cycle of a member that fits nowhere, or else of a member with the most frequent template."""
         examples = {member.template: member for member in members}
         frequent = Counter(member.template for member in members).most_common(_MAX_TEMPLATES)
         cycles = [self._reader.new_cycle(examples[template], self._read.profile) for template, _ in frequent]
@@ -301,40 +341,46 @@ class RemedyFinder:
     async def _prove(
         self, request: _Request, effort: search.Effort, proposal: Proposal, *, is_local: bool
     ) -> Remedy | None:
+        """Try one proposal. Return its remedy, with the steps that it needs, or None if the request would not fit."""
         item = request.item
         rollout = request.rollout
         if proposal.edit and rollout and rollout.is_kept_outdated(item):
-            return None  # it would correct a template that can no longer be edited
+            return None  # the edit would correct an earlier template, which can no longer be changed
         if proposal.edit and item.is_daemon and item.admitted is None and not item.group:
             # The Pods of all Nodes share the template that is edited.
             request = replace(request, tree=self._with_replicas(item, revision_name(item)))
             is_local = False
         if item.owners and not item.group:
             proposal = replace(proposal, remedy=replace(proposal.remedy, workload=controller_name(item)))
-        is_rehearsed = rollout is not None and rollout.acts_on(proposal)
         try:
-            # An edit must let the pending Pods fit, unless they are outdated. A trial shows that without a fork.
-            if not is_rehearsed or (proposal.edit and rollout and not rollout.is_updating):
-                places = await self._tried(request, effort, proposal, is_local=is_local)
-                if places is None:
-                    return None
-                if not is_rehearsed:
-                    return with_steps(proposal, item, request.members, rollout).placing(places)
-            assert rollout is not None
-            async with self._changed(request, self._effort_for_rollouts, proposal, None) as simulation:
-                return await rollout.rehearse(simulation.survey, proposal, self._effort_for_rollouts)
+            if rollout is not None and rollout.acts_on(proposal):
+                return await self._prove_by_rehearsal(request, rollout, effort, proposal, is_local=is_local)
+            places = await self._tried(request, effort, proposal, is_local=is_local)
+            return None if places is None else with_steps(proposal, item, request.members, rollout).placing(places)
         except PlacementError:  # the item or the candidate to copy was deleted meanwhile
             return None
         except LimitReachedError:
             raise search.OutOfEffortError from None
 
+    async def _prove_by_rehearsal(
+        self, request: _Request, rollout: CurrentRollout, effort: search.Effort, proposal: Proposal, *, is_local: bool
+    ) -> Remedy | None:
+        """Play the proposal under the Pods' controller, on a fork of the whole cluster."""
+        # An edit must let the pending Pods fit, unless they are outdated. A trial shows that without the costly fork.
+        needs_trial = proposal.edit is not None and not rollout.is_updating
+        if needs_trial and await self._tried(request, effort, proposal, is_local=is_local) is None:
+            return None
+        async with self._changed(request, self._effort_for_rollouts, proposal, None) as simulation:
+            return await rollout.rehearse(simulation.survey, proposal, self._effort_for_rollouts)
+
     async def _tried(
         self, request: _Request, effort: search.Effort, proposal: Proposal, *, is_local: bool
     ) -> list[str] | None:
-        """Return where the pending items would go after the change, or None if the request would not fit."""
+        """Return the candidate of each pending item after the change, or None if the request would not fit."""
         state = self._reader.state
         remedy = proposal.remedy
-        if not (proposal.candidates or proposal.related or remedy.added):
+        changes_cluster = proposal.candidates or proposal.related or remedy.added
+        if not changes_cluster:
             effort.spend(len(state.candidates) * (1 if is_local else len(request.members)))
             return await self._placed(self._reader, request, proposal)
         only = None
@@ -348,7 +394,7 @@ class RemedyFinder:
     async def _changed(
         self, request: _Request, effort: search.Effort, proposal: Proposal, only: Sequence[str] | None
     ) -> AsyncIterator[Simulation]:
-        """Fork the cluster, or `only` some candidates, with the change."""
+        """Fork the cluster, or `only` the candidates with these UIDs, and apply the proposal's changes to the fork."""
         state = self._reader.state
         remedy = proposal.remedy
         copied = len(state.items) + len(state.candidates)
@@ -364,6 +410,10 @@ class RemedyFinder:
             yield simulation
 
     async def _placed(self, reader: Reader, request: _Request, proposal: Proposal) -> list[str] | None:
+        """Evaluate the request on `reader`'s state, with the proposal's edit and without the items that it awaits.
+
+        Return the name of the candidate of each placed item, or None if the request would not fit.
+        """
         item = request.item
         tree = request.tree
         if proposal.related and not item.group:
@@ -394,6 +444,7 @@ def _topology_keys(tree: Tree) -> Iterator[str]:
 
 
 def _unrehearsed(found: search.Remedies) -> search.Remedies:
+    """Add to each remedy the warning that the rest of the rollout was not checked."""
     return replace(found, proven=[replace(remedy, steps=[*remedy.steps, _NOT_REHEARSED]) for remedy in found.proven])
 
 
@@ -410,6 +461,7 @@ def _most_copies(cycle: Cycle) -> float:
 
 
 def _edited(tree: Tree, edit: Callable[[Item], Item]) -> Tree:
+    """Return the tree with the edit applied to each pending member."""
     if isinstance(tree, Leaf):
         # Equal items are placed by counting if they share their spec, so each template is edited once.
         edited = {template: edit(item) for template, item in {item.template: item for item in tree.pending}.items()}

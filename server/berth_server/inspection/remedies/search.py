@@ -1,4 +1,11 @@
-"""Searches the proposals of a kind for the least harmful ones that make a request fit."""
+"""Searches the proposals of a kind for the least harmful ones that make a request fit.
+
+Proposals come in ladders. A ladder has parts, and its proposals use the first part, the first two, and so on: one more
+Node, two more Nodes. `pending` and `simulated` supply the ladders, and a `Proof` that simulates one proposal.
+
+Each proof is costly, so the search bisects. For a ladder of 1 to 8 Nodes where 3 are needed, it tries 1 (fails), 8, 4,
+2 (fails) and 3. `Effort` bounds the work of all proofs, and a search that runs out of it is reported as incomplete.
+"""
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Any, Final
@@ -17,16 +24,19 @@ from berth_server.objects.item import Item
 from berth_server.objects.plural import counted
 
 MOST: Final = 3
+"""The most remedies in one answer."""
 _MAX_PRUNED: Final = 8
+"""The most parts that are each tried for whether a remedy works without them."""
 _SHARE_OF_DEADLINE: Final = 0.5
+"""The search stops after this share of the caller's remaining time."""
 
-# Work is counted in filtered rows, so that the same cluster gets the same answer on any machine.
+# The unit of work is one candidate that is filtered once. So the same cluster gets the same answer on any machine.
 FOR_ONE_REQUEST: Final = 12_000_000
 """About a dozen forks of a cluster with 5,000 Nodes."""
 PER_COPIED_OBJECT: Final = 50
 """The work to put an item or a candidate into a fork."""
 PER_CYCLE: Final = 2000
-"""The work to create and schedule one Pod in a rehearsal, apart from its rows."""
+"""The work to create and schedule one Pod in a rehearsal, apart from filtering the candidates."""
 RELATED_PER_OBJECT: Final = 10
 """This many related objects cost as much as one item, because a fork only indexes them."""
 
@@ -35,9 +45,10 @@ Proof = Callable[[Proposal], Awaitable[Remedy | None]]
 
 
 def for_overview(candidates: int) -> int:
-    """Return the work for all causes of an overview together.
+    """Return the work for all causes together in an overview, which is ExplainPending without a workload.
 
-    An overview should stay well below a second. The more candidates there are, the more of that goes to the causes.
+    An overview should stay well below a second. The more candidates there are, the more of that time goes to finding
+    the causes, and the less is left for remedies.
     """
     return max(1_500_000 - 1000 * candidates, 150_000)
 
@@ -56,7 +67,7 @@ class Effort:
         self._until = None if read.deadline is None else now + (read.deadline - now) * _SHARE_OF_DEADLINE
 
     def spend(self, work: int) -> None:
-        """Raise OutOfEffortError unless that much is left."""
+        """Take `work` from what is left. Raise OutOfEffortError if less is left, or if the time is up."""
         if work > self._work or (self._until is not None and self._clock.monotonic() >= self._until):
             raise OutOfEffortError
         self._work -= work
@@ -70,7 +81,7 @@ class Remedies(Frozen):
 
 
 async def search(ladders: Iterable[Ladder], prove: Proof) -> Remedies:
-    """Return at most one remedy of each kind. The ladders come in the order of their harm."""
+    """Return up to `MOST` proven remedies, at most one for each `RemedyKind`. Pass the least harmful ladder first."""
     proven: dict[RemedyKind, Remedy] = {}
     incomplete = False
     for ladder in ladders:
@@ -89,30 +100,40 @@ async def search(ladders: Iterable[Ladder], prove: Proof) -> Remedies:
 
 
 async def _lowest(ladder: Ladder, prove: Proof) -> Remedy | None:
-    async def attempt(parts: Sequence[Any]) -> Remedy | None:
-        return await prove(ladder.propose(parts))
-
-    best = await attempt(ladder.parts[:1])
-    if best is not None or len(ladder.parts) == 1:
+    """Return the remedy with the fewest parts of a ladder, or None if not even all parts help."""
+    parts = ladder.parts
+    best = await prove(ladder.propose(parts[:1]))
+    if best is not None or len(parts) == 1:
         return best
-    if (best := await attempt(ladder.parts)) is None:
+    if (best := await prove(ladder.propose(parts))) is None:
         return None
-    fails = 1
-    fits = len(ladder.parts)
-    while fits - fails > 1:
-        middle = (fails + fits) // 2
-        if remedy := await attempt(ladder.parts[:middle]):
+    too_few = 1
+    enough = len(parts)
+    while enough - too_few > 1:
+        middle = (too_few + enough) // 2
+        if remedy := await prove(ladder.propose(parts[:middle])):
             best = remedy
-            fits = middle
+            enough = middle
         else:
-            fails = middle
-    needed = ladder.parts[:fits]
-    if ladder.is_set and fits <= _MAX_PRUNED:
-        for spare in needed[:-1]:
-            fewer = [part for part in needed if part is not spare]
-            if remedy := await attempt(fewer):
-                best = remedy
-                needed = fewer
+            too_few = middle
+    if ladder.is_set and enough <= _MAX_PRUNED:
+        return await _without_needless_parts(ladder, parts[:enough], prove) or best
+    return best
+
+
+async def _without_needless_parts(ladder: Ladder, parts: Sequence[Any], prove: Proof) -> Remedy | None:
+    """Leave out each part in turn. Return the smallest remedy that still helps, or None if all parts are needed.
+
+    For example, the first three terminating Pods free enough, but so does the third alone. The last part always stays,
+    because the bisection has shown that the others are not enough.
+    """
+    best = None
+    needed = parts
+    for spare in parts[:-1]:
+        fewer = [part for part in needed if part is not spare]
+        if remedy := await prove(ladder.propose(fewer)):
+            best = remedy
+            needed = fewer
     return best
 
 
@@ -122,13 +143,16 @@ def terminating_items(items: Iterable[Item]) -> list[Item]:
 
 
 def nearest_domain(plan: PlanGroupResult | None) -> tuple[str, str] | None:
-    """Return the label of the topology domain in which a tree comes nearest to fitting, if it has a key."""
+    """Return the label, as (key, value), of the topology domain in which a tree comes nearest to fitting, if any."""
     root = plan and plan.root
     return (root.topology_key, root.nearest_miss.domain) if root and root.topology_key and root.nearest_miss else None
 
 
 def waiting(terminating: Sequence[Item], afterwards: Cycle) -> Iterator[Ladder]:
-    """Propose to wait. `afterwards` is a cycle without the terminating items, and shows which matter most."""
+    """Propose to wait for terminating items. `afterwards` is the waiting item's cycle without all of them.
+
+    The ladder begins with the items on the candidates that are feasible afterwards.
+    """
     feasible = afterwards.filter() == 0
     if not feasible.any():
         return

@@ -1,9 +1,16 @@
-"""Adds causes and remedies to a simulation that does not fit. A remedy is proven by running all of it again."""
+"""Adds causes and remedies to a simulation that does not fit, for a Simulate request with `remedies`.
+
+1. Run the simulation. Say that only 7 of 10 replicas fit.
+2. On the fork (the simulation's copy of the state) as it is then, find each failed step's cause, and ask the kind for
+   proposals, such as more Nodes or lower requests.
+3. Prove a proposal by running the whole request again, on a new fork with that change. Every step must fit.
+"""
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import NamedTuple
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.requests import InlineGroup
@@ -13,7 +20,7 @@ from berth_server.framework.advice import Ladder, Proposal, Shortage
 from berth_server.groups.model.assembly import members_below
 from berth_server.inspection.remedies import search
 from berth_server.inspection.simulate.runner import Subject
-from berth_server.inspection.simulate.simulator import Simulator
+from berth_server.inspection.simulate.simulator import Simulation, Simulator
 from berth_server.objects.advice import Remedy
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.group import Group
@@ -24,26 +31,21 @@ from berth_server.state.fork import Fork
 from berth_server.state.trial import Trial
 
 
+class _Findings(NamedTuple):
+    """The results of all steps with their causes, and the proposals to prove."""
+
+    results: list[StepResult]
+    pool: PoolKey | None
+    """The pool that the proposals are for. None if no step has failed in a way that a remedy could help."""
+    ladders: list[Ladder]
+
+
 async def simulate_with_remedies(simulator: Simulator, request: SimulateRequest) -> SimulateResult:
-    """Run a simulation that neither preempts nor repeats its steps."""
+    """Run a simulation, and add causes and remedies. The request must neither preempt nor repeat its steps."""
     async with simulator.prepared(request) as simulation:
         result = await simulation.run(simulation.steps)
         reader = simulation.reader
-        pause = ShortSteps(reader.clock)
-        results = list(result.results)
-        ladders: list[Ladder] = []
-        pool = None
-        missing = sum(step.items - step.items_placed for step in results if not step.fits)
-        for index, (step, (_, subject)) in enumerate(zip(result.results, simulation.steps, strict=True)):
-            if step.verdict.code is not VerdictCode.UNSCHEDULABLE or step.step.per_candidate:
-                continue
-            shortage = await _shortage(reader, request, step, subject, missing, pause)
-            if shortage is not None:
-                results[index] = _with_cause(reader, step, shortage)
-                # A remedy must help every step, so the proposals for the first are as good as any.
-                if pool is None:
-                    pool = shortage.cycle.item.pool
-                    ladders = _ladders(reader, request, shortage)
+        results, pool, ladders = await _examined(simulation, request, result.results)
         # Each proof copies the cluster, so its size decides how many proofs one request can afford.
         size = len(simulation.fork.items) + len(simulation.fork.candidates) + sum(step.items for step in results)
         size += len(simulation.fork.related) // search.RELATED_PER_OBJECT
@@ -55,6 +57,27 @@ async def simulate_with_remedies(simulator: Simulator, request: SimulateRequest)
     phrases = [remedy.phrase for remedy in remedies.proven]
     results = [replace(step, would_fit_if=phrases) if step.cause else step for step in results]
     return replace(result, results=results, remedies=remedies.proven, remedies_incomplete=remedies.incomplete)
+
+
+async def _examined(simulation: Simulation, request: SimulateRequest, steps: Sequence[StepResult]) -> _Findings:
+    """Find the cause of each unschedulable step, and the proposals for the first. The simulation must have run."""
+    reader = simulation.reader
+    pause = ShortSteps(reader.clock)
+    results = list(steps)
+    ladders: list[Ladder] = []
+    pool = None
+    missing = sum(step.items - step.items_placed for step in steps if not step.fits)
+    for index, (step, (_, subject)) in enumerate(zip(steps, simulation.steps, strict=True)):
+        if step.verdict.code is not VerdictCode.UNSCHEDULABLE or step.step.per_candidate:
+            continue
+        shortage = await _shortage(reader, request, step, subject, missing, pause)
+        if shortage is not None:
+            results[index] = _with_cause(reader, step, shortage)
+            # A remedy must help every step, so the proposals for the first are as good as any.
+            if pool is None:
+                pool = shortage.cycle.item.pool
+                ladders = _ladders(reader, request, shortage)
+    return _Findings(results, pool, ladders)
 
 
 def additions(pool: PoolKey, remedy: Remedy) -> list[Add]:
@@ -74,7 +97,11 @@ def apply(proposal: Proposal, fork: Fork) -> None:
 async def _shortage(
     reader: Reader, request: SimulateRequest, step: StepResult, subject: Subject, missing: int, pause: ShortSteps
 ) -> Shortage | None:
-    """Evaluate the item of a step after all steps. Of a tree, take a member that does not fit even alone, if any."""
+    """Evaluate a failed step's item once more, after all steps. Return None if no remedy can be proposed for it.
+
+    Of a tree, take a member that does not fit even alone, if there is one. `missing` counts the unplaced items of all
+    steps.
+    """
     shortage = None
     by_spec = {item.spec: item async for item in pause.each(_items(reader, subject))}
     async for item in pause.each(by_spec.values()):
@@ -89,6 +116,7 @@ async def _shortage(
 
 
 def _items(reader: Reader, subject: Subject) -> Iterable[Item]:
+    """Return the item of a step, or the unassigned members of its tree."""
     if isinstance(subject, InlineGroup):
         members = [given for given in subject.objects if given.what.kind in reader.kinds]
         return (reader.hypothetical(given.what, given.field, is_copy=True) for given in members)
@@ -99,12 +127,13 @@ def _items(reader: Reader, subject: Subject) -> Iterable[Item]:
 
 
 def _fits_nowhere(shortage: Shortage) -> bool:
+    """Whether the pool has candidates, and some filter rejects each of them."""
     return bool(len(shortage.cycle.view.columns)) and bool(shortage.verdicts.any(axis=0).all())
 
 
 def _with_cause(reader: Reader, step: StepResult, shortage: Shortage) -> StepResult:
     advice = reader.kind(shortage.cycle.item).advice
-    step = replace(step, would_fit_if=())  # these would help only the next copy
+    step = replace(step, would_fit_if=())  # those hints would help only the next copy, not the whole step
     if not _fits_nowhere(shortage):
         return step
     cause, row = advice.obstacle(shortage.cycle, shortage.verdicts)
@@ -112,6 +141,7 @@ def _with_cause(reader: Reader, step: StepResult, shortage: Shortage) -> StepRes
 
 
 def _ladders(reader: Reader, request: SimulateRequest, shortage: Shortage) -> list[Ladder]:
+    """Return the proposals: first to wait for terminating items, and then those of the item's kind."""
     item = shortage.cycle.item
     terminating = search.terminating_items(reader.state.items.values())
     advice = reader.kind(item).advice
@@ -129,7 +159,11 @@ async def _prove(
     size: int,
     proposal: Proposal,
 ) -> Remedy | None:
-    """Return the remedy if all steps fit with it. It edits only the steps whose fields are in `failed`."""
+    """Run the request again with a proposal. Return its remedy if all steps fit, or else None.
+
+    An edit applies only to the steps whose paths in the request are in `failed`. `size` is the number of objects that
+    one run copies or places.
+    """
     effort.spend(search.PER_COPIED_OBJECT * (size + proposal.remedy.added))
     changed = replace(request, changes=[*request.changes, *additions(pool, proposal.remedy)])
     try:
