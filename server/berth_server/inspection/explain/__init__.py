@@ -1,1 +1,16 @@
-"""Explain: why an item waits, and what would help."""
+"""Explain and ExplainPending, the RPCs behind `berth why`: why an item waits, and what would help.
+
+An answer has a reason (one word from a closed list), a cause (a clause with facts, such as "it needs 3 cpu, more than
+is free") and remedies (changes that `inspection/remedies/` has proven). It works for the Pods of every scheduler.
+
+In reading order:
+
+- `pending`: the entry point. It explains one item, or groups all pending items by cause.
+- `explainer`: evaluates one item, and builds its answer with the dry run and the queue position.
+- `reason`: chooses the answer's reason and its sentence.
+- `causes`: finds the cause, in a form that items with the same problem share.
+- `reserved`: the causes that kubectl cannot show, which are reservations and nominations.
+- `advisor`: looks for a deeper cause, and adds the remedies.
+- `expected_start`: estimates from declared run times when an item will start.
+- `stalled`: finds workloads whose Pods were never created, and pending resizes.
+"""

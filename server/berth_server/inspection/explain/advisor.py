@@ -1,4 +1,11 @@
-"""Joins causes with their remedies."""
+"""Looks behind the cause that the filters have found, and adds remedies to an explanation. `pending` calls it.
+
+"Insufficient cpu" may be only a symptom. If a terminating Pod holds that cpu, the root cause is "it waits for a
+terminating Pod", and nothing needs to change. If the Pod has an earlier template that its StatefulSet does not replace,
+the root cause is that. The filters' cause then becomes one of the facts.
+
+A bound Pod may wait too, for a volume that another Pod has on another Node. That case is also handled here.
+"""
 
 from dataclasses import replace
 from datetime import datetime
@@ -31,7 +38,7 @@ _BLOCKS_ITSELF: Final = (
 
 
 class Advisor:
-    """Serves one call. The items of a kind that proposes nothing pass through it unchanged."""
+    """Serves one call. An item whose kind proposes no remedies gets none, and no deeper cause."""
 
     def __init__(self, reader: Reader, causes: CauseFinder, remedies: RemedyFinder) -> None:
         self.causes = causes
@@ -46,9 +53,10 @@ class Advisor:
         return await self._root_cause(item, ref, wait)
 
     async def advised(self, answer: ExplainResult, item: Item, ref: ItemRef, wait: WaitCause) -> ExplainResult:
-        """Add the cause and the remedies to the item's explanation."""
+        """Add the cause and the remedies to the item's explanation. `wait` is the cause that `Explainer` has found."""
         if held := self._held_volume(item, wait):
-            return await self._advised_of_volume(answer, Goal(item, ref), held[0], _held_by(item, held, wait))
+            holder, _ = held
+            return await self._advised_of_volume(answer, Goal(item, ref), holder, _held_by(item, held, wait))
         wait = wait.with_facts(*_last_restart(item, answer.now))
         if wait.cause and item.gone_by:
             wait = wait.with_facts(_deadline(instant(item.gone_by), answer.now))
@@ -68,14 +76,15 @@ class Advisor:
         return _with_remedies(answer, wait, remedies)
 
     def _held_volume(self, item: Item, wait: WaitCause) -> tuple[Item, VolumeUse] | None:
-        """Return the Pod that has a volume of this one, and the volume. Trouble with the item's own Node goes first."""
+        """Return the other Pod that holds a volume which this Pod needs, and that volume. Otherwise return None."""
+        # Trouble with the Pod's own Node goes first. Only a cause that describes a Node has a `public` form.
         is_node_fine = wait.cause is not None and wait.cause.public is None and wait.cause.reason != unready.NODE_GONE
         return held_volumes.holder_of(item, self._reader.state) if is_node_fine else None
 
     async def _advised_of_volume(
         self, answer: ExplainResult, goal: Goal, holder: Item, wait: WaitCause
     ) -> ExplainResult:
-        """Say what would free the volume that `holder` has."""
+        """Add to the answer what would free the volume that `holder` has. A terminating holder needs no help."""
         item = goal.item
         if holder.terminating:
             return _with_remedies(answer, wait, Remedies())
@@ -91,6 +100,7 @@ class Advisor:
         return _with_remedies(answer, wait, remedies)
 
     async def _facts_of_template(self, item: Item) -> list[str]:
+        """Return a sentence if a bound Pod has an earlier template than its controller."""
         census = await self._remedies.census_of(item)
         state = self._reader.state
         if census is None or not census.stored or census.revision_of(item) == census.model(state).target:
@@ -101,14 +111,15 @@ class Advisor:
         return [f"{fact}."]
 
     async def _root_cause(self, item: Item, ref: ItemRef, wait: WaitCause) -> WaitCause:
-        """What the filters find is only a symptom if the item is outdated, or has to wait for terminating ones."""
+        """Return the deeper cause if the item is outdated, or only waits for terminating items. Else return `wait`."""
         if not self._needs_remedy(item, wait):
             return wait
         if is_left_outdated(item, self._reader.state):
             clause = "it has an earlier template, and its StatefulSet does not replace it"
             summary = "an earlier template, which the StatefulSet does not replace"
             return _behind(Cause("OutdatedPod", clause, summary=summary), "With that template", wait)
-        # Other members may meet a member's affinity, so its own filters prove nothing.
+        # The end of other items cannot help an item that would not fit an empty cluster. For a group's member that is
+        # not certain, because other members may meet its affinity.
         if wait.is_lasting and not item.group:
             return wait
         waiting = await self._remedies.waiting(Goal(item, ref, wait.is_surplus))
@@ -120,6 +131,7 @@ class Advisor:
         return _behind(Cause(_WAITING, clause, summary=summary), "For now", wait)
 
     def _needs_remedy(self, item: Item, wait: WaitCause) -> bool:
+        """Whether the item does not fit, and its kind can propose remedies."""
         is_rejected = wait.unschedulable and wait.verdict.code is VerdictCode.UNSCHEDULABLE
         return is_rejected and wait.cause is not None and self._reader.kind(item).advice.proposes
 
@@ -140,7 +152,7 @@ def _held_by(pod: Item, held: tuple[Item, VolumeUse], wait: WaitCause) -> WaitCa
 
 
 def _last_restart(item: Item, now: datetime) -> list[str]:
-    """Say when a Pod has last restarted. That tells a crash loop from a reboot of last month."""
+    """Return a sentence on when a Pod last restarted, if known. That tells a crash loop from last month's reboot."""
     restarts = unready.restarts_of(item)
     if not restarts or not restarts[0].restarted_at:
         return []
@@ -157,7 +169,7 @@ def _deadline(deadline: datetime, now: datetime) -> str:
 
 
 def _behind(root: Cause, lead: str, wait: WaitCause) -> WaitCause:
-    """Make the cause that the filters found a fact of `root`."""
+    """Make `root` the cause. The cause that the filters found becomes a fact that begins with `lead`."""
     assert wait.cause is not None
     cause = replace(root, facts=wait.cause.as_facts(lead), public=root.message, mentions=wait.cause.mentions)
     return replace(wait, summary=root.summary, cause=cause)

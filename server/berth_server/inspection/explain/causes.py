@@ -1,6 +1,13 @@
 """Finds the cause for which an item is pending, in a form that is equal for items with the same cause.
 
-It starts from an evaluation, so it works for the items of every scheduler. The queue is asked only if the item fits.
+That lets ExplainPending report 200 Pending Pods as one entry, "insufficient cpu". The first of these that applies wins:
+
+1. The item's own state: it is assigned, reserved, invalid or not to be scheduled.
+2. A retry delay or a scheduling gate.
+3. The filters reject every candidate, or the item's group does not fit.
+4. The item fits, and waits for something else, such as a volume, another scheduler or the queue.
+
+The search starts from an evaluation, so it works for the items of every scheduler. The queue is asked only in case 4.
 """
 
 from collections.abc import Callable, Hashable, Mapping
@@ -15,7 +22,8 @@ from berth_server.api.group_results import PlanGroupResult
 from berth_server.api.requests import ExistingItem, PlanGroupRequest, ReadOptions
 from berth_server.api.verdict import FITS, Verdict, VerdictCode
 from berth_server.framework.advice import Shortage
-from berth_server.framework.contracts import CustomPluginError
+from berth_server.framework.contracts import Codes, CustomPluginError
+from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid
 from berth_server.framework.kind import Kind
 from berth_server.inspection.explain.reason import FitReason, QueueSource, schedulers_word
@@ -48,10 +56,10 @@ class WaitCause(Frozen):
         message: The numbers of rejected candidates. Set whenever `summary` may describe candidates.
         verdict: The verdict on this item, or on its group.
         cause: The cause with its facts. None if the item only waits for the queue.
-        domain: See `Shortage.domain`.
+        domain: The label, as (key, value), of the topology domain in which its group comes nearest to fitting.
         is_lasting: Whether the item would fit nowhere even if all other items were gone.
         is_surplus: Whether its group fits without it.
-        nearest: The row of the candidate that shows the cause, in the view that it was found on.
+        nearest: The index in the pool of the candidate that comes nearest to fitting. Valid until the next await.
     """
 
     reasons: tuple[str, ...]
@@ -67,7 +75,7 @@ class WaitCause(Frozen):
 
     @property
     def key(self) -> Hashable:
-        """What the items share that one change is likely to help. What else rejects `nearest` does not count."""
+        """Equal for the items that one change is likely to help. Further rejections of `nearest` do not count."""
         return self.cause.reason if self.cause else self.reasons, self.summary, self.unschedulable
 
     def with_facts(self, *facts: str) -> "WaitCause":
@@ -75,16 +83,18 @@ class WaitCause(Frozen):
         return replace(self, cause=self.cause and replace(self.cause, facts=[*self.cause.facts, *facts]))
 
     def worded(self, clause: str, *facts: str, public: str | None = None) -> "WaitCause":
-        """Add a `cause` with the first of the reasons."""
+        """Add a `cause` with the first of the reasons. `public` is the clause for callers who may not list Nodes."""
         return replace(self, cause=Cause(self.reasons[0], clause, facts, public=public))
 
 
 class _GroupAnswer(Frozen):
-    """Why a tree is not placed, or None if it fits. `left_out` has the members without which it fits."""
+    """The evaluation of one tree, which all its members share."""
 
     cause: WaitCause | None
+    """Why the tree is not placed, or None if it fits."""
     verdict: Verdict
     left_out: Mapping[tuple[str, str], Verdict] = msgspec.field(default_factory=dict)
+    """The verdict on each member without which the tree fits, by (kind, name)."""
 
 
 class CauseFinder:
@@ -104,10 +114,12 @@ class CauseFinder:
         self._service = service
         self._read = read
         self._classes: dict[Hashable, WaitCause | None] = {}
+        """Why the items of each class fit nowhere, or None if they fit."""
         self._groups: dict[Hashable, _GroupAnswer | None] = {}
+        """By `_run_key`. None if the group could not be evaluated."""
 
     async def prepare(self, item: Item) -> None:
-        """Do what takes long for an item of the cluster, so that its cause can then be found without an await."""
+        """Do the slow work for an item of the cluster, such as evaluating its group. `in_full` then needs no await."""
         reader = self._reader
         if reader.kind(item).eligibility.settled(item) or item.uid in reader.state.reserved:
             return
@@ -123,7 +135,11 @@ class CauseFinder:
         return _settled(evaluation) or self._of_pending(evaluation, self._of_class(evaluation))
 
     def in_full(self, evaluation: Evaluation, *, is_stored: bool) -> WaitCause:
-        """Return a cause with all its facts. A manifest, which is not stored, has one only if it cannot fit alone."""
+        """Return the item's cause with all its facts, also those that are costly or true of this item alone.
+
+        `is_stored` is False for a manifest. That does not wait, so it gets a `cause` only if it has no group and fits
+        nowhere.
+        """
         item = evaluation.item
         settled = _settled(evaluation)
         if settled and evaluation.kind.eligibility.settled(item):
@@ -135,6 +151,7 @@ class CauseFinder:
         return replace(wait, nearest=rejected.nearest if rejected else None)
 
     def _of_pending(self, evaluation: Evaluation, rejected: WaitCause | None, *, is_stored: bool = True) -> WaitCause:
+        """Return the cause of an item that waits for a place. `rejected` is why it fits nowhere alone, if so."""
         item = evaluation.item
         kind = evaluation.kind
         if group := self._groups.get(_run_key(item)):
@@ -152,6 +169,7 @@ class CauseFinder:
         return wait
 
     def _unserved(self, item: Item) -> Cause | None:
+        """Return a cause if the item's scheduler is another process, and that seems not to have looked at the item."""
         is_elsewhere = self._queue is QueueSource.NONE and item.kind == POD and self._wait_of(item) is None
         return stalls.unserved(item) if is_elsewhere or not self._reader.kind(item).eligibility.is_ours(item) else None
 
@@ -159,6 +177,7 @@ class CauseFinder:
         return Evaluation(self._reader, self._reader.new_cycle(item, self._read.profile))
 
     def _postponed(self, kind: Kind, item: Item, afterwards: WaitCause) -> WaitCause | None:
+        """Return the cause of an item with a retry delay or a gate, or None. `afterwards` is its cause without that."""
         clock = self._reader.clock
         if kind.eligibility.delayed(item, wall=clock.wall(), monotonic=clock.monotonic()):
             return WaitCause((IneligibleReason.RETRY_DELAY.value,), "waiting for the retry delay to end")
@@ -173,12 +192,13 @@ class CauseFinder:
         return wait.worded(f"it is {summary}", *facts, public=f"it is {summary}")
 
     def _of_class(self, evaluation: Evaluation) -> WaitCause | None:
+        """Return why the item fits nowhere by itself, or None if it fits. The result is cached for its class."""
         item = evaluation.item
         engine = self._reader.engine(self._read.profile, item.kind)
-        scored = [plugin.class_key(item) for plugin in engine.profile_of(item).custom.values()]
+        custom_plugin_keys = [plugin.class_key(item) for plugin in engine.profile_of(item).custom.values()]
         # A cause that names reservations depends on the item's namespace.
         namespace = item.namespace if len(self._service.reservations) else ""
-        key = item.pool, namespace, engine.signature(item, evaluation.cycle.view), *scored
+        key = item.pool, namespace, engine.signature(item, evaluation.cycle.view), *custom_plugin_keys
         if key not in self._classes:
             try:
                 self._classes[key] = self._rejected(evaluation)
@@ -205,11 +225,9 @@ class CauseFinder:
             cause = kept
         elif with_evidence:
             cause = kind.advice.with_evidence(cause, Shortage(cycle, verdicts, self._reader.state), row)
+        # The reasons are those of all filters that reject the nearest candidate.
         reasons = tuple(cycle.profile.reasons[code - 1][1] for code in verdicts[:, row].tolist() if code)
-        # The cause lasts if every candidate has a rejection that no eviction resolves.
-        passes = np.zeros(len(cycle.profile.reasons) + 1, np.bool_)
-        passes[[0, *cycle.profile.resolvable]] = True
-        is_lasting = not passes[verdicts].all(axis=0).any()
+        is_lasting = _is_lasting(cycle, verdicts)
         return replace(wait, reasons=reasons, summary=cause.summary, cause=cause, is_lasting=is_lasting, nearest=row)
 
     def _waiting(self, evaluation: Evaluation) -> WaitCause:
@@ -217,17 +235,17 @@ class CauseFinder:
         item = evaluation.item
         kind = evaluation.kind
         unjudged = evaluation.if_unjudged()
-        why = self._reader.ineligibility(item)
-        reason = why.why if isinstance(why, Ineligible) else FitReason.PENDING_EVALUATION
+        ineligibility = self._reader.ineligibility(item)
+        reason = ineligibility.why if isinstance(ineligibility, Ineligible) else FitReason.PENDING_EVALUATION
         stalled = stalls.provisioning(item, evaluation.cycle.view) if item.kind == POD else None
         if cause := stalled or self._unserved(item):
             return WaitCause((reason.value,), cause.summary, verdict=unjudged or FITS, cause=cause)
         if item.kind == POD and unjudged and evaluation.is_blind:
             cause = stalls.without_candidates(item, evaluation.cycle.view)
             return WaitCause((cause.reason,), cause.summary, verdict=unjudged, cause=cause)
-        if isinstance(why, Ineligible):
+        if isinstance(ineligibility, Ineligible):
             # Another scheduler may have rules that Berth cannot see, and then only its own message names them.
-            summary = f"fits, but {schedulers_word(item) if why.scheduler else why.detail}"
+            summary = f"fits, but {schedulers_word(item) if ineligibility.scheduler else ineligibility.detail}"
             return WaitCause((reason.value,), summary, verdict=unjudged or FITS).worded(f"it {summary}")
         if unjudged is not None:
             blockers = kind.eligibility.blockers(item, evaluation.cycle.view, evaluation.cycle.profile)
@@ -246,7 +264,7 @@ class CauseFinder:
         return WaitCause((FitReason.PENDING_EVALUATION.value,), f"fits, {self._queue.state_of(item)}")
 
     def _of_member(self, evaluation: Evaluation, rejected: WaitCause | None, group: _GroupAnswer) -> WaitCause:
-        """The group's evaluation decides. If the member does not fit even alone, that is the more exact cause."""
+        """Return a member's cause, which its group decides. If it does not fit even alone, that is more exact."""
         item = evaluation.item
         if surplus := group.left_out.get((item.kind, item.name)):
             summary = f"group {item.namespace}/{item.group} fits, but without this member"
@@ -257,6 +275,7 @@ class CauseFinder:
         return replace(cause, verdict=group.verdict, domain=group.cause.domain if group.cause else None)
 
     async def _of_group(self, item: Item) -> _GroupAnswer | None:
+        """Evaluate the item's tree with a dry run of PlanGroup. Return None if that is not possible."""
         request = PlanGroupRequest(ExistingItem(item.kind, item.namespace, item.name), self._read)
         try:
             plan = await self._service.plan_group(request)
@@ -271,8 +290,21 @@ class CauseFinder:
         return _GroupAnswer(wait, plan.verdict, left_out(plan))
 
 
+def _is_lasting(cycle: Cycle, verdicts: Codes) -> bool:
+    """Whether every candidate has a rejection that no eviction resolves, such as a taint.
+
+    `verdicts` has a code for each filter and candidate. Code 0 is no rejection, and code n is `profile.reasons[n - 1]`.
+    """
+    passes_after_evictions = np.zeros(len(cycle.profile.reasons) + 1, np.bool_)
+    passes_after_evictions[[0, *cycle.profile.resolvable]] = True
+    return not passes_after_evictions[verdicts].all(axis=0).any()
+
+
 def _run_key(item: Item) -> Hashable:
-    """Members with equal keys get one answer. Only a PodGroup of the Workload API can have several runs."""
+    """Return a key that is equal for the members that are evaluated together, which are those of one gang run.
+
+    Only a PodGroup of the Workload API can have several runs, so a member of a declared gang needs no run in its key.
+    """
     return item.namespace, item.group, None if item.declaration else owner_of(item).start
 
 
@@ -283,6 +315,7 @@ def _settled(evaluation: Evaluation) -> WaitCause | None:
 
 
 def _own_cause(evaluation: Evaluation) -> WaitCause:
+    """Return the cause that lies in the item's own state. If a Pod is stuck, as in ImagePullBackOff, name that."""
     item = evaluation.item
     kind = evaluation.kind
     match kind.eligibility.settled(item):
@@ -310,6 +343,7 @@ def _failed(error: CustomPluginError) -> WaitCause:
 
 
 def _group_cause(key: tuple[str, str], plan: PlanGroupResult) -> WaitCause | None:
+    """Return why a tree is not placed, or None if it fits. `key` is the namespace and name of a member's group."""
     if plan.outcome.is_success:
         return None
     namespace, name = key

@@ -4,6 +4,9 @@ The estimate is a range. It begins when the running items, each ending at its ma
 capacity on one candidate. From then on, the item waits only while rivals (other waiting items) fill every candidate
 with enough capacity. The rivals' total run time is finite, and the range ends when it is used up. This upper bound
 holds in whatever order the rivals start, so the queue need not be simulated.
+
+For example, the only candidate has capacity for one item, and its running item ends in 60 s. Two rivals of 30 s each
+wait too. The range is then from 60 s to 120 s.
 """
 
 from collections.abc import Iterator, Sequence
@@ -35,7 +38,7 @@ async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool
     item = cycle.item
     # No estimate for group members, which need capacity for the whole group, or for items whose affinity can break when
     # another item ends.
-    rows = _short_of_room_only(cycle) if item.group is None and cycle.cycle_state.row_local else None
+    rows = _short_of_capacity_only(cycle) if item.group is None and cycle.cycle_state.row_local else None
     if rows is None or not len(rows):
         return None
     forecast = _Forecast(reader, cycle, rows, now, queued=queued)
@@ -43,10 +46,10 @@ async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool
     async for other in pause.each(list(reader.state.items.values())):
         if other.pool != item.pool or other.uid == item.uid:
             continue
-        where = reader.state.occupancy.where(other.uid)
-        for uid in where:
+        occupied = reader.state.occupancy.where(other.uid)
+        for uid in occupied:
             forecast.add_occupant(other, uid)
-        if not where and reader.kind(other).eligibility.settled(other) is None:
+        if not occupied and reader.kind(other).eligibility.settled(other) is None:
             forecast.add_waiting(other)
     openings: list[tuple[float, int]] = []
     async for opening in pause.each(forecast.openings()):
@@ -54,7 +57,7 @@ async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool
     if not openings:
         return None
     earliest = openings[0][0]
-    latest = await _spent(forecast.rival_seconds, openings, pause)
+    latest = await _when_rivals_have_run(forecast.rival_seconds, openings, pause)
     if latest > HORIZON_SECONDS:
         return None
     assumption = f"every {item.kind} runs once, for its declared maximum time, and nothing else changes"
@@ -74,6 +77,7 @@ class _Forecast:
         cells = np.ix_(np.array([columns.resources[resource] for resource, _ in item.requests], np.intp), rows)
         free = view.free()
         self.rival_seconds = 0.0
+        """The sum of the rivals' maximum run times. It is infinite if a rival declares none."""
         self._cycle = cycle
         self._item = item
         self._class_keys = [(plugin, plugin.class_key(item)) for plugin in cycle.profile.filters]
@@ -81,14 +85,20 @@ class _Forecast:
         self._reader = reader
         key = reader.queue_key(item)
         self._turn = (key if queued else key.last_of_level()).order
+        """The item's position in the order of the queue."""
         self._needs = self._amounts(item)
         self._free: dict[str, list[int]] = dict(
             zip((columns.uids[row] for row in rows), free[cells].T.tolist(), strict=True)
         )
+        """The free amounts now, by the UID of each candidate that lacks only capacity."""
         self._largest_capacity: list[int] = columns.capacity[cells].max(axis=1).tolist()
         self._largest_rival = [0] * len(self._needs)
+        """For each resource, the most that any rival requests."""
         self._rivals_repel = False
+        """Whether a rival has affinity terms. One such rival may keep the item off a candidate, however much is free.
+        """
         self._ends: dict[str, list[tuple[float, list[int]]]] = {}
+        """Candidate UID -> (seconds from now, freed amounts) for each of its items that has a maximum run time."""
 
     def add_occupant(self, other: Item, candidate: str) -> None:
         """Record the latest end time of an assigned or reserved item. If it has not started, assume it starts now."""
@@ -127,6 +137,10 @@ class _Forecast:
         return all(plugin.class_key(other) == key for plugin, key in self._class_keys)
 
     def _rivals_to_fill(self, free: Sequence[int]) -> int:
+        """Return the fewest rivals that can leave too little of `free` for the item.
+
+        With 4 cpu free, an item of 1 cpu and rivals of up to 2 cpu, that takes 2 rivals.
+        """
         if self._rivals_repel:
             return 1
         amounts = zip(free, self._needs, self._largest_rival, strict=True)
@@ -137,20 +151,23 @@ class _Forecast:
         return [requests.get(resource, 0) for resource, _ in self._item.requests]
 
 
-async def _spent(seconds: float, openings: list[tuple[float, int]], pause: ShortSteps) -> float:
-    """Return the time by which the slots in `openings` can have run `seconds` of work. Pops from that heap."""
-    at = openings[0][0]
+async def _when_rivals_have_run(seconds: float, openings: list[tuple[float, int]], pause: ShortSteps) -> float:
+    """Return the time by which the slots in `openings` can have run `seconds` of work. Pops from that heap.
+
+    Each slot works from its opening on. With slots that open at 10 s and at 20 s, 30 s of work are done at 30 s.
+    """
+    time = openings[0][0]
     slots = 0
-    while openings and (openings[0][0] - at) * slots <= seconds:
-        then, more = heappop(openings)
-        seconds -= (then - at) * slots
-        at = then
-        slots = slots + more
+    while openings and (openings[0][0] - time) * slots <= seconds:
+        opens_at, new_slots = heappop(openings)
+        seconds -= (opens_at - time) * slots
+        time = opens_at
+        slots = slots + new_slots
         await pause()
-    return at + seconds / slots
+    return time + seconds / slots
 
 
-def _short_of_room_only(cycle: Cycle) -> Rows | None:
+def _short_of_capacity_only(cycle: Cycle) -> Rows | None:
     """Return the indexes of the candidates that are rejected only for lack of capacity.
 
     Return None if the item requests a resource that no candidate has.
@@ -158,6 +175,7 @@ def _short_of_room_only(cycle: Cycle) -> Rows | None:
     if any(resource not in cycle.view.columns.resources for resource, _ in cycle.item.requests):
         return None
     verdicts = cycle.verdicts()
+    # Keep the rejection of each candidate that exactly one filter rejects, and 0 for the others.
     codes = np.where(np.count_nonzero(verdicts, axis=0) == 1, verdicts.max(axis=0, initial=0), 0)
     nearest = {code: cycle.nearest(np.flatnonzero(codes == code), code) for code in set(codes.tolist()) if code}
     return np.flatnonzero(np.isin(codes, [code for code, reason in nearest.items() if reason and reason.lacks]))

@@ -1,6 +1,7 @@
-"""Implements Explain: an item's verdict and queue position. It changes nothing.
+"""Builds the answer of Explain for one item: its verdict, its reason and its queue position. It changes nothing.
 
-The placement in the answer is a dry run of Plan, so Explain and Plan always agree.
+`pending` calls `Explainer.explain`, and then has `advisor` add the remedies. The placement in the answer is a dry run
+of Plan, so Explain and Plan always agree. A row is the index of a candidate in the item's pool.
 """
 
 from collections.abc import Iterator, Sequence
@@ -68,7 +69,7 @@ class Explainer:
 
     @property
     def queue_source(self) -> QueueSource:
-        """A standby or a reader does not see the leader's queue."""
+        """What this process's queue says about the cluster. A standby or a reader does not see the leader's queue."""
         return self._queue_source if self._reader.replica.leader else QueueSource.NONE
 
     async def explain(self, request: ExplainRequest, causes: CauseFinder) -> tuple[Item, WaitCause, ExplainResult]:
@@ -76,10 +77,10 @@ class Explainer:
         read = request.read
         place = None
         item = await self._reader.locate_for_cycle(request.item, read)
-        is_known = isinstance(request.item, ExistingItem)
+        is_stored = isinstance(request.item, ExistingItem)
         if isinstance(request.item, ExistingItem):
             await causes.prepare(item)
-            place = await self._place(item)
+            place = await self._queue_place(item)
             # The state may have changed during the await, so look the item up again.
             item = self._reader.find(request.item)
         cycle = self._reader.new_cycle(item, read.profile)
@@ -87,35 +88,38 @@ class Explainer:
         now = self.now()
         evaluation = Evaluation(self._reader, cycle)
         plan = dry_run(self._reader, self._reservations, evaluation, now=now)
-        wait = causes.in_full(evaluation, is_stored=is_known)
+        wait = causes.in_full(evaluation, is_stored=is_stored)
         status = ItemStatus(is_unjudged=evaluation.if_unjudged() is not None, queue=self.queue_source)
-        if is_known:
+        if is_stored:
             ineligibility = self._reader.ineligibility(item)
             brake = self._health.reason_for(item)
             status = replace(status, ineligibility=ineligibility, place=place, brake=brake, wait=self.wait_of(item))
         reason, message = self._reason(item, plan, status)
-        if wait.cause is None and is_known and (isinstance(plan.result, Fits) or plan.verdict.reason == RESERVED):
+        # An item that fits or is reserved has no obstacle, so its cause is whatever it waits for.
+        if wait.cause is None and is_stored and (isinstance(plan.result, Fits) or plan.verdict.reason == RESERVED):
             word, predicate = wait_of(item, plan, status)
             wait = replace(wait, cause=Cause(word, f"it {predicate}"))
-        is_foreign = reason == IneligibleReason.OTHER_SCHEDULER.value
+        has_other_scheduler = reason == IneligibleReason.OTHER_SCHEDULER.value
         is_rejected = isinstance(plan.result, Unschedulable)
         answer = ExplainResult(
             reason=reason,
             message=message,
             plan=plan,
             now=instant(now),
-            phase=(item.phase or "Pending") if is_known else "",
-            created_at=_created_at(item, is_stored=is_known),
+            phase=(item.phase or "Pending") if is_stored else "",
+            created_at=_created_at(item, is_stored=is_stored),
             queue=place,
-            matrix=_matrix(cycle, plan, request.matrix_rows),
-            notes=[] if is_foreign else list(self._notes(item, wait.cause, now, is_rejected=is_rejected)),
+            matrix=_matrix_if_asked(cycle, plan, request.matrix_rows),
+            notes=[] if has_other_scheduler else list(self._notes(item, wait.cause, now, is_rejected=is_rejected)),
         )
-        if isinstance(plan.result, Fits) and not is_foreign:
+        if isinstance(plan.result, Fits) and not has_other_scheduler:
             answer = replace(answer, notes=[*answer.notes, *steering_notes(evaluation)])
         if is_rejected:
             answer = replace(answer, would_fit_if=self._hints(cycle), nearest=_nearest(kind, cycle, wait.nearest, now))
+        # A plain `Unschedulable()` has no reservation and no group. The estimate is only for an item that Berth would
+        # place.
         if plan.result == Unschedulable() and status.ineligibility is None and not status.is_unjudged:
-            answer = replace(answer, expected_start=await expected_start(self._reader, cycle, now, queued=is_known))
+            answer = replace(answer, expected_start=await expected_start(self._reader, cycle, now, queued=is_stored))
         return item, wait, answer
 
     def _reason(self, item: Item, plan: PlanResult, status: ItemStatus) -> tuple[str, str]:
@@ -126,6 +130,7 @@ class Explainer:
         return reason_of(self._reader.kind(item), item, plan, status)
 
     def _hints(self, cycle: Cycle) -> Sequence[str]:
+        """Return unproven hints, for an item that gets no proven remedies because its kind proposes none."""
         kind = self._reader.kind(cycle.item)
         # Capacity for one member does not place its group.
         if kind.advice.proposes or cycle.item.group:
@@ -133,6 +138,7 @@ class Explainer:
         return hints(self._reader.state, kind, cycle)
 
     def _notes(self, item: Item, cause: Cause | None, now: int, *, is_rejected: bool) -> Iterator[str]:
+        """Yield sentences about standing reservations, callers and the reservations of others."""
         yield from standing_notes(self._reader.state, item, now)
         if is_rejected and (wait := self.wait_of(item)) and is_left_to_caller(wait):
             yield f"{item.title} {wait.message}."
@@ -161,7 +167,8 @@ class Explainer:
         """Return what holds the item or its tree back in the queue."""
         groups = self._reader.state.groups
         key = self.queue_key(item)
-        # The queue knows of a label only after an attempt, and a cluster from files has no driver.
+        # A label on the item, its group or its root can leave it to a caller. The queue learns that only in an attempt,
+        # and a cluster from files has no driver to make one. So the labels are read here.
         labelled: list[Item | Group | None] = [
             item,
             groups.named(POD_GROUP, item.namespace, item.group or ""),
@@ -169,33 +176,35 @@ class Explainer:
         ]
         return caller_wait(self._reader, list(filter(None, labelled)), only_present=True) or self._queue.wait_of(key)
 
-    async def _place(self, item: Item) -> QueuePlace | None:
+    async def _queue_place(self, item: Item) -> QueuePlace | None:
         """Return the queue position of the item or its group tree, or None if this replica has not queued it."""
         uid = self.queue_key(item)
         if self.queue_source is QueueSource.NONE or uid not in self._queue:
             return None
         if self.queue_source is QueueSource.FILES and item.message and self._queue.wait_of(uid) is None:
             return None  # a real scheduler has tried it, from a queue that the files do not have
-        mine = None
-        of = 0
-        pool_of = 0
+        # The queue lists its entries state by state. Read on to the end of the item's state, to count its entries.
+        own_listing = None
+        in_state = 0
+        in_pool = 0
         pause = ShortSteps(self._reader.clock)
         for listed in self._queue.listed(pause.is_used_up):
             if listed is None:
                 await pause()
                 continue
             entry, position, pool_position = listed
-            if mine is not None and entry.state is not mine[0].state:
+            if own_listing is not None and entry.state is not own_listing[0].state:
                 break
             if entry.key.uid == uid:
-                mine = listed
-            of = position
+                own_listing = listed
+            in_state = position
             if entry.key.pool == item.pool:
-                pool_of = pool_position
-        if mine is None or item.uid not in self._reader.state.items or uid != self.queue_key(item):
+                in_pool = pool_position
+        # The item may have been deleted, or have got another key, during a pause.
+        if own_listing is None or item.uid not in self._reader.state.items or uid != self.queue_key(item):
             return None
-        row = shown_row(self._reader, self._queue.row(*mine))
-        return QueuePlace(row, of, pool_of, wait_detail=row.message.rpartition(PREEMPTION_LEAD)[2])
+        row = shown_row(self._reader, self._queue.row(*own_listing))
+        return QueuePlace(row, in_state, in_pool, wait_detail=row.message.rpartition(PREEMPTION_LEAD)[2])
 
     def queue_key(self, item: Item) -> str:
         """Return the UID under which the item is queued. A waiting group member is queued under its tree's root."""
@@ -206,6 +215,7 @@ class Explainer:
 
 
 def _nearest(kind: Kind, cycle: Cycle, row: int | None, now: int) -> NearestCandidate | None:
+    """Describe the candidate that comes nearest to fitting, with the rejection of every filter."""
     if row is None:
         return None
     reasons = [with_nearest_miss(kind, cycle, np.array([row]), code, now) for code in cycle.filter_all(row)]
@@ -213,13 +223,15 @@ def _nearest(kind: Kind, cycle: Cycle, row: int | None, now: int) -> NearestCand
 
 
 def matrix(cycle: Cycle, limit: int) -> Matrix:
-    """Return at most `limit` candidates: the best first, then those that the fewest filters reject."""
+    """Return each plugin's result for at most `limit` candidates: the best, then those with the fewest rejections."""
     verdicts = cycle.verdicts()
-    against = np.count_nonzero(verdicts, axis=0)
-    rows = [MatrixRow(scored) for scored in best_rows(cycle, ranking(cycle, np.flatnonzero(against == 0)), limit)]
-    rejected = np.flatnonzero(against)
-    order = rejected[np.argsort(against[rejected], kind="stable")]
-    rows += _rejected(cycle, verdicts, order[: limit - len(rows)].tolist())
+    rejection_counts = np.count_nonzero(verdicts, axis=0)
+    rows = [
+        MatrixRow(scored) for scored in best_rows(cycle, ranking(cycle, np.flatnonzero(rejection_counts == 0)), limit)
+    ]
+    rejected = np.flatnonzero(rejection_counts)
+    order = rejected[np.argsort(rejection_counts[rejected], kind="stable")]
+    rows += _rejected_rows(cycle, verdicts, order[: limit - len(rows)].tolist())
     profile = cycle.profile
     return Matrix(
         [plugin.NAME for plugin in profile.filters],
@@ -229,7 +241,7 @@ def matrix(cycle: Cycle, limit: int) -> Matrix:
     )
 
 
-def _rejected(cycle: Cycle, verdicts: NDArray[np.uint8], rows: Sequence[int]) -> Iterator[MatrixRow]:
+def _rejected_rows(cycle: Cycle, verdicts: NDArray[np.uint8], rows: Sequence[int]) -> Iterator[MatrixRow]:
     for row in rows:
         rejections = [rejection_at(cycle, row, code) for code in verdicts[:, row].tolist() if code]
         yield MatrixRow(ScoredCandidate(candidate_at(cycle, row)), rejections)
@@ -239,6 +251,6 @@ def _created_at(item: Item, *, is_stored: bool) -> datetime | None:
     return instant(item.arrival) if is_stored and item.arrival else None
 
 
-def _matrix(cycle: Cycle, plan: PlanResult, rows: int) -> Matrix | None:
+def _matrix_if_asked(cycle: Cycle, plan: PlanResult, rows: int) -> Matrix | None:
     was_evaluated = isinstance(plan.result, Fits | Unschedulable)
     return matrix(cycle, rows) if was_evaluated and rows else None

@@ -1,4 +1,13 @@
-"""Implements Explain and ExplainPending, and lists the pending items that are not in the queue."""
+"""Implements Explain and ExplainPending, and lists the pending items that are not in the queue. `inspector` calls it.
+
+ExplainPending is what `berth why` shows for a workload, a namespace or the cluster:
+
+1. Select the items, and find the cause of each that is pending. Equal items are evaluated once.
+2. Group the items by cause, such as 200 Pods with "insufficient cpu" and 3 with a missing claim.
+3. Explain the oldest item of each cause in full, with remedies, as the example for the others.
+
+The same is done for the Pods that are not ready, and for those that have restarted.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -39,8 +48,9 @@ from berth_server.placement.service import PlacementService
 
 MAX_CAUSES: Final = 50
 _RECENT_RESTART: Final = 3600 * SECOND
-"""As for Events. A Node's reboot restarts all its containers, which must not fill the overview for months."""
+"""An overview shows restarts for as long as Events live. After a Node's reboot they must not fill it for months."""
 _Found = list[tuple[Item, WaitCause]]
+"""Items, each with its cause."""
 
 
 class PendingExplainer:
@@ -95,9 +105,11 @@ class PendingExplainer:
     async def _grouped(
         self, with_causes: _Found, request: ExplainPendingRequest, advisor: Advisor
     ) -> list[PendingCause]:
+        """Group items by cause, and describe at most MAX_CAUSES causes, the most urgent first."""
         groups: defaultdict[tuple[object, ...], _Found] = defaultdict(list)
         for item, cause in with_causes:
-            # Causes are redacted by pool, so one that describes candidates must not span pools.
+            # A caller may have the right to see one pool and not another. So a cause that describes candidates must not
+            # span pools.
             groups[item.pool if cause.unschedulable else item.kind, cause.key].append((item, cause))
         ranked = sorted(groups.values(), key=_most_urgent_first)
         causes = [await self._described(alike, request, advisor) for alike in _by_workload(ranked[:MAX_CAUSES])]
@@ -135,7 +147,7 @@ class PendingExplainer:
     async def _causes(
         self, items: Sequence[Item], wants: Callable[[Item], bool], cause_of: Callable[[Item], Awaitable[WaitCause]]
     ) -> _Found:
-        """Return the wanted items with their causes, oldest first. Those that are wanted no longer are left out."""
+        """Return the wanted items with their causes, oldest first. One that changes during a pause is checked again."""
         pause = ShortSteps(self._reader.clock)
         with_causes = []
         for listed in sorted(await pause.filtered(items, wants), key=_oldest_first):
@@ -147,7 +159,7 @@ class PendingExplainer:
     async def _described(
         self, with_causes: _Found, request: ExplainPendingRequest, advisor: Advisor
     ) -> PendingCause | None:
-        """Describe one cause, or return None if all its items were deleted meanwhile."""
+        """Describe one cause, with its oldest item as the example. Return None if all items were deleted meanwhile."""
         for start, (first, cause) in enumerate(with_causes):
             try:
                 _, wait, example = await self._explainer.explain(
@@ -161,9 +173,8 @@ class PendingExplainer:
                     raise
                 continue
             items = [item for item, _ in with_causes[start:]]
-            detail, *other_details = {other.cause.detail if other.cause else "" for _, other in with_causes}
             workloads = Counter(map(_controller_ref, items)).most_common(request.max_names)
-            summary = detail if detail and not other_details else cause.summary
+            summary = _shared_detail(with_causes) or cause.summary
             return PendingCause(
                 kind=first.kind,
                 reasons=cause.reasons,
@@ -177,6 +188,7 @@ class PendingExplainer:
         return None
 
     def _row(self, item: Item, cause: WaitCause) -> PendingItem:
+        """Return the row in ListPending of an item that is not in the queue."""
         return PendingItem(
             kind=item.kind,
             namespace=item.namespace,
@@ -196,18 +208,28 @@ class PendingExplainer:
         )
 
 
+def _shared_detail(with_causes: _Found) -> str:
+    """Return the `Cause.detail` that all the items have, or "" if they differ. It is more exact than the summary."""
+    detail, *other_details = {wait.cause.detail if wait.cause else "" for _, wait in with_causes}
+    return "" if other_details else detail
+
+
 def _by_workload(ranked: Sequence[_Found]) -> Iterator[_Found]:
-    """Split the causes that only reports can tell apart. Beyond MAX_CAUSES, the smallest workloads stay together."""
+    """Split by workload each cause that only the reports of other programs can tell apart.
+
+    Two Deployments may both be in ContainerCreating, one for a volume and one for its network. Only Events show that,
+    and those are read for one example of each cause. Beyond MAX_CAUSES, the smallest workloads stay together.
+    """
     spare = MAX_CAUSES - len(ranked)
     for alike in ranked:
         if not _is_up_to_others(*alike[0]):
             yield alike
             continue
-        largest = Counter(_source(item) for item, _ in alike).most_common(spare)
+        largest = Counter(_workload_key(item) for item, _ in alike).most_common(spare)
         parts: dict[tuple[str, str], _Found] = {source: [] for source, _ in largest}
         rest: _Found = []
         for item, cause in alike:
-            parts.get(_source(item), rest).append((item, cause))
+            parts.get(_workload_key(item), rest).append((item, cause))
         yield from filter(None, [*parts.values(), rest])
         spare -= len(parts) + bool(rest) - 1
 
@@ -218,7 +240,8 @@ def _is_up_to_others(item: Item, wait: WaitCause) -> bool:
     return item.kind == POD and (item.assigned or ADMISSION_GATE in item.gates or is_unanswered)
 
 
-def _source(item: Item) -> tuple[str, str]:
+def _workload_key(item: Item) -> tuple[str, str]:
+    """Return the item's namespace, and its direct owner. An item without an owner has its group or itself instead."""
     return item.namespace, item.group if item.group and not item.owners else revision_name(item)
 
 
@@ -228,6 +251,7 @@ def _is_pending(item: Item) -> bool:
 
 
 def _is_unready(item: Item) -> bool:
+    """Whether it is a Pod in trouble that is past Pending, such as one that crashes or is terminating."""
     return unready.has_trouble(item) and bool(item.phase or item.terminating) and not _is_pending(item)
 
 
@@ -242,7 +266,10 @@ def _has_restarted(since: int, item: Item) -> bool:
 
 
 def _most_urgent_first(alike: _Found) -> tuple[bool, bool, int]:
-    """Failed Pods come last, because they stay long after they were replaced."""
+    """Order causes: items that do not fit first, and then by number.
+
+    Failed Pods come last, because they stay long after they were replaced.
+    """
     item, cause = alike[0]
     return not cause.unschedulable, item.stage is Stage.TERMINAL, -len(alike)
 
@@ -256,5 +283,6 @@ def _ref(item: Item) -> ExistingItem:
 
 
 def _controller_ref(item: Item) -> tuple[str, str, str]:
+    """Return the namespace, kind and name of the item's controller."""
     kind, _, name = controller_name(item).partition("/")
     return item.namespace, kind, name

@@ -46,14 +46,14 @@ class QueueSource(Enum):
     """What the queue of this process says about the cluster."""
 
     OWN = auto()
-    """This process schedules from it."""
+    """This process schedules from its queue."""
     FILES = auto()
-    """Nothing schedules from it. It only shows the order in which Berth would try the items."""
+    """The cluster comes from files, and nothing schedules. The queue only shows the order in which Berth would try."""
     NONE = auto()
-    """Nothing: if Berth schedules, another process does."""
+    """The queue says nothing. If Berth schedules this cluster, another process does."""
 
     def state_of(self, item: Item) -> str:
-        """Continue "it fits," for an item that nothing is known to hold back."""
+        """Return the end of a sentence that begins "it fits,", for an item that nothing is known to hold back."""
         return "and is waiting in the queue" if self is QueueSource.OWN else f"but {schedulers_word(item)}"
 
 
@@ -61,17 +61,17 @@ class ItemStatus(Frozen):
     """What may hold an item back apart from the filters. The defaults are those of a manifest."""
 
     is_unjudged: bool
-    """Whether it has an unsupported constraint that keeps Berth from placing it."""
+    """Whether the item has an unsupported constraint that keeps Berth from placing it."""
     ineligibility: Ineligibility | None = None
     place: QueuePlace | None = None
     brake: str | None = None
-    """Why its workload is paused. Empty if it is not."""
+    """Why the circuit breaker pauses the item's workload: "" if it does not, and None for a manifest."""
     wait: Wait | None = None
     queue: QueueSource = QueueSource.OWN
 
 
 def schedulers_word(item: Item) -> str:
-    """Quote the item's status, which is all that is known of a scheduler in another process."""
+    """Return a clause such as `default-scheduler reports: ...`. Only the item's status shows what that process did."""
     report = f"reports: {item.message.removesuffix('.')}" if item.message else "has not placed it"
     return f"{item.scheduler or 'its scheduler'} {report}"
 
@@ -80,16 +80,16 @@ def reason_of(kind: Kind, item: Item, plan: PlanResult, status: ItemStatus) -> t
     """Return the reason word and its sentence. `plan` is the result of a dry run."""
     if plan.verdict.code is VerdictCode.REFUSED:
         return plan.verdict.reason, refusal_message(item.title, plan.verdict)
-    why = status.ineligibility if isinstance(status.ineligibility, Ineligible | Invalid) else plan.result
-    match why:
+    finding = status.ineligibility if isinstance(status.ineligibility, Ineligible | Invalid) else plan.result
+    match finding:
         case AlreadyAssigned(candidate=candidate):
             return FitReason.ASSIGNED.value, f"{item.title} is on {candidate.name or candidate.uid or '(unknown)'}."
         case Ineligible(why=IneligibleReason.OTHER_SCHEDULER as word, detail=detail):
             return word.value, f"{detail[:1].upper()}{detail[1:]}."
         case Ineligible(why=word):
-            return word.value, not_eligible(item, why).message
+            return word.value, not_eligible(item, finding).message
         case Invalid(violations=violations):
-            return violations[0].reason, not_eligible(item, why).message
+            return violations[0].reason, not_eligible(item, finding).message
         case Unschedulable(reservation=None):
             return _no_fit(kind, item, plan.diagnosis)
     reason, predicate = wait_of(item, plan, status)
@@ -107,7 +107,7 @@ def wait_of(item: Item, plan: PlanResult, status: ItemStatus) -> tuple[str, str]
     assert isinstance(result, Fits)
     fits = f"fits on {result.candidate.name}"
     as_member = f"{fits} by itself, but is placed only with its group {item.group}"
-    if brake is None:
+    if brake is None:  # the item is a manifest, so it waits for nothing
         return FitReason.FITS.value, as_member if item.group else f"would go to {result.candidate.name}"
     if status.is_unjudged:
         return IneligibleReason.NOT_JUDGED.value, f"{fits}, but has unsupported constraints, so Berth will not place it"
@@ -123,6 +123,7 @@ def wait_of(item: Item, plan: PlanResult, status: ItemStatus) -> tuple[str, str]
 
 
 def _no_fit(kind: Kind, item: Item, diagnosis: Diagnosis) -> tuple[str, str]:
+    """Return the most frequent rejection, and a sentence that counts all of them."""
     words = kind.messages
     if not diagnosis.reasons:
         return words.none, f"{item.title} needs {kind.messages.describe(item.pool)}, and there is none."
@@ -132,6 +133,7 @@ def _no_fit(kind: Kind, item: Item, diagnosis: Diagnosis) -> tuple[str, str]:
 
 
 def _queue_reason(fits: str, item: Item, status: ItemStatus) -> tuple[str, str]:
+    """Return the reason and the predicate for an item that waits only for the queue. `fits` is like `fits on n1`."""
     place = status.place
     if place is not None and place.item.state is PendingState.IN_FLIGHT:
         return FitReason.IN_FLIGHT.value, f"{fits}, and is being placed"

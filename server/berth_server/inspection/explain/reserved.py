@@ -1,4 +1,10 @@
-"""Finds the reservations and nominations that are in an item's way. kubectl shows their Nodes as free."""
+"""Finds the reservations and nominations that are in an item's way. `causes` asks for them.
+
+kubectl shows neither. If a caller has reserved the last 4 cpu of Node n1, that Node looks free, and "insufficient cpu"
+would seem wrong. So the item is filtered again without the reservations. If it then fits, they are the cause.
+
+Only reservations whose bind has not been sent count here.
+"""
 
 from collections.abc import Sequence
 from typing import Final
@@ -32,19 +38,25 @@ def kept_for_others(reader: Reader, reservations: Reservations, cycle: Cycle) ->
 
 def _reserved(reader: Reader, reservations: Reservations, cycle: Cycle) -> Cause | None:
     item = cycle.item
-    held = [one for one in reservations if one.item.pool == item.pool and one.state.is_unsent]
+    held = [
+        reservation
+        for reservation in reservations
+        if reservation.item.pool == item.pool and reservation.state.is_unsent
+    ]
     if not held:
         return None
-    view = Trial(reader.state, (one.item.uid for one in held)).view(item)
+    view = Trial(reader.state, (reservation.item.uid for reservation in held)).view(item)
     rows = np.flatnonzero(Cycle(cycle.profile, item, view).filter() == 0)
     if not len(rows):
         return None
     name = view.columns.names[rows[0]]
     summary = f"the place is reserved for another {item.kind}"
-    # Anti-affinity and spreading reach beyond one candidate.
-    there = [one for one in held if one.candidate.name == name] or held
+    # If that candidate has no reservation, name them all: anti-affinity and spreading reach beyond one candidate.
+    in_the_way = [reservation for reservation in held if reservation.candidate.name == name] or held
     clause = f"it would fit on {name}, but {summary}"
-    return Cause(RESERVED_FOR_ANOTHER, clause, [_described(there, item.namespace)], summary=summary, public=summary)
+    return Cause(
+        RESERVED_FOR_ANOTHER, clause, [_described(in_the_way, item.namespace)], summary=summary, public=summary
+    )
 
 
 async def in_the_way_of_group(reader: Reader, reservations: Reservations, member: Item, profile: str) -> list[str]:
@@ -52,24 +64,28 @@ async def in_the_way_of_group(reader: Reader, reservations: Reservations, member
     trees = Trees(reader)
     pause = ShortSteps(reader.clock)
     root = trees.root_of_member(member)
-    held = [one for one in reservations if root and one.state.is_unsent and one.group != root.uid]
+    held = [
+        reservation
+        for reservation in reservations
+        if root and reservation.state.is_unsent and reservation.group != root.uid
+    ]
     if not (root and held):
         return []
     ready = await trees.assembled_in_steps(root, pause, member.uid)
     if not isinstance(ready, ReadyTree):
         return []
     context = trees.context(profile, pause)
-    for one in held:
-        context.trial.remove(one.item.uid)
+    for reservation in held:
+        context.trial.remove(reservation.item.uid)
     outcome = await evaluate(context, ready.tree, skip=True)
     wanted = {placed.candidate for placed in outcome.placed}
-    there = [one for one in held if one.candidate.uid in wanted] or held
-    return [f"It would fit but for reservations. {_described(there, member.namespace)}"] if outcome.fits else []
+    in_the_way = [reservation for reservation in held if reservation.candidate.uid in wanted] or held
+    return [f"It would fit but for reservations. {_described(in_the_way, member.namespace)}"] if outcome.fits else []
 
 
 def _described(held: Sequence[Reservation], namespace: str) -> str:
     """Return a sentence about reservations. The caller may not see the items and owners of other namespaces."""
-    first = min(held, key=lambda one: one.item.namespace != namespace)
+    first = min(held, key=lambda reservation: reservation.item.namespace != namespace)
     what = f"A {first.item.kind} of another namespace is reserved on {first.candidate.name}"
     if first.item.namespace == namespace:
         what = f"{first.item.title} is reserved on {first.candidate.name} by {first.owner}"

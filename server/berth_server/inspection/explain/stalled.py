@@ -1,4 +1,8 @@
-"""Finds what waits although it is not Pending: workloads that lack items, and running items with a pending resize."""
+"""Finds what waits although it is not Pending: workloads that lack items, and running items with a pending resize.
+
+If a quota refuses the Pods of a Deployment, no Pod exists that could be Pending. Only the status of the ReplicaSet
+shows the problem. `pending` adds these entries to the answer of ExplainPending.
+"""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -22,25 +26,33 @@ from berth_server.placement.context.reader import Reader
 
 
 class AllStalled(NamedTuple):
-    """The first `max_names` entries, the number of all, and a negative verdict for each workload that is shown."""
+    """The stalled workloads and resizes of one request."""
 
     shown: Sequence[Stalled]
+    """The first `max_names` entries, workloads before resizes."""
     total: int
+    """The number of all entries, shown or not."""
     verdicts: Sequence[Verdict]
+    """A negative verdict for each workload that is shown."""
     notes: Sequence[str]
+    """Sentences about the Nodes that a DaemonSet leaves out."""
 
 
 async def stalled(
     reader: Reader, request: ExplainPendingRequest, selected: Sequence[Item], workloads: frozenset[str]
 ) -> AllStalled:
-    """Return what the request selects. `selected` has its items, and `workloads` the titles of their owners."""
+    """Return the stalled workloads and resizes that the request selects.
+
+    `selected` are the request's items. `workloads` has the `kind/name`, in lower case, of the workload that it asks
+    about and of those below that.
+    """
     pause = ShortSteps(reader.clock)
     state = reader.state
     lacking = [related for related in state.related.values() if related.missing_replicas is not None]
     controllers = [
         controller async for controller in pause.each(lacking) if _is_selected(controller, request, workloads)
     ]
-    # A refusal does not pass by itself, while a queue of suspended Jobs may be long and in order.
+    # Refusals come first. A refusal does not pass by itself, while a long queue of suspended Jobs may be as intended.
     controllers.sort(key=lambda related: (_missing(related).reason != REFUSED, related.namespace, related.name))
     shown: list[Stalled] = []
     named = controllers[: request.max_names]
@@ -68,7 +80,10 @@ async def stalled(
 
 
 def _daemon(reader: Reader, request: ExplainPendingRequest) -> Item | None:
-    """Return a Pod of the DaemonSet that is asked about. Not even an Event says why that leaves Nodes out."""
+    """Return a Pod made from the template of the DaemonSet that is asked about, or None for any other request.
+
+    The Pod shows why the DaemonSet leaves Nodes out, which not even an Event says.
+    """
     kind, _, name = request.workload.lower().partition("/")
     related = reader.state.related.get((POD, "DaemonSet", request.namespace, name))
     if kind != "daemonset" or related is None or not related.controller:
@@ -78,7 +93,7 @@ def _daemon(reader: Reader, request: ExplainPendingRequest) -> Item | None:
         return None
     try:
         return reader.translate(pod_manifest(stored.manifest(related.namespace), ""), "template")
-    except PlacementError:  # nothing has validated a file
+    except PlacementError:  # a DaemonSet from a file may be invalid, as no API server has checked it
         return None
 
 
