@@ -1,4 +1,10 @@
-"""Adds the reports of one namespace to the answer for a Pod or for a workload that lacks Pods."""
+"""Adds reports (what other programs have said) to the answer for a Pod, or for a workload that lacks Pods.
+
+`step` makes one `NamespaceReports` for each namespace of an answer. Most reports are only quoted beside Berth's own
+cause, such as a FailedMount Event for a Pod in ContainerCreating. A few replace the cause, because their source knows
+better: a Node that an autoscaler is adding, the reason why Kueue holds a Pod, a controller's latest refusal, and the
+message of a scheduler that writes only Events.
+"""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -22,14 +28,14 @@ from berth_server.state.cluster import ClusterState
 
 MAX_REPORTS: Final = 8
 _MAX_MEMBERS: Final = 16
-"""The other members of a group that are looked up one by one."""
+"""If Events must be listed for each object, at most this many other members of a group are looked up."""
 _OF_BERTH: Final = "berth.dev/scheduler"
 _DELETED_CLAIM: Final = re.compile(r"pvc ([a-z0-9][a-z0-9.-]{0,252}) is being deleted")
 """Only a valid name matches, because it goes into a command and anybody can write an Event."""
 
 
 class NamespaceReports:
-    """Completes answers. It changes a cause only where another program knows better than Berth."""
+    """Completes the answers about one namespace. `now` is wall time in microseconds; for files it `is_stopped`."""
 
     def __init__(self, state: ClusterState, reading: NamespaceReading, now: int, *, is_stopped: bool) -> None:
         self._state = state
@@ -49,10 +55,11 @@ class NamespaceReports:
             return answer
         around = subjects.around(self._state, pod)
         listed = await self._reading.events(around)
+        own_events = listed[0]
         reports = self._reports_of_events(pod, answer, zip(around, listed, strict=True))
         cause = answer.cause
         if cause and any(report.kind == PersistentVolumeClaim.kind for report in reports):
-            # The answer now has what that command would show.
+            # The answer now quotes the claim's Events, so the advice to look them up can go.
             cause = replace(cause, facts=[fact for fact in cause.facts if "`kubectl describe pvc/" not in fact])
             answer = replace(answer, cause=cause)
         if cause and cause.reason == events.CREATING:
@@ -63,7 +70,7 @@ class NamespaceReports:
                 reports = [*held.reports, *reports]
         elif is_waiting(pod):
             answer = _led_by_scheduler(answer, pod, reports)
-            reports = [*await self._decisions(pod, listed[0]), *reports]
+            reports = [*await self._decisions(pod, own_events), *reports]
             answer, reports = _with_coming_nodes(answer, pod, reports)
         return replace(answer, reports=self._bounded(reports))
 
@@ -81,7 +88,10 @@ class NamespaceReports:
         return reports
 
     async def of_cause(self, pending: PendingCause) -> PendingCause:
-        """Complete the example of a cause. Its summary must stay true of the other items, which are not read."""
+        """Complete the example of a cause that several Pods may share.
+
+        Only the example's reports are read. So if they change the summary of several Pods, it names the example.
+        """
         first = pending.items[0]
         example = await self.of_pod(first, pending.example)
         summary = pending.summary
@@ -94,13 +104,13 @@ class NamespaceReports:
         return replace(pending, summary=summary, example=example)
 
     async def of_workload(self, entry: Stalled) -> Stalled:
-        """Complete the entry of a workload."""
+        """Complete the entry of a workload that lacks Pods, with Kueue's reason and the Events of its controllers."""
         lack = entry.lack
         titles = lack.owners if lack else [f"{entry.kind}/{entry.name}"]
         owners = [subjects.titled(self._state, entry.namespace, title) for title in reversed(titles)]
         cause = entry.cause
         reports = list[Report]()
-        # Berth cannot see whether a custom resource is suspended.
+        # Kueue holds a workload by suspending it. Berth cannot see that of a custom resource, which has no `wanted`.
         if cause.reason == SUSPENDED or not entry.wanted:
             held = await kueue.held(self._reading, owners, lack.labels if lack else {})
             if held is not None:
@@ -114,16 +124,16 @@ class NamespaceReports:
             cause = _refused(refusal, entry.namespace, self._state)
         return replace(entry, cause=cause, reports=self._bounded(reports))
 
-    async def _decisions(self, pod: Item, own: Sequence[Event]) -> Sequence[Report]:
+    async def _decisions(self, pod: Item, own_events: Sequence[Event]) -> Sequence[Report]:
         """Return what the autoscalers have decided for a Pod or, if it has one, for its group."""
         uids = self._state.groups.naming(pod.namespace, pod.group) - {pod.uid} if pod.group else ()
         members = (self._state.items[uid] for uid in uids)
         others = sorted(subjects.itself(member) for member in members if member.kind == POD and is_waiting(member))
-        listed = [own, *await self._reading.events(self._reading.affordable(others, _MAX_MEMBERS))]
+        listed = [own_events, *await self._reading.events(self._reading.affordable(others, _MAX_MEMBERS))]
 
         nodes = autoscalers.NodeArrivals(self._state.view(pod), pod)
         each = self._reading.call.pause.each(listed)
-        return autoscalers.of_group([autoscalers.decisions(of_one, self._now, nodes) async for of_one in each])
+        return autoscalers.of_group([autoscalers.decisions(of_member, self._now, nodes) async for of_member in each])
 
     def _bounded(self, reports: Sequence[Report]) -> Sequence[Report]:
         if len(reports) > MAX_REPORTS:
@@ -132,7 +142,11 @@ class NamespaceReports:
 
 
 def _refused(refusal: Report, namespace: str, state: ClusterState) -> Cause:
-    """The StatefulSet controller uses the same reason when it waits for a claim, without asking the API server."""
+    """Return the cause for a controller's FailedCreate Event.
+
+    Usually the API server has refused a Pod. But the StatefulSet controller uses the same reason when it waits for a
+    deleted claim to go away, without asking the API server.
+    """
     if claim := _DELETED_CLAIM.search(refusal.message):
         command = f"kubectl get pvc/{claim[1]} -n {namespace} -o yaml"
         fact = f"The claim is created again once its metadata.finalizers are empty: see `{command}`."
@@ -143,7 +157,10 @@ def _refused(refusal: Report, namespace: str, state: ClusterState) -> Cause:
 
 
 def _answers_only_by_event(pod: Item) -> bool:
-    """Some schedulers, such as that of Fargate, write no condition. Their rules are not those that Berth evaluates."""
+    """Whether the Pod has another scheduler, which has written no condition.
+
+    Some schedulers, such as that of Fargate, write only Events. Their rules are not those that Berth evaluates.
+    """
     return not (routing_of(pod).is_ours or pod.gates) and stalls.unserved(pod) is not None
 
 
@@ -157,7 +174,8 @@ def _led_by_scheduler(answer: ExplainResult, pod: Item, reports: Sequence[Report
 
 
 def _needs_node(answer: ExplainResult, pod: Item) -> bool:
-    """Once the Pod or its group fits, the Node has come. Another scheduler may have rules that Berth cannot see."""
+    """Whether a Pod still needs a new Node. Once the Pod or its group fits, the Node has come."""
+    # Another scheduler has refused the Pod, and may have rules that Berth cannot see.
     if pod.message and not routing_of(pod).is_ours:
         return True
     is_rejected = isinstance(answer.plan.result, Unschedulable) or answer.plan.verdict.code is VerdictCode.NOT_JUDGED
@@ -177,10 +195,11 @@ def _repeats(event: Event, answer: ExplainResult, pod: Item) -> bool:
     # A kubelet alternates between these two states, and announces each with its bare name.
     if {text, answer.cause.reason} <= {"ErrImagePull", "ImagePullBackOff"}:
         return True
-    return bool(text) and any(text in said for said in (answer.cause.message, *answer.cause.facts))
+    return bool(text) and any(text in sentence for sentence in (answer.cause.message, *answer.cause.facts))
 
 
 def _gated_by(held: kueue.Unadmitted, cause: Cause, pod: Item) -> Cause:
+    """Put Kueue's reason in place of the cause "it has a scheduling gate", which becomes a fact."""
     facts = [*held.facts, f"It has the scheduling gate {', '.join(pod.gates)}.", *cause.facts]
     return replace(cause, message=held.message, facts=facts, public=cause.public and held.message)
 
@@ -190,6 +209,7 @@ def _with_coming_nodes(answer: ExplainResult, pod: Item, reports: list[Report]) 
     others = [report for report in reports if report.meaning is not ReportMeaning.NODE_COMING]
     if not _needs_node(answer, pod):
         return answer, [report for report in others if report.meaning is not ReportMeaning.NODE_ARRIVED]
-    if answer.cause and others != reports:
+    is_node_coming = others != reports
+    if answer.cause and is_node_coming:
         answer = autoscalers.led_by_coming_node(answer, answer.cause, "its group" if pod.group else "it")
     return answer, reports

@@ -1,4 +1,9 @@
-"""Reads from a Pod's Events whether Karpenter or Cluster Autoscaler adds a Node for it."""
+"""Reads from a Pod's Events whether Karpenter or Cluster Autoscaler adds a Node for it. `answers` calls it.
+
+After a TriggeredScaleUp Event, the best answer for a Pending Pod is "a Node is coming", not "add a Node". But no Event
+withdraws that promise. So each is compared with its age and with the Nodes that exist, and gets a `ReportMeaning`: the
+Node is coming, has arrived, is overdue, or was refused.
+"""
 
 import re
 from collections.abc import Sequence
@@ -22,7 +27,9 @@ _TRIGGERED: Final = "TriggeredScaleUp"
 _FAILED: Final = "FailedScaleUp"
 _NOMINATED: Final = "Nominated"
 _NODE: Final = re.compile(r" node/([^\s,]+)")
+"""The Node that an Event of Karpenter names."""
 _NEEDLESS: Final = (RemedyKind.REQUESTS, RemedyKind.SELECTOR, RemedyKind.TOLERATION, RemedyKind.ADD)
+"""The remedies that are not shown while a Node is coming."""
 _GROWTH: Final = re.compile(r" ([0-9]{1,6})->([0-9]{1,6})")
 """The old and the new size of a node group, as in `[{general 0->4 (max: 12)}]`."""
 
@@ -33,6 +40,7 @@ class NodeArrivals:
     def __init__(self, view: View, pod: Item) -> None:
         self._view = view
         self._extended = [resource for resource, _ in pod.requests if "/" in resource]
+        """The extended resources that the Pod requests, such as nvidia.com/gpu."""
 
     def is_starting(self, name: str) -> bool:
         """Whether the Node with this name exists, and cannot take Pods yet."""
@@ -57,17 +65,21 @@ class NodeArrivals:
         return set(map(node_group_of, self._view.pool.candidates())) - {""}
 
     def _has_started(self, node: Candidate) -> bool:
-        """A Node gets ready before its agents remove their startup taints, and before it offers its GPUs."""
+        """Whether a new Node has finished starting.
+
+        Ready is not enough. A Node gets ready before its agents remove their startup taints, and before it offers its
+        GPUs.
+        """
         facts = facts_of(node)
         if facts.conditions:
-            return not facts.is_starting  # otherwise it has come, and is broken
+            return not facts.is_starting  # a Node that is unhealthy and no longer starting has come, and is broken
         has_startup_taint = any(taint.is_defect for taint in facts.taints)
         has_devices = all((node.capacity or {}).get(resource) for resource in self._extended)
         return has_devices and not (has_startup_taint or is_being_set_up(node))
 
 
 def is_of_autoscaler(event: Event) -> bool:
-    """Managed services run Karpenter under other names, so its words count too."""
+    """Whether an autoscaler wrote the Event. Managed services rename Karpenter, so its wording counts too."""
     if event.reason in (_NOMINATED, FAILED_SCHEDULING):
         return "karpenter" in event.program or event.text.startswith(("Pod should schedule", "Failed to schedule pod,"))
     return event.reason in (_TRIGGERED, _FAILED, "NotTriggerScaleUp")
@@ -75,6 +87,7 @@ def is_of_autoscaler(event: Event) -> bool:
 
 def decisions(events: Sequence[Event], now: int, nodes: NodeArrivals) -> list[Report]:
     """Return each autoscaler's last decision about one Pod, and its last failure. `events` has the oldest first."""
+    # `last` is by (autoscaler, whether it is a failure). `overdue` has each autoscaler's first overdue request.
     last: dict[tuple[str, bool], Report] = {}
     overdue: dict[str, Report] = {}
     for event in events:
@@ -97,6 +110,7 @@ def decisions(events: Sequence[Event], now: int, nodes: NodeArrivals) -> list[Re
 
 
 def _meaning(event: Event, now: int, nodes: NodeArrivals) -> ReportMeaning:
+    """Return what one Event of an autoscaler means by itself, without the Events around it."""
     if event.reason == _FAILED:
         return ReportMeaning.WARNING
     if event.reason not in (_TRIGGERED, _NOMINATED):
@@ -110,7 +124,11 @@ def _meaning(event: Event, now: int, nodes: NodeArrivals) -> ReportMeaning:
 
 
 def of_group(members: Sequence[Sequence[Report]]) -> Sequence[Report]:
-    """Return the decisions about the member that says most about its group. Autoscalers decide for each Pod alone."""
+    """Return the decisions about the member that says most about its group. Autoscalers decide for each Pod alone.
+
+    `members` has the decisions about each member. A member with a problem, such as a refusal, goes before one whose
+    Node is coming, and that before one whose Node is there.
+    """
 
     def rank(reports: Sequence[Report]) -> int:
         meanings = {report.meaning for report in reports}
@@ -122,7 +140,7 @@ def of_group(members: Sequence[Sequence[Report]]) -> Sequence[Report]:
 
 
 def led_by_coming_node(answer: ExplainResult, cause: Cause, whom: str) -> ExplainResult:
-    """Put a coming Node first, and drop the remedies that it makes needless."""
+    """Make the coming Node the cause, and drop the remedies that it makes needless. `whom` is "it" or "its group"."""
     clause = f"a Node is coming for {whom}"
     public = None if cause.public is None else f"{clause}; for now, {cause.public}"
     remedies = [remedy for remedy in answer.remedies if remedy.kind not in _NEEDLESS]

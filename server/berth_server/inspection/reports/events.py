@@ -1,7 +1,8 @@
-"""Decides which Events are current.
+"""Decides which Events are current, so that `answers` quotes no trouble that is over.
 
-A warning from any component counts until it is an hour old or something shows that its trouble is over. The tables
-only say what shows that.
+A warning from any component counts until it is an hour old, or until something shows that its trouble has ended. For
+example, a FailedMount is over once a later Event says that an image is being pulled, because a kubelet mounts first.
+The tables below list only such signs. So a warning with an unknown reason is quoted too.
 """
 
 import re
@@ -19,9 +20,9 @@ from berth_server.objects.item import Item
 from berth_server.objects.reports import Event
 
 _CURRENT_FOR: Final = 3600 * SECOND
-"""The API server's default lifetime of an Event. It cannot be less, because some warnings are never repeated."""
+"""The API server's default lifetime of an Event. A shorter time would lose the warnings that are never repeated."""
 _LONGEST: Final = 1024
-"""The limit of events.k8s.io. A refusal by Pod Security needs most of it."""
+"""The most characters that are quoted, as in events.k8s.io. A refusal by Pod Security needs most of them."""
 CREATING: Final = "ContainerCreating"
 FAILED_SCHEDULING: Final = "FailedScheduling"
 _PULLING: Final = "Pulling"
@@ -38,11 +39,12 @@ _ENDED_BY: Final[dict[str, tuple[str, ...]]] = {
     _PULLING: ("Pulled", "Failed"),
     "Failed": ("Started",),
 }
-"""The reasons of the later Events that end a warning about the same container, volume or object."""
+"""The reason of a warning -> the reasons of later Events that end it, for the same container, volume or object."""
 _ATTEMPTS: Final = (FAILED_SCHEDULING, REFUSED, _SANDBOX, "ProvisioningFailed")
 """Each such Event is the result of a whole attempt, and replaces that of the one before."""
 _VOLUME: Final = re.compile(r'for volume "([^"]*)"')
 _GENERATED: Final = re.compile(r"[0-9a-f-]{16,}")
+"""Matches an ID in a message, such as that of a request."""
 
 
 def is_recent(event: Event, now: int) -> bool:
@@ -52,24 +54,26 @@ def is_recent(event: Event, now: int) -> bool:
 
 def current(events: Sequence[Event], now: int) -> Iterator[Event]:
     """Yield the current warnings among one object's Events, newest first. `events` has the oldest first."""
-    topics: set[Hashable] = set()
-    later: set[tuple[str | None, str]] = set()
+    # The walk goes from the newest Event to the oldest. These describe the Events after the one at hand.
+    later_topics: set[Hashable] = set()
+    later_reasons: set[tuple[str | None, str]] = set()
     has_reached_sandbox = False
     for event in reversed(events):
         part = _part(event)
         topic = _topic(event)
-        is_ended = any((reason, part) in later for reason in _ended_by(event))
+        is_ended = any((reason, part) in later_reasons for reason in _ended_by(event))
         is_passed = has_reached_sandbox and event.reason in _BEFORE_CONTAINERS
         is_wanted = event.type == "Warning" or event.reason == _PULLING
-        if is_wanted and is_recent(event, now) and not (is_ended or is_passed or topic in topics):
+        if is_wanted and is_recent(event, now) and not (is_ended or is_passed or topic in later_topics):
             yield event
-        topics.add(topic)
-        later.add((event.reason, part))
+        later_topics.add(topic)
+        later_reasons.add((event.reason, part))
         # A kubelet mounts the volumes, then creates the sandbox, and then the containers.
         has_reached_sandbox |= event.reason in (_SANDBOX, *_OF_CONTAINERS)
 
 
 def _ended_by(event: Event) -> tuple[str, ...]:
+    """Return the reasons of the later Events that end this one."""
     # A kubelet has one reason for a failed pull and for what fails after a pull.
     is_failed_pull = event.reason == "Failed" and "pull" in event.text.lower()
     return ("Pulled",) if is_failed_pull else _ENDED_BY.get(event.reason or "", ())

@@ -1,4 +1,8 @@
-"""Reads from a Workload why Kueue has not admitted its owner."""
+"""Reads why Kueue has not admitted a Job, a Pod or a custom resource. `answers` quotes the result.
+
+Kueue holds work back by suspending it, or with a scheduling gate, until its queue has quota. The held object does not
+say why. The reason is in the conditions of a Workload, which is the object that Kueue creates for it.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
@@ -14,7 +18,7 @@ ADMISSION_GATE: Final = f"{_PREFIX}admission"
 
 
 class Unadmitted(NamedTuple):
-    """That Kueue holds something, as the message and the facts of a cause."""
+    """Why Kueue holds something: the message and the facts for a cause, and the conditions to quote."""
 
     message: str
     facts: Sequence[str]
@@ -24,7 +28,10 @@ class Unadmitted(NamedTuple):
 async def held(
     reading: NamespaceReading, owners: Sequence[ReportSubject], labels: Mapping[str, str]
 ) -> Unadmitted | None:
-    """Return why Kueue holds the first of `owners`, which has `labels`, or None if it does not."""
+    """Return why Kueue holds an object, or None if it does not.
+
+    `owners` are the object and the others that may own its Workload, and `labels` are the object's own.
+    """
     workloads = await reading.workloads(owners, _selector(owners, labels))
     if not workloads:
         queue = plain_text(labels.get(f"{_PREFIX}queue-name"))
@@ -40,13 +47,14 @@ async def held(
         for message, reason in by_message.items()
     ]
     # Kueue writes no condition until the Workload has been at the head of its queue.
-    why = reports[0].message if reports else "it has not had its turn"
+    obstacle = reports[0].message if reports else "it has not had its turn"
     queue = plain_text(workload.spec.queue_name)
     fact = f"Its Workload {name} names {f'LocalQueue {queue}' if queue else 'no LocalQueue'}."
-    return Unadmitted(f"Kueue has not admitted it: {why}", [fact], reports)
+    return Unadmitted(f"Kueue has not admitted it: {obstacle}", [fact], reports)
 
 
 def _selector(owners: Sequence[ReportSubject], labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the list parameters that find the object's Workload in a long queue, or none if nothing identifies it."""
     if name := labels.get(f"{_PREFIX}prebuilt-workload-name") or labels.get(f"{_PREFIX}pod-group-name"):
         return field_selector("metadata.name", name)
     uids = [labels.get("jobset.sigs.k8s.io/jobset-uid"), *(owner.uid for owner in owners)]
@@ -58,14 +66,14 @@ def _reasons(workload: KueueWorkload) -> Iterator[tuple[str | None, str | None]]
     """Yield pairs of a reason and a message, the present obstacle first."""
     if workload.spec.active is False:
         yield "Deactivated", "its Workload is deactivated (spec.active is false)"
-    wanted = [("QuotaReserved", "False"), ("Evicted", "True")]
+    conditions_to_quote = [("QuotaReserved", "False"), ("Evicted", "True")]
     if workload.condition("QuotaReserved"):
         checks = [check for check in workload.status.admission_checks or () if check.state != "Ready"]
         for check in checks:
             detail = f": {check.message}" if check.message else ""
             yield check.state, f"admission check {check.name} is {check.state}{detail}"
         if not checks:
-            wanted.append(("Admitted", "False"))
-    for name, status in wanted:
+            conditions_to_quote.append(("Admitted", "False"))
+    for name, status in conditions_to_quote:
         if condition := workload.condition(name, status):
             yield condition.reason, condition.message

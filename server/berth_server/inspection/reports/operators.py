@@ -1,6 +1,7 @@
 """Finds the Deployments that operators have created for the custom resources of a simulation.
 
-The state shows who owns a StatefulSet, a DaemonSet or a ReplicaSet. Berth does not watch Deployments, so it lists them.
+To simulate the update of a custom resource, Berth must find the Pods that it has now. The state shows who owns a
+StatefulSet, a DaemonSet or a ReplicaSet. But Berth does not watch Deployments, so it lists them to read their owners.
 """
 
 from collections import defaultdict
@@ -14,6 +15,7 @@ from berth_server.objects.reports import DEPLOYMENTS, Conditioned
 
 async def with_deployments(reading: Reading, steps: Sequence[Step]) -> list[Step]:
     """Give each step that stands in for a custom resource the Deployments which that resource controls."""
+    # (namespace, `Kind/name` of an owner) -> the names of its Deployments.
     controlled: dict[tuple[str, str], list[str]] = defaultdict(list)
     unread: set[str] = set()
     for namespace in sorted({step.what.namespace for step in steps if step.owner}):

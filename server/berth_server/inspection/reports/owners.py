@@ -1,7 +1,10 @@
 """Finds the workloads below a custom resource, such as the RayCluster of a RayJob or the ReplicaSets of a Rollout.
 
-A Pod names only its direct controller. Each further step upwards comes from the owner references of a Pod, a built-in
-workload, a RayCluster or a JobSet. Where Berth cannot read these, the answer says what it has guessed or left out.
+`berth why rayjob/train` must find Pods that name only a RayCluster as their owner. A Pod names only its direct
+controller. Each further step upwards comes from the owner references of a Pod, a built-in workload, a RayCluster or a
+JobSet. Where Berth cannot read these, it guesses by name: `raycluster/train-x7k2p` is taken to belong to
+`rayjob/train`. The answer says what was guessed or left out.
+
 A title is a `kind/name` in lower case.
 """
 
@@ -24,6 +27,7 @@ _READABLE: Final = _BUILT_IN | {kind.lower(): api for kind, api in INTERMEDIATE_
 _OF_RAY: Final = r"raycluster/{name}(-raycluster)?-[bcdfghjklmnpqrstvwxz2456789]{{5}}"
 """KubeRay appends five random characters, from the alphabet that Kubernetes uses for generated names."""
 _CREATED_BY: Final = {"rayjob": _OF_RAY, "rayservice": _OF_RAY, "trainjob": "jobset/{name}"}
+"""The kind of an owner -> the pattern for the title of what its operator creates."""
 _ONLY_DIRECT_PODS: Final = (
     "Across namespaces, Berth finds only the Pods that a custom resource owns directly."
     " Name a namespace with -n to include those of its workloads."
@@ -57,23 +61,24 @@ async def owned_by(state: ClusterState, reading: Reading, namespace: str, worklo
     owners = _Owners()
     await owners.add_pods(state, reading, namespace)
     await owners.add_references(reading, namespace)
-    untraced = sorted(other for other in owners.untraced() if _kind_of(other) not in kinds)
-    guessed = [other for other in untraced if any(_is_named_after(other, owner) for owner in asked)]
+    untraced = sorted(owner_title for owner_title in owners.untraced() if _kind_of(owner_title) not in kinds)
+    guessed = [owner_title for owner_title in untraced if any(_is_named_after(owner_title, owner) for owner in asked)]
     titles = owners.below([*asked, *guessed])
 
     # Healthy Pods under an unrelated name are not worth a note, unless nothing else was found.
     has_found_nothing = titles.isdisjoint(owners.tops)
     left_out = [
-        other
-        for other in untraced
-        if other not in titles and (has_found_nothing or _is_alike(other, name) or owners.has_trouble(other))
+        owner_title
+        for owner_title in untraced
+        if owner_title not in titles
+        and (has_found_nothing or _is_alike(owner_title, name) or owners.has_trouble(owner_title))
     ]
-    left_out.sort(key=lambda other: (not _is_alike(other, name), not owners.has_trouble(other)))
+    left_out.sort(key=lambda owner_title: (not _is_alike(owner_title, name), not owners.has_trouble(owner_title)))
     return Owned(frozenset(titles), [*_notes(title, guessed, left_out), *reading.notes])
 
 
 class _Owners:
-    """What is known about who owns the workloads of one namespace."""
+    """What is known about who owns the workloads of one namespace. All objects are named by their titles."""
 
     def __init__(self) -> None:
         self.tops: set[str] = set()
@@ -81,6 +86,7 @@ class _Owners:
         self._troubled: set[str] = set()
         """Those of `tops` that lack a Pod, or have one that is Pending or not ready."""
         self._children: defaultdict[str, set[str]] = defaultdict(set)
+        """The title of an owner -> the titles of what it owns directly."""
         self._traced: set[str] = set()
         """The objects whose own owner references have been read."""
 
@@ -122,7 +128,7 @@ class _Owners:
         return found
 
     def untraced(self) -> list[str]:
-        """Return the owners of Pods of which Berth cannot tell whether something else owns them in turn."""
+        """Return the owners of Pods whose own owner references were not read. They may belong to anything."""
         unread = {*self.tops, *self._children} - self._traced
         workloads = [title for title in unread if _kind_of(title) not in ("pod", "node")]
         return [title for title in workloads if not self.tops.isdisjoint(self.below([title]))]

@@ -25,17 +25,19 @@ from berth_server.objects.reports import CORE_EVENTS, KUEUE_VERSIONS, LIMITATION
 from berth_server.objects.steps import ShortSteps
 
 MAX_LISTS: Final = 100
-"""For one call."""
+"""The most pages that one call requests from the API server."""
 _SPECIAL: Final = re.compile(r"[\\,=]")
+"""The characters that a field selector must escape."""
 T = TypeVar("T", bound=Event | Conditioned)
 
 
 class _Page(Mutable, Generic[T]):
-    """Objects by the names that they refer to."""
+    """The result of one list request."""
 
     by_name: dict[str, list[T]] = msgspec.field(default_factory=lambda: defaultdict(list))
+    """An Event is under the name of its object, a Kueue Workload under those of its owners, others under their own."""
     cut_from: Api | None = None
-    """The endpoint, if it has more."""
+    """The resource that was listed, if it has more objects than this page. Otherwise None."""
     is_whole: bool = False
     """Whether all that was asked for has been read, so that any other object does not exist."""
 
@@ -44,12 +46,15 @@ class Reading:
     """The limits and the notes that all reads of one call share."""
 
     def __init__(self, lookup: Lookup | None, may_list: MayList | None, seconds: float, pause: ShortSteps) -> None:
+        """`may_list` checks the caller's right to list, and None skips that. All reads must end within `seconds`."""
         self._lookup = lookup
         self._may_list = may_list
         self._deadline = asyncio.get_running_loop().time() + seconds
         self._lists = 0
         self._notes: dict[str, str] = {}
+        """The first problem with each resource, as a sentence for the answer."""
         self._served: dict[Api, bool] = {}
+        """Whether the API server serves each resource that was asked for."""
         self.pause = pause
 
     @property
@@ -62,12 +67,18 @@ class Reading:
         self._notes.setdefault(api.name, f"Some {api.resource} are left out: see `kubectl get {api.resource}`.")
 
     def note_if_without_events(self) -> None:
-        """Say so if the files have no Events. Most files have none, so call it only where nothing else explains."""
+        """Add a note if the cluster's files have no Events.
+
+        Most files have none, so call this only where nothing but an Event could explain the wait.
+        """
         if self._served.get(CORE_EVENTS) is False:
             self._note_loss(CORE_EVENTS, "The dump contains no Events")
 
     async def first_page(self, versions: Sequence[Api], struct: type[T], namespace: str, name: str = "") -> _Page[T]:
-        """List a namespace, or one `name`, in the first version that is served, if the caller could do so itself."""
+        """List a namespace, or one `name`, in the first of `versions` that is served.
+
+        The page is empty if the caller could not list that resource itself.
+        """
         allowed = None
         async with self._guarded(versions[0]):
             allowed = await self._allowed(versions, namespace)
@@ -98,6 +109,7 @@ class Reading:
         return page
 
     async def _allowed(self, versions: Sequence[Api], namespace: str) -> Api | None:
+        """Return the first version that is served, or None if there is none or the caller may not list it."""
         for api in versions:
             if api not in self._served:
                 self._served[api] = self._lookup is not None and await self._lookup.serves(api)
@@ -111,6 +123,7 @@ class Reading:
 
     @asynccontextmanager
     async def _guarded(self, api: Api) -> AsyncIterator[None]:
+        """Apply the call's deadline to the block. A timeout or a failure ends the block, and leaves only a note."""
         try:
             async with asyncio.timeout_at(self._deadline):
                 yield
@@ -141,15 +154,19 @@ def field_selector(path: str, value: str) -> dict[str, str]:
 
 
 class NamespaceReading:
-    """Answers the questions about one namespace, one after another."""
+    """Reads the Events and Kueue's Workloads of one namespace, and keeps the first page of each for later questions.
+
+    Its methods must not run concurrently.
+    """
 
     def __init__(self, reading: Reading, namespace: str) -> None:
         self.call = reading
+        """What this namespace shares with the others of the call."""
         self.namespace = namespace
         self._events: _Page[Event] | None = None
         self._workloads: _Page[KueueWorkload] | None = None
         self.newest = 0
-        """The time of the newest Event that was asked for. Others may come from a Node with a wrong clock."""
+        """The time of the newest Event of any subject so far. Other Events may come from a Node with a wrong clock."""
 
     async def events(self, subjects: Sequence[ReportSubject]) -> list[list[Event]]:
         """Return the Events of each subject, oldest first."""
@@ -170,7 +187,7 @@ class NamespaceReading:
         return listed
 
     def affordable(self, subjects: Sequence[ReportSubject], most: int) -> Sequence[ReportSubject]:
-        """Return all subjects if their Events have been read, and otherwise at most `most`."""
+        """Return all subjects if one page had all Events. Otherwise each costs a request, so return at most `most`."""
         if len(subjects) <= most or (self._events is not None and self._events.cut_from is None):
             return subjects
         self.call.note_limit(CORE_EVENTS)
@@ -197,6 +214,7 @@ class NamespaceReading:
 
 
 def _owned(page: _Page[KueueWorkload], owners: Sequence[ReportSubject]) -> list[KueueWorkload]:
+    """Return the page's unfinished Workloads that belong to one of the owners."""
     owned = []
     for owner in owners:
         for workload in page.by_name.get(owner.name, ()):

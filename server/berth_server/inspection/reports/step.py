@@ -1,4 +1,9 @@
-"""The only step of Explain, ExplainPending and Simulate that may ask the API server."""
+"""The only step of Explain, ExplainPending and Simulate that may ask the API server. `inspector` calls it.
+
+An answer is first computed from the state alone. This step then adds reports, which quote other programs: Events, the
+status of a workload, and Kueue's conditions. If the API server is slow or refuses, the answer stays as it is, with a
+note. Other modules that must list something get their `Reading` from here.
+"""
 
 import asyncio
 from collections.abc import Container, Sequence
@@ -36,7 +41,7 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 
 _SECONDS: Final = 3.0
-"""How long one call waits for the API server. It is also asked during outages, and must then answer without it."""
+"""How long one call waits for the API server. Users ask during outages too, and must then get an answer without it."""
 
 
 class ReportStep:
@@ -73,6 +78,7 @@ class ReportStep:
         return replace(request, steps=await with_deployments(self._reading(request.read, None), request.steps))
 
     async def _completed(self, reading: Reading, answer: ExplainPendingResult) -> ExplainPendingResult:
+        """Add reports to every cause and stalled workload of the answer. The namespaces are read concurrently."""
         causes = [*answer.causes, *answer.unready_causes, *answer.restarted_causes]
         stalled = list(answer.stalled)
 
@@ -88,6 +94,7 @@ class ReportStep:
 
         namespaces = [*(cause.items[0].namespace for cause in causes), *(entry.namespace for entry in stalled)]
         await asyncio.gather(*map(complete, dict.fromkeys(namespaces)))
+        # An Event of a controller is quoted for the workload, so the examples of its Pods do not repeat it.
         shown = {(entry.namespace, report) for entry in stalled for report in entry.reports}
         causes = [_without_reports(cause, shown) for cause in causes]
         first_unready = len(answer.causes)
@@ -104,6 +111,7 @@ class ReportStep:
     async def _with_own_state(
         self, reading: Reading, request: ExplainPendingRequest, answer: ExplainPendingResult
     ) -> ExplainPendingResult:
+        """Add what the named workload's own spec and status say, such as that it is paused or does not exist."""
         kind, _, name = request.workload.partition("/")
         if not self._is_for_whole_workload(request):
             return answer
@@ -130,6 +138,7 @@ class ReportStep:
         return replace(answer, stalled=[entry], stalled_count=1, verdict=verdict)
 
     def _is_for_whole_workload(self, request: ExplainPendingRequest) -> bool:
+        """Whether the request covers all Pods of its workload: it has a namespace and no selector."""
         return POD in self._reader.kinds and bool(request.namespace) and request.selector == EVERYTHING
 
     async def _without_pods(
@@ -152,13 +161,14 @@ class ReportStep:
         return replace(answer, stalled=[entry], stalled_count=1, verdict=entry.verdict)
 
     def reading(self, request: ExplainRequest | ExplainPendingRequest, waited: float = 0) -> Reading:
-        """Begin to read with the rights of the request's caller. The time limit, less `waited`, starts now."""
+        """Begin to read with the rights of the request's caller. The time limit, less `waited` seconds, starts now."""
         return self._reading(request.read, request.may_list, waited)
 
     def _reading(self, read: ReadOptions, may_list: MayList | None, waited: float = 0) -> Reading:
         clock = self._reader.clock
         deadline = read.deadline
         left = _SECONDS - waited
+        # Reading gets at most half of the caller's remaining time.
         seconds = left if deadline is None else min(left, (deadline - clock.monotonic()) / 2)
         return Reading(self._lookup, may_list, seconds, ShortSteps(clock))
 
@@ -169,6 +179,7 @@ class ReportStep:
 
 
 def _without_reports(cause: PendingCause, shown: Container[tuple[str, Report]]) -> PendingCause:
+    """Remove from a cause's example the reports that are `shown` elsewhere, each given with its namespace."""
     reports = tuple(report for report in cause.example.reports if (cause.items[0].namespace, report) not in shown)
     return replace(cause, example=replace(cause.example, reports=reports))
 

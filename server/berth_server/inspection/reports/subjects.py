@@ -1,4 +1,8 @@
-"""Finds the objects whose reports belong in an answer: a Pod, its claims and its owners."""
+"""Finds the subjects of an answer: the objects whose Events belong in it, such as a Pod, its claims and its owners.
+
+Names are reused. The Events of a deleted Pod `web-0` live on for an hour, and must not be quoted for its successor. So
+a subject also has a UID or, failing that, a time from which Events count.
+"""
 
 from collections.abc import Iterator
 from typing import Final, NamedTuple
@@ -23,12 +27,13 @@ class ReportSubject(NamedTuple):
     name: str
     uid: str = ""
     since: int = 0
-    """A time at which it existed, in wall microseconds. What is said later cannot be about a predecessor."""
+    """A time at which the object existed, in wall microseconds. A later Event cannot be about a predecessor."""
     stored: Related | None = None
+    """The object in the state, if Berth watches it."""
 
     @property
     def has_all_pods(self) -> bool:
-        """Whether it is known to lack no Pod. After a failure, the status of a Job does not show that."""
+        """Whether it is a controller that is known to lack no Pod. After a failure, a Job's status cannot tell."""
         return self.kind != JOB and self.stored is not None and self.stored.missing_replicas is None
 
     def is_named_by(self, reference: Reference) -> bool:
@@ -64,7 +69,7 @@ def around(state: ClusterState, pod: Item) -> list[ReportSubject]:
 
 
 def workload_for(state: ClusterState, namespace: str, title: str) -> str:
-    """Turn `PodGroup/name` into the workload that has yet to create members of that group. Return any other as is."""
+    """For `PodGroup/name`, return the workload that has yet to create members of that group. Else return `title`."""
     kind, _, group = title.partition("/")
     if kind.lower() != POD_GROUP.lower():
         return title
@@ -72,12 +77,14 @@ def workload_for(state: ClusterState, namespace: str, title: str) -> str:
 
 
 def _workloads_owing(state: ClusterState, namespace: str, group: str) -> Iterator[str]:
+    """Yield the `Kind/name` of each workload that lacks Pods of the group."""
     for controller in state.related.values():
         if controller.missing_replicas and controller.namespace == namespace and _group_of(controller) == group:
             yield top_owner(controller.missing_replicas.owners)
 
 
 def _group_of(controller: Related) -> str:
+    """Return the name of the group that a controller's Pods join, or ""."""
     if job := progress_of(controller):
         return job.target.partition("/")[2]
     return controller.gang.name if controller.gang else ""

@@ -1,4 +1,8 @@
-"""Reads a workload when an answer needs it, and words what its own spec and status say."""
+"""Reads a workload from the API server when an answer needs it, and words what its own spec and status say.
+
+Some waits show on no Pod: a Deployment is paused, a CronJob is suspended, or a Job has failed. `step` adds those to the
+answer for a named workload. The search for remedies reads a Deployment's strategy here.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -17,7 +21,7 @@ COMPLETE: Final = "Complete"
 
 
 class NamedWorkload:
-    """One workload as it was read. It claims nothing that a handwritten object, without a status, cannot show."""
+    """The workload that a request names. One from a handwritten file has no status, and then gets no counts."""
 
     def __init__(self, kind: str, stored: WorkloadObject) -> None:
         self._kind = kind
@@ -34,7 +38,10 @@ class NamedWorkload:
             self._updated = status.updated_number_scheduled
 
     def state(self, *, has_cause: bool) -> WorkloadState:
-        """Return its counts, and what holds it back. With `has_cause`, the answer says already why it lacks Pods."""
+        """Return the workload's counts, and what holds it back.
+
+        With `has_cause`, the answer says already why the workload lacks Pods, so the facts do not repeat that.
+        """
         facts = [*self._facts(), *self._failure("Progressing", "False")]
         if not has_cause:
             facts += self._failure("ReplicaFailure", "True")
@@ -44,7 +51,7 @@ class NamedWorkload:
         return WorkloadState(exists=True, summary=self._counts(), facts=list(map(plain_text, facts)))
 
     def without_pods(self) -> Cause | None:
-        """Return the cause if it has no Pods, or None if it wants none."""
+        """Return the cause for a workload of which no Pod was found, or None if it wants none and has not ended."""
         is_idle = self._kind == "CronJob" or self._stored.metadata.deletion_timestamp
         # Only its controller says how many Pods a DaemonSet wants.
         may_want = self._wanted or (self._kind == "DaemonSet" and not self._stored.status.observed_generation)
@@ -57,11 +64,14 @@ class NamedWorkload:
     def ending(self) -> Cause | None:
         """Return how a Job has ended, if it has."""
         if failed := self._stored.condition("Failed") or self._stored.condition("FailureTarget"):
-            said = ": ".join(filter(None, ["it has failed", *map(plain_text, (failed.reason, failed.message))]))
-            return Cause("Failed", said, ["A Job deletes the Pods that still run when it fails, and creates no more."])
+            message = ": ".join(filter(None, ["it has failed", *map(plain_text, (failed.reason, failed.message))]))
+            return Cause(
+                "Failed", message, ["A Job deletes the Pods that still run when it fails, and creates no more."]
+            )
         return Cause(COMPLETE, "it is complete") if self._stored.condition(COMPLETE) else None
 
     def _counts(self) -> str:
+        """Return a summary such as `2 of 3 ready, 1 updated`, or "" if the status is empty."""
         status = self._stored.status
         active = len(status.active) if isinstance(status.active, list) else status.active
         if self._kind == "CronJob":
@@ -96,10 +106,12 @@ class NamedWorkload:
                 yield "Its updateStrategy is OnDelete, so a Pod is updated only when it is deleted."
 
     def _failure(self, name: str, status: str) -> Iterator[str]:
+        """Yield a sentence that quotes the condition `name`, if it has this status."""
         if condition := self._stored.condition(name, status):
             yield ": ".join(filter(None, [f"It has {name}={status}", condition.reason, condition.message]))
 
     def _is_unseen(self) -> bool:
+        """Whether the workload's controller has not yet acted on its current spec."""
         generation = self._stored.metadata.generation or 0
         status = self._stored.status
         if self._kind == "Job":
@@ -108,7 +120,7 @@ class NamedWorkload:
 
 
 async def read(reading: Reading, key: OwnerKey) -> tuple[NamedWorkload | None, bool]:
-    """Return the workload if it can be read, and whether it is known not to exist."""
+    """Return (the workload, or None if it was not read; whether it is known not to exist)."""
     if key.kind not in WORKLOAD_APIS:
         return None, False
     page = await reading.first_page([WORKLOAD_APIS[key.kind]], WorkloadObject, key.namespace, key.name)
