@@ -64,6 +64,7 @@ class Header(Frozen):
     version: str
     instance: str
     generation: int
+    """The generation of the state when it was captured."""
     horizon: int
     """The oldest generation that the undo log can restore. See Journal."""
     wall: int
@@ -80,26 +81,29 @@ class Dump(Frozen):
     header: Header
     related: Sequence[Related]
     candidates: Sequence[tuple[Candidate, int]]
+    """Each candidate with the code of its availability, which depends on heartbeats that a dump cannot repeat."""
     groups: Sequence[Group]
     items: Sequence[Item]
     reservations: Sequence[Reservation]
     queue: Sequence[PendingRow]
     journal: Sequence[Undo]
+    """The undo log, oldest first."""
     decisions: Sequence[Decision]
     assumed: Sequence[tuple[str, Assumptions]] = ()
+    """What is assumed about volumes and devices whose writes the watch has not shown yet, each with its holder."""
     format: int = FORMAT
-    """The format in which it was written."""
+    """The format in which the dump was written."""
 
     def version_note(self) -> str:
         """Return a warning if another version of Berth wrote the dump; otherwise an empty string."""
-        theirs = self.header.version
-        ours = version_of("berth-scheduler")
-        if (self.format, theirs) == (FORMAT, ours):
+        written_by = self.header.version
+        running = version_of("berth-scheduler")
+        if (self.format, written_by) == (FORMAT, running):
             return ""
-        is_older = (self.format, _release(theirs)) < (FORMAT, _release(ours))
+        is_older = (self.format, _release(written_by)) < (FORMAT, _release(running))
         return (
             f"this dump comes from {'an older' if is_older else 'another'} version of Berth "
-            f"({shown(theirs)}, dump format {self.format}), whose scheduling rules may differ"
+            f"({shown(written_by)}, dump format {self.format}), whose scheduling rules may differ"
         )
 
 
@@ -185,11 +189,13 @@ def _decode(raw: dict[str, Any], registry: Registry, written_in: int) -> Dump:
 
 
 def _release(version: str) -> tuple[int, ...]:
+    """Return (major, minor, patch), or an empty tuple for a version that does not begin like `0.2.0`."""
     match = _RELEASE.match(version)
     return tuple(map(int, match.groups())) if match else ()
 
 
 def _parts(dump: Dump, registry: Registry) -> Iterator[bytes]:
+    """Yield the document piece by piece. The section `shared` comes last, because encoding the others fills it."""
     encoder = _Redacting(dump, registry) if dump.header.redacted else Encoder(registry, redact=False)
     yield f'{{"{FORMAT_KEY}":{FORMAT},\n"header":'.encode() + msgspec.json.encode(encoder.encode(dump.header))
     sections: list[tuple[str, Iterable[object]]] = [(name, getattr(dump, name)) for name in SECTIONS]
@@ -211,6 +217,7 @@ class _Redacting(Encoder):
     def __init__(self, dump: Dump, registry: Registry) -> None:
         super().__init__(registry, redact=True)
         earlier = (value for _, table, _, value in dump.journal if table is Table.GROUPS and value is not None)
+        # The labels that groups use as topology keys are kept, also for groups that only the undo log still has.
         self._topology_keys = {group.key for group in chain(dump.groups, earlier)}
 
     @override

@@ -1,7 +1,10 @@
 """Converts the server's values to tagged JSON and back, without loss.
 
-Each record carries its name from the registry. A dump is untrusted input, so decoding imports nothing and constructs
-only registered classes.
+A record becomes an object with its name from the registry, such as `{"$type": "Taint", "key": "gpu", ...}`. Fields with
+their default value are left out. A tuple becomes an array, and any other type that JSON lacks gets a tag, as in
+`{"$set": [1, 2]}`.
+
+A dump is untrusted input, so decoding imports nothing and constructs only registered classes.
 """
 
 import hmac
@@ -37,6 +40,7 @@ class Encoder:
         self._records = registry.by_class
         self.shared: list[object] = []
         self._numbers: dict[int, int] = {}
+        """The index in `shared` of each value, by its `id`."""
         # Each dump gets a random key, so that a reader cannot reverse a pseudonym by hashing guesses.
         self._key = secrets.token_bytes(32) if redact else b""
 
@@ -75,11 +79,13 @@ class Encoder:
         return value
 
     def _record(self, value: Any, record: Record) -> dict[str, Any]:
+        """Encode an enum member or the fields of a record. When redacting, omit or disguise the sensitive fields."""
         if record.is_enum:
             return {TYPE_KEY: record.name, "name": record.names[value.name]}
         encoded: dict[str, Any] = {TYPE_KEY: record.name}
         for name, field in record.fields.items():
             child = getattr(value, field.attribute)
+            # The types must match too, because `0 == False` and the decoder would restore the default.
             if type(child) is type(field.default) and child == field.default:
                 continue
             if field.redaction and self._key:
@@ -130,6 +136,7 @@ def _untagged(values: dict[str, Any], shared: Sequence[object]) -> Any:
 
 
 def _construct(record: Record, values: dict[str, Any]) -> Any:
+    """Build a record or an enum member from its decoded fields, which `values` has by their stored names."""
     fields = record.fields
     if record.is_enum:
         if values.get("name") not in fields:

@@ -1,4 +1,7 @@
-"""Gives the records of a dump of format 1 their names in format 2."""
+"""Gives the records of a dump of format 1 their names in format 2. `dump.read` calls it before decoding.
+
+Format 1 named each record by its Python module and class, such as `objects.item.Item`. Format 2 has fixed names.
+"""
 
 from typing import Any, Final
 

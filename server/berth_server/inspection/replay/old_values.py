@@ -12,6 +12,7 @@ from berth_server.inspection.replay.encoding import TYPE_KEY
 
 def migrate(raw: dict[str, Any]) -> None:
     """Rewrite the related objects of a parsed document in place, also those in its undo log."""
+    # The last part of an entry in the undo log is the value that the change replaced.
     replaced = (entry[-1] for entry in raw.get("journal", ()))
     for record in (*raw.get("related", ()), *replaced):
         if type(record) is dict and record.get(TYPE_KEY) == "RelatedObject":
@@ -19,6 +20,7 @@ def migrate(raw: dict[str, Any]) -> None:
 
 
 def _current(kind: str, value: Any) -> Any:
+    """Return the value of a related object in today's form. For example, a claim was once only its volume's name."""
     match kind, value:
         case "PersistentVolumeClaim", str(volume):
             return {TYPE_KEY: kind, "volume": volume, "is_provisional": True}

@@ -68,6 +68,7 @@ class Registry:
 
 
 def _fields(cls: Any) -> list[Field]:
+    """Return the members of an enum, or the fields of a struct, a dataclass or a named tuple."""
     if issubclass(cls, Enum):
         return [Field(name, MISSING) for name in cls.__members__]
     if issubclass(cls, msgspec.Struct):
@@ -82,6 +83,7 @@ def _fields(cls: Any) -> list[Field]:
 
 
 def _default(declared: Any, unset: object) -> object:
+    """Return a field's default, or MISSING. `unset` is how the field's library marks that there is none."""
     if declared.default_factory is not unset:
         return declared.default_factory()
     return MISSING if declared.default is unset else declared.default

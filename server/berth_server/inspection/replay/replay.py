@@ -8,7 +8,7 @@ differently does not affect the other decisions.
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from enum import Enum
-from operator import itemgetter
+from typing import NamedTuple
 
 import msgspec
 import numpy as np
@@ -54,6 +54,15 @@ class Replayed(Frozen):
     result: Result | None = None
 
 
+class _ReplayStep(NamedTuple):
+    """One check of a decision, on the state of `generation`."""
+
+    generation: int
+    decision: Decision
+    placement: Placement | None
+    """The one placement to run through the filters, or None to repeat the whole decision."""
+
+
 async def replay(
     service: PlacementService, clock: StoppedClock, dump: Dump, progress: Callable[[int, int], None]
 ) -> list[Replayed]:
@@ -62,7 +71,8 @@ async def replay(
     Raises PlacementError INVALID_FIELD if `service` lacks a profile that was used.
     """
     restored = Restored(service, dump)
-    steps = sorted(_steps(dump), key=itemgetter(0), reverse=True)
+    # The undo log only leads backwards, so the newest step comes first.
+    steps = sorted(_steps(dump), key=lambda step: step.generation, reverse=True)
     results: dict[str, Result] = {}
     for done, (generation, decision, placement) in enumerate(steps):
         progress(done, len(steps))
@@ -71,9 +81,9 @@ async def replay(
         if decision.result.preemption is not None:
             results[decision.id] = await _check_preemption(service, decision, decision.result.preemption)
         elif placement is not None:
-            results[decision.id] = _rejected(service, placement, decision.profile) or results.get(
-                decision.id, decision.result
-            )
+            # A group has a step for each placement. One rejection makes the whole decision differ.
+            so_far = results.get(decision.id, decision.result)
+            results[decision.id] = _rejected(service, placement, decision.profile) or so_far
         elif (root := service.state.groups.get(decision.uid)) is not None:
             results[decision.id] = await _decide_group(service, root, decision)
         else:
@@ -81,33 +91,32 @@ async def replay(
     return [_compared(decision, results.get(decision.id)) for decision in dump.decisions]
 
 
-def _steps(dump: Dump) -> Iterator[tuple[int, Decision, Placement | None]]:
-    """Yield (generation, decision, placement) for each check that the replay must make.
+def _steps(dump: Dump) -> Iterator[_ReplayStep]:
+    """Yield the checks for each decision whose states the undo log can still restore.
 
-    If `placement` is None, the whole decision is repeated. Otherwise only that placement is run through the filters.
-    This uses the state just before the placement was reserved, because the state can change between the reservations of
-    a large group.
+    A decision that was made on one snapshot is repeated whole. Of any other, each placement is only run through the
+    filters. That uses the state just before the placement was reserved, because the state can change between the
+    reservations of a large group.
     """
-    reserved_at = defaultdict(list)
+    reserved_at = defaultdict(list)  # item UID -> the generations at which it was reserved
     for generation, table, uid, before in dump.journal:
         if table is Table.HOLDS and before is None:
             reserved_at[uid].append(generation)
     for decision in dump.decisions:
-        steps: list[tuple[int, Decision, Placement | None]] = [(decision.generation, decision, None)]
-        if decision.basis is not Basis.SNAPSHOT:
-            steps = [
-                (
-                    max((at for at in reserved_at[placement.uid] if at <= decision.generation), default=-1),
-                    decision,
-                    placement,
-                )
-                for placement in decision.result.placements
-            ]
-        if all(generation >= dump.header.horizon for generation, _, _ in steps):
+        steps = []
+        if decision.basis is Basis.SNAPSHOT:
+            steps.append(_ReplayStep(decision.generation, decision, None))
+        else:
+            for placement in decision.result.placements:
+                earlier = (at for at in reserved_at[placement.uid] if at <= decision.generation)
+                # -1 is below every horizon, so a decision is skipped if the log has lost one of its reservations.
+                steps.append(_ReplayStep(max(earlier, default=-1), decision, placement))
+        if all(step.generation >= dump.header.horizon for step in steps):
             yield from steps
 
 
 def _compared(decision: Decision, result: Result | None) -> Replayed:
+    """Compare a decision with the `result` of its replay, which is None if the decision was skipped."""
     if result is None:
         return Replayed(decision, Comparison.SKIPPED)
     if msgspec.json.encode(result) != msgspec.json.encode(decision.result):
@@ -129,8 +138,8 @@ async def _check_preemption(service: PlacementService, decision: Decision, preem
     placed = [Placed(state.items[nomination.uid], nomination.candidate_uid) for nomination in preempted.nominations]
     gone = [*preempted.ignored, *(victim.uid for victim in preempted.victims)]
     departed = departed_for(service.reader, (member.item for member in placed))
-    why = await misfit(service.reader, decision.profile, placed, gone, never, departed)
-    return _refused(why) if why else decision.result
+    problem = await misfit(service.reader, decision.profile, placed, gone, never, departed)
+    return _refused(problem) if problem else decision.result
 
 
 def _decide_item(service: PlacementService, decision: Decision) -> Result:
@@ -147,7 +156,8 @@ async def _decide_group(service: PlacementService, root: Group, decision: Decisi
     ready = trees.assembled(root)
     if not isinstance(ready, ReadyTree):
         return _refused(ready.message)
-    # A decision does not say which of the overlapping runs of a gang it was about.
+    # A decision does not say which of the overlapping runs of a gang it was about. So each run is evaluated, and one
+    # that gives the recorded result is enough.
     results = []
     for run in [run async for run in trees.each_run(ready)] or [ready]:
         outcome = await evaluate(trees.context(decision.profile), run.tree, Rejections(service.kinds))
@@ -157,6 +167,7 @@ async def _decide_group(service: PlacementService, root: Group, decision: Decisi
 
 
 def _rejected(service: PlacementService, placement: Placement, profile: str) -> Result | None:
+    """Return a result with the rejection if the filters refuse a recorded placement, or None if they accept it."""
     item = service.state.items[placement.uid]
     cycle = service.reader.engine(profile, item.kind).cycle(item, service.state.view(item))
     row = cycle.view.columns.row_of_uid[placement.candidate_uid]

@@ -1,4 +1,7 @@
-"""Loads a dump into an empty service, and rewinds its state. The service must not be watching a cluster."""
+"""Loads a dump into an empty service, and rewinds its state. The service must not be watching a cluster.
+
+A server that answers from a dump only loads it. `replay` also rewinds it, to the state of each recorded decision.
+"""
 
 from typing import Any
 
@@ -21,8 +24,8 @@ class Restored:
         """
         for related in dump.related:
             service.state.put_related(related)
-        for candidate in dump.candidates:
-            self._put(Table.CANDIDATES, candidate[0].uid, candidate)
+        for candidate, availability in dump.candidates:
+            self._put(Table.CANDIDATES, candidate.uid, (candidate, availability))
         for group in dump.groups:
             service.state.put_group(group)
         for item in dump.items:
@@ -42,6 +45,7 @@ class Restored:
 
     def rewind(self, generation: int) -> None:
         """Undo every change since `generation`, which the undo log must still cover. The queue is not rewound."""
+        # An entry is (the generation before the change, table, key, the replaced value or None).
         while self._undo and self._undo[-1][0] >= generation:
             _, table, key, value = self._undo.pop()
             if value is None:
@@ -51,12 +55,14 @@ class Restored:
         self._service.state.take_events()
 
     def _put(self, table: Table, key: Any, value: Any) -> None:
+        """Store a value in one table of the state. `Table` says what the key and the value are."""
         state = self._service.state
         match table:
             case Table.RELATED:
                 state.put_related(value)
             case Table.CANDIDATES:
-                # Use the availability from the dump instead of evaluating the heartbeat again.
+                # Use the availability from the dump instead of evaluating the heartbeat again. A candidate has one code
+                # of availability for each `Pulse`, in that order, so the position of the dump's code gives the pulse.
                 candidate, availability = value
                 pulse = Pulse((candidate.unavailable, *(candidate.silent or ())).index(availability))
                 state.put_candidate(candidate, monotonic=0.0, wall=0, pulse=pulse)
