@@ -36,10 +36,13 @@ async def summaries(reader: Reader, groups: Sequence[Group]) -> list[GroupSummar
 
 
 def _summary(reader: Reader, group: Group, faults: dict[str, str]) -> GroupSummary:
+    """Describe one group. `faults` caches why each tree is invalid, or "" if it is valid, by the UID of its root."""
     stored = read_conditions(group.conditions)
-    first = stored.get(INITIALLY_SCHEDULED[group.kind]) or stored.get(SCHEDULED_IN_V1ALPHA2[group.kind], _NO_CONDITION)
-    state, message = _of_tree(reader, group, faults) or _of_members(reader, group, first)
-    since = _since(group, state, first)
+    scheduled_once = stored.get(INITIALLY_SCHEDULED[group.kind]) or stored.get(
+        SCHEDULED_IN_V1ALPHA2[group.kind], _NO_CONDITION
+    )
+    state, message = _of_tree(reader, group, faults) or _of_members(reader, group, scheduled_once)
+    since = _since(group, state, scheduled_once)
     # Use a set, because the walk repeats groups whose parents form a cycle.
     leaves = [headcount(reader.state, leaf) for leaf in set(Trees(reader).below(group)) if leaf.kind == POD_GROUP]
     state_age = None if since is None else max(reader.clock.wall() - since, 0) / SECOND
@@ -66,30 +69,40 @@ def _of_tree(reader: Reader, group: Group, faults: dict[str, str]) -> tuple[Grou
     return (GroupState.INVALID, faults[root.uid]) if faults[root.uid] else None
 
 
-def _of_members(reader: Reader, group: Group, first: OwnCondition) -> tuple[GroupState, str]:
+def _of_members(reader: Reader, group: Group, scheduled_once: OwnCondition) -> tuple[GroupState, str]:
+    """Return the state and message of a group in a valid tree.
+
+    `scheduled_once` is the condition that says whether the group has ever been scheduled. A gang with 3 of its 4
+    members bound is Degraded if it has, and PartiallyBound if it has not.
+    """
     count = headcount(reader.state, group)
-    if not (count.active or count.coming or count.waiting) and (count.enough or first.status == TRUE):
+    # A count has the members that are bound (`active`), reserved (`coming`) and pending (`waiting`).
+    if not (count.active or count.coming or count.waiting) and (count.enough or scheduled_once.status == TRUE):
         return GroupState.FINISHED, ""
     if count.enough_soon:
         return GroupState.SCHEDULED if count.enough else GroupState.RESERVED, ""
     if count.active:
         what = "members" if group.kind == POD_GROUP else "groups"
-        state = GroupState.DEGRADED if first.status == TRUE else GroupState.PARTIALLY_BOUND
+        state = GroupState.DEGRADED if scheduled_once.status == TRUE else GroupState.PARTIALLY_BOUND
         return state, f"{count.there} of the {count.minimum} {what} that it needs are scheduled"
     if message := missing(reader.state, group, lambda leaf: headcount(reader.state, leaf)):
         return GroupState.INCOMPLETE, message
-    return (GroupState.UNSCHEDULABLE, first.message) if first.status == FALSE else (GroupState.PENDING, "")
+    return (
+        (GroupState.UNSCHEDULABLE, scheduled_once.message)
+        if scheduled_once.status == FALSE
+        else (GroupState.PENDING, "")
+    )
 
 
-def _since(group: Group, state: GroupState, first: OwnCondition) -> int | None:
+def _since(group: Group, state: GroupState, scheduled_once: OwnCondition) -> int | None:
     """Return when the group entered `state`, in wall microseconds, or None if no condition records that."""
     match state:
         case GroupState.PARTIALLY_BOUND | GroupState.DEGRADED:
             return transition_time(group.conditions, MIN_COUNT_SATISFIED, FALSE)
         case GroupState.UNSCHEDULABLE | GroupState.INVALID:
-            return transition_time(group.conditions, first.type, FALSE)
+            return transition_time(group.conditions, scheduled_once.type, FALSE)
         case GroupState.SCHEDULED:
             again = transition_time(group.conditions, MIN_COUNT_SATISFIED, TRUE)
-            return again or transition_time(group.conditions, first.type, TRUE)
+            return again or transition_time(group.conditions, scheduled_once.type, TRUE)
         case _:
             return None

@@ -1,7 +1,8 @@
-"""Suggests, without simulating them, changes that would let one more Run, or the next copy in a simulation, fit.
+"""Suggests, without simulating them, changes that would let one more item fit.
 
-Hints are worded to follow "It would fit with".
-They never name other items, which may belong to another tenant.
+Explain uses these hints for a Run, which gets no proven remedies, and Simulate for the first copy that does not fit.
+They are worded to follow "It would fit with", as in "2 more cpu free on n1". They never name other items, which may
+belong to another tenant.
 
 A row is the index of a candidate in the item's pool, and a code is the number of a rejection reason.
 """
@@ -22,7 +23,7 @@ MOST: Final = 3
 
 
 def hints(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
-    """Return up to `MOST` distinct remedies for an item that fits nowhere, for the most frequent reason first."""
+    """Return up to `MOST` distinct hints for an item that fits nowhere, for the most frequent reason first."""
     if not len(cycle.view.columns):
         return [kind.messages.describe(cycle.item.pool)]
     held = held_for_nominees(state, cycle)
@@ -40,27 +41,30 @@ def held_for_nominees(state: ClusterState, cycle: Cycle) -> str:
 
 
 def _for_rejections(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
+    """Return hints for the candidates that one change would open, which are those that a single filter rejects."""
     verdicts = cycle.verdicts()
-    against = np.count_nonzero(verdicts, axis=0)
-    if not against.all():
+    rejection_counts = np.count_nonzero(verdicts, axis=0)
+    if not rejection_counts.all():
         return []  # a rehearsal leaves some Pods Pending although they fit, such as the members of a gang
-    # Any Runtime Pod of the pool is meant for a Run, but of the Nodes only the one that shows the cause surely is.
-    rows = np.flatnonzero(against == 1)
+    rows = np.flatnonzero(rejection_counts == 1)
+    # Every Runtime Pod of its pool is meant for a Run. But a Node may be meant for other Pods, so for a Pod only the
+    # Node that shows the cause is used.
     if kind.advice.proposes or not len(rows):
         _, row = kind.advice.obstacle(cycle, verdicts)
         rows = np.array([row])
-    if against[rows[0]] > 1:
+    if rejection_counts[rows[0]] > 1:
+        # Several filters reject this candidate, so the hint must name a change for each of them.
         phrases = [next(_for_reason(state, kind, cycle, rows, int(code)), "") for code in verdicts[:, rows[0]] if code]
         return [" and ".join(dict.fromkeys(phrases))] if all(phrases) else []
     codes = verdicts[:, rows].max(axis=0)
     counts = np.bincount(codes)
-    order = sorted(np.flatnonzero(counts).tolist(), key=lambda code: (-counts[code], code))
-    every = (phrase for code in order for phrase in _for_reason(state, kind, cycle, rows[codes == code], code))
-    return list(dict.fromkeys(every))
+    by_frequency = sorted(np.flatnonzero(counts).tolist(), key=lambda code: (-counts[code], code))
+    found = (phrase for code in by_frequency for phrase in _for_reason(state, kind, cycle, rows[codes == code], code))
+    return list(dict.fromkeys(found))
 
 
 def _for_reason(state: ClusterState, kind: Kind, cycle: Cycle, rows: Rows, code: int) -> Iterator[str]:
-    """Yield the remedies for `rows`, which share the rejection `code`."""
+    """Yield the hints for `rows`, which share the rejection `code`."""
     rows = _with_capacity(cycle, rows)
     if not len(rows):
         return
@@ -88,6 +92,7 @@ def _with_capacity(cycle: Cycle, rows: Rows) -> Rows:
 
 
 def _for_lacks(state: ClusterState, kind: Kind, cycle: Cycle, row: int, lacks: Sequence[Lack]) -> Iterator[str]:
+    """Yield hints for a candidate that lacks resources: to free them there, and to add another candidate."""
     columns = cycle.view.columns
     name = columns.names[row]
     uid = columns.uids[row]
@@ -108,6 +113,7 @@ def _for_lacks(state: ClusterState, kind: Kind, cycle: Cycle, row: int, lacks: S
 
 
 def _frees(requests: dict[str, int], missing: Sequence[tuple[str, int]]) -> bool:
+    """Whether the end of one item with these requests would free all the missing amounts."""
     return all(requests.get(resource, 0) >= units for resource, units in missing)
 
 

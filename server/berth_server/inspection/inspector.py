@@ -1,4 +1,9 @@
-"""Implements the read-only API: lists, server information, Explain, Simulate and dumps."""
+"""Implements the read-only API, the port `Inspection`: lists, server information, Explain, Simulate and dumps.
+
+The lists and the server information are built here. The other calls go to `explain/`, `reports/`, `simulate/`,
+`remedies/` and `replay/`. A list scans the state in short steps, so that a large cluster does not block the scheduler.
+Its rows may therefore be a moment apart.
+"""
 
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator
@@ -55,7 +60,7 @@ T = TypeVar("T")
 
 
 class Inspector(Inspection):
-    """Implements `ports.Inspection`."""
+    """Serves the reads of one server. `ports.Inspection` describes each method."""
 
     def __init__(
         self,
@@ -70,7 +75,19 @@ class Inspector(Inspection):
         *,
         process_counts: Callable[[], dict[str, int]] = dict,
     ) -> None:
-        """`as_of` is the frozen time of a cluster loaded from files. Dumps include `config`, for replay."""
+        """Build the parts that answer reads.
+
+        Args:
+            service: The scheduler, whose state and queue are read.
+            config: The server's configuration. Dumps include it, for replay.
+            as_of: The frozen time of a cluster that was loaded from files.
+            dump_records: The classes that a dump may contain.
+            cluster: Describes the cluster for GetServerInfo.
+            lookup: Lists Events and workloads on the API server. Without it, answers quote none.
+            queue_source: Whether this process schedules from its queue.
+            revision: The revision of the server's build, for GetServerInfo.
+            process_counts: Returns further counts for GetServerInfo.
+        """
         self._service = service
         self._config = config
         self._as_of = as_of
@@ -127,14 +144,14 @@ class Inspector(Inspection):
             in_phase = not phases or (item.phase or "Pending") in phases
             return item.kind == query.kind and in_phase and query.selects(item.namespace, item.name, item.labels)
 
-        every = self._scan(self._members(query) if query.group else self._service.state.items.values())
-        items, following = await paging.smallest(every, _by_name, wants, query, "items")
-        return results.Page([self._item(item) async for item in self._scan(items)], following)
+        scanned = self._scan(self._members(query) if query.group else self._service.state.items.values())
+        items, next_token = await paging.smallest(scanned, _by_name, wants, query, "items")
+        return results.Page([self._item(item) async for item in self._scan(items)], next_token)
 
     @override
     async def list_groups(self, query: ListQuery) -> results.Page[group_results.GroupSummary]:
         Trees(self._service.reader).check_followed()
-        groups, following = await paging.smallest(
+        groups, next_token = await paging.smallest(
             self._scan(self._service.state.groups),
             # Sort by kind too, because a PodGroup and a CompositePodGroup may share a name. The separator is a space,
             # which sorts before every character of a name.
@@ -143,7 +160,7 @@ class Inspector(Inspection):
             query,
             "groups",
         )
-        return results.Page(await summaries(self._service.reader, groups), following)
+        return results.Page(await summaries(self._service.reader, groups), next_token)
 
     @override
     async def list_candidates(self, query: ListQuery) -> results.Page[results.CandidateSummary]:
@@ -154,18 +171,19 @@ class Inspector(Inspection):
             in_pool = candidate.pool.kind == query.kind and query.pool in ("", candidate.pool.name)
             return in_pool and query.selects(candidate.namespace, candidate.name, candidate.labels)
 
-        scanned, following = await paging.smallest(
+        scanned, next_token = await paging.smallest(
             self._scan(candidates.values()), _by_name, wants, query, "candidates"
         )
         # A candidate may have been deleted during the scan.
         current = (candidates[uid] async for uid in self._scan(row.uid for row in scanned) if uid in candidates)
-        return results.Page([self._candidate(candidate, query) async for candidate in current], following)
+        return results.Page([self._candidate(candidate, query) async for candidate in current], next_token)
 
     @override
     async def list_reservations(self, query: ListQuery) -> results.Page[results.ReservationInfo]:
         service = self._service
         service.reader.require_leader()
 
+        # Reservations come oldest first, and then the standing ones, whose rows are filtered already.
         def order(row: Reservation | results.ReservationInfo) -> str:
             if isinstance(row, Reservation):
                 return f"{row.created_at:020d}/{row.id}"
@@ -175,24 +193,24 @@ class Inspector(Inspection):
             return not isinstance(row, Reservation) or query.selects(row.item.namespace, row.item.name, row.item.labels)
 
         standing = standing_rows(service.state, query.namespace, query.selector)
-        every: list[Reservation | results.ReservationInfo] = [*service.reservations, *standing]
-        page, following = await paging.smallest(self._scan(every), order, wants, query, "reservations")
+        all_rows: list[Reservation | results.ReservationInfo] = [*service.reservations, *standing]
+        page, next_token = await paging.smallest(self._scan(all_rows), order, wants, query, "reservations")
         rows = [reservation_info(service.clock, row) if isinstance(row, Reservation) else row for row in page]
-        return results.Page(rows, following)
+        return results.Page(rows, next_token)
 
     @override
     async def list_pending(self, query: ListQuery) -> results.Page[results.PendingItem]:
         self._service.reader.require_leader()
         state = self._service.state
         queue = self._service.queue
-        scope = query.scope("pending")
+        token_scope = query.scope("pending")
         size = query.page_size
-        start = paging.offset(query.page_token, scope)
+        start = paging.offset(query.page_token, token_scope)
         shown: list[results.PendingItem] = []
         selected = 0
         pause = ShortSteps(self._service.clock)
         for listed in queue.listed(pause.is_used_up):
-            if listed is None:
+            if listed is None:  # the time of this step is used up
                 await pause()
                 continue
             entry, position, pool_position = listed
@@ -202,15 +220,16 @@ class Inspector(Inspection):
                 continue
             selected += 1
             if selected > start + size:
-                return results.Page(shown, paging.encode(scope, str(selected - 1)))
+                return results.Page(shown, paging.encode(token_scope, str(selected - 1)))
             if selected > start:
                 shown.append(shown_row(self._service.reader, queue.row(entry, position, pool_position)))
         if query.include_unqueued:
+            # These rows follow those of the queue. Earlier pages may have shown some of them.
             skipped = max(start - selected, 0)
             # One row more than fits tells whether another page follows.
             shown += await self._pending.unqueued(query.namespace, query.selector, skipped, size - len(shown) + 1)
-        following = paging.encode(scope, str(start + size)) if len(shown) > size else ""
-        return results.Page(shown[:size], following)
+        next_token = paging.encode(token_scope, str(start + size)) if len(shown) > size else ""
+        return results.Page(shown[:size], next_token)
 
     @override
     async def queue_stats(self) -> results.QueueStats:
@@ -267,6 +286,7 @@ class Inspector(Inspection):
         return dump.write(await dump.take(self._service, self._config, as_of, redact=redact), self._dump_records)
 
     def _members(self, query: ListQuery) -> list[Item]:
+        """Return the members of the named PodGroup, or all members below the named CompositePodGroup."""
         state = self._service.state
         groups = (state.groups.named(kind, query.namespace, query.group) for kind in (POD_GROUP, COMPOSITE_POD_GROUP))
         uids = {uid for group in filter(None, groups) for uid in members_below(state, group)}
@@ -277,6 +297,7 @@ class Inspector(Inspection):
         return ShortSteps(self._service.clock).each(list(things))
 
     async def _counts(self) -> dict[str, int]:
+        """Return the `counts` of GetServerInfo."""
         service = self._service
         state = service.state
         by_kind = Counter[str]()
@@ -333,6 +354,7 @@ class Inspector(Inspection):
         kind = self._service.kinds[candidate.pool.kind]
         use = state.occupancy.ledger.use(candidate.uid)
         capacity = candidate.capacity or {}
+        # Each resource has (capacity, use).
         resources = {name: (amount, min(use.get(name, 0), MAX_UNITS)) for name, amount in sorted(capacity.items())}
         is_overcommitted = any(use.get(name, 0) > amount for name, amount in capacity.items())
         return results.CandidateSummary(

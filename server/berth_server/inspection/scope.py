@@ -1,4 +1,8 @@
-"""Says what the server has looked at: which cluster, which kinds of items, and whether a namespace exists."""
+"""Says what the server has looked at: which cluster, which kinds of items, and whether a namespace exists.
+
+`inspector` adds this to its answers. "Nothing is Pending" would mislead a user who has misspelt the namespace, or who
+asks a server that watches only Runs.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -12,7 +16,10 @@ _POD: Final = "Pod"
 def cluster_uid(service: PlacementService) -> str:
     """Return the UID of kube-system, which lives as long as its cluster. Empty if Namespaces are not watched."""
     view = service.ingest.views.get(_NAMESPACE)
-    return view.held.get(("", "kube-system"), ("", 0))[0] if view else ""
+    if not view:
+        return ""
+    uid, _ = view.held.get(("", "kube-system"), ("", 0))
+    return uid
 
 
 def listed_kinds(service: PlacementService) -> list[str]:
@@ -27,7 +34,8 @@ def blind_spots(service: PlacementService, namespace: str, *, has_items: bool) -
             "Pods were not looked at, because this server does not watch them."
             " Set kinds.pod.mode to read, or ask with --cluster kubernetes."
         )
-    # Files often leave out Namespace objects, and a server may lack the right to list them.
+    # Files often leave out Namespace objects, and a server may lack the right to list them. So a missing namespace
+    # means something only if kube-system is there.
     namespaces = service.ingest.views.get(_NAMESPACE)
     if namespace and not has_items and namespaces and cluster_uid(service) and ("", namespace) not in namespaces.held:
         yield f"There is no namespace {namespace}."

@@ -1,4 +1,8 @@
-"""Shows standing reservations in lists and in the answer of Explain."""
+"""Shows standing reservations in ListReservations and in the answer of Explain.
+
+A standing reservation keeps capacity, as it is freed, for an item or group that has waited long. Its soft form is
+steering, with which other items use that capacity last. Either can make a placement look wrong, so the answers name it.
+"""
 
 from collections.abc import Iterable, Iterator
 
