@@ -23,6 +23,7 @@ from berth.embedded import serving
 from berth_server.objects import steps
 from testkit import markdown
 from testkit.cli import berth, masked
+from testkit.e2e import process
 from testkit.paths import ROOT
 from testkit.sampling import sampled
 
@@ -32,6 +33,8 @@ _SERVER: Final = "berth-server serve "
 _QUICKSTART: Final = "--cluster examples/quickstart.yaml"
 _CLUSTERS: Final = {"install.md": "--cluster examples/cluster"}
 """Pages whose commands use other manifests than the quickstart."""
+_NEEDS_A_PROCESS: Final = "examples/large-pod.yaml"
+"""This example shows a standing reservation. Only a real server derives those when it starts."""
 _BERTH: Final = re.compile(r"^berth-server serve --cluster examples|^(?:\w+=\$\()?berth |\| berth ")
 
 
@@ -78,14 +81,19 @@ class Page:
             driver = words[2:] != ["--driver", "off"]
             assert words[0] == "--cluster"
             self._environment["EXAMPLE"] = words[1]
-            self._environment["BERTH_SERVER"] = await self._stack.enter_async_context(
-                serving(str(ROOT / words[1]), driver=driver)
-            )
+            self._environment["BERTH_SERVER"] = await self._serve(words[1], driver=driver)
             return
         code, output, errors = await asyncio.to_thread(self._do, line.command)
         assert code == line.want_code, f"{line.command}: {errors}"
         if line.want is not None and masked(output) != masked(line.want):
             markdown.correct(self._document, line.command, line.want, output)
+
+    async def _serve(self, example: str, *, driver: bool) -> str:
+        """Start a server that runs until the end of the page, and return its address."""
+        if example == _NEEDS_A_PROCESS:
+            _, address = self._stack.enter_context(process.serving(cluster=ROOT / example))
+            return address
+        return await self._stack.enter_async_context(serving(str(ROOT / example), driver=driver))
 
     def _do(self, command: str) -> tuple[int, str, str]:
         """Run a command in bash if it uses shell syntax, and in this process otherwise."""
