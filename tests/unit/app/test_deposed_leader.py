@@ -153,7 +153,7 @@ async def test_a_freeze_is_not_blamed_on_the_view(seconds, want):
 
     async with elected(caller := Gang()) as (h, process):
         await caller.release(h)
-        h.service.ingest.shows_namespace = time_out
+        h.service.ingest.freshness.shows_namespace = time_out
         assert (await error_of(caller.reserve(h))).reason is Reason[want]
 
 

@@ -1,1 +1,30 @@
-"""What all parts of the scheduler share: the view of the cluster, timers, attempts and writes."""
+"""What all packages of `placement` share: the view of the cluster, the timers, and the records of work.
+
+From the API server into the state:
+
+- `ingest`: applies lists and watch events to the state, and tells its subscribers.
+- `listings`: how far the list and watch of each resource have got.
+- `freshness`: asks the API server whether a quiet watch is up to date.
+- `related_objects`: stores related objects, and changes those that expire.
+- `declared_groups`: makes groups for the gangs that Pods declare outside the Workload API.
+- `arrivals`: orders the items and groups that were created in the same second.
+
+Reading the state:
+
+- `reader`: finds items, checks that the view is usable, and starts cycles.
+- `replica`: whether this process leads.
+- `waiters`: the callers that wait in the queue.
+
+The records of work:
+
+- `attempts`: the keys that drivers have popped and not yet finished.
+- `cycle_result`: what a scheduling or binding cycle returns.
+- `decision_results`, `decision_ring`: describe decisions, and keep the recent ones for watchers and dumps.
+
+Tools:
+
+- `timers`: runs all deadlines in one task.
+- `notifier`: wakes all tasks that wait for a signal.
+- `telemetry`: metrics, logs, traces and Events in one value.
+- `parts`: builds all of the above. The other packages get its `ContextParts`.
+"""

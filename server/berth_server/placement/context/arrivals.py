@@ -15,8 +15,9 @@ class Arrivals:
     def __init__(self, state: ClusterState) -> None:
         self._state = state
         self._arrival_of: dict[str, int] = {}
+        """UID -> creation time."""
         self._ordinals: dict[int, dict[str, int]] = {}
-        """By creation time and then by UID, in the order of arrival."""
+        """Creation time -> UID -> its number within that second. The inner dicts are in the order of arrival."""
 
     def ordinal(self, uid: str) -> int:
         """Return the number of an item or a group among those of its second, or 0 if it is not known."""
@@ -32,6 +33,7 @@ class Arrivals:
             self._follow(change.group, None if group is None else group.arrival)
 
     def _follow(self, uid: str, arrival: int | None) -> None:
+        """Give a UID the next number of its second, unless it has one. If `arrival` is None, forget the UID."""
         known = self._arrival_of.get(uid)
         if known == arrival:
             return

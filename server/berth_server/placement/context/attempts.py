@@ -26,6 +26,7 @@ _NO_RESULT = CycleResult(Done.NOTHING, None)
 _RESERVED = CycleResult(Done.RESERVED, None)
 _POSTPONED = CycleResult(Wait(WaitReason.POSTPONED), None)
 _UNDECIDED = (Done.NOTHING, WaitReason.POSTPONED)
+"""The results of an attempt for which no cycle has decided anything yet."""
 
 
 class Attempt(Mutable):
@@ -44,6 +45,7 @@ class Attempt(Mutable):
     """The trace span of the scheduling cycle."""
     is_group: bool = False
     lease: float = 0.0
+    """The length of the lease. Each renewal grants this many seconds again."""
     parts: "dict[str, Attempt]" = msgspec.field(default_factory=dict)
     """For a group tree: a child attempt for each reserved member, by UID, with the result of that member's bind."""
     is_retained: bool = False
@@ -67,7 +69,8 @@ class Attempts:
         """Tell the queue that a cycle is starting, so that only later cluster events can reactivate the key.
 
         Returns the attempt and raises errors in the same way as `of`. Also raises PlacementError RESERVATION_CONFLICT
-        if the attempt has reserved nothing and was popped ahead of a woken key of higher priority.
+        if nothing has been decided for the attempt, and an event has woken a key of higher priority. That key must get
+        the first chance at the freed capacity.
         """
         attempt = self.of(attempt_id, uid)
         if attempt is not None:
@@ -126,7 +129,7 @@ class Attempts:
         return pause
 
     def retain(self, attempt_id: str) -> None:
-        """Keep an attempt, if there is one, until `release`."""
+        """Keep an attempt alive without a lease until `release`, because its bind waits for claims."""
         if attempt := self._attempts.get(attempt_id):
             attempt.is_retained = True
             self._leases.cancel(attempt_id)
@@ -140,7 +143,7 @@ class Attempts:
         return True
 
     def release(self, attempt_id: str) -> bool:
-        """Undo `retain`. Return True if the caller must end the attempt; otherwise the driver gets a new lease."""
+        """Undo `retain`, and start a new lease. Return True if the driver has finished: then end the attempt."""
         attempt = self._attempts.get(attempt_id)
         if attempt is None:
             return False

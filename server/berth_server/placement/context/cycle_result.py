@@ -1,6 +1,10 @@
 """The result of a scheduling or binding cycle, for an item or a tree of groups.
 
-A cycle returns a `CycleResult`, and `Attempts.record` stores it. When the attempt ends, the queue gets its `Wait`.
+A cycle has two audiences. The client of the call gets the `answer`. The queue needs the `outcome`: either the key is
+finished (`Done`), or it must wait and be tried again (`Wait`). For example, if no Node fits, the answer has the
+diagnosis, and the outcome is a `Wait` with the reason Unschedulable.
+
+`Attempts.record` stores the result on the driver's attempt. When the attempt ends, the queue gets the outcome.
 """
 
 from enum import Enum, auto
@@ -30,6 +34,7 @@ class Done(Enum):
 FAILED_BINDS: Final = (WaitReason.PRE_BIND_FAILED, WaitReason.BIND_REFUSED, WaitReason.ERROR, WaitReason.CONFLICT)
 """The ways in which a bind fails, worst first."""
 CONFLICT: Final = Wait(WaitReason.CONFLICT)
+"""The cluster has changed between the decision and its reservation or bind. The key is tried again at once."""
 RESERVED_FOR_OTHER: Final = Wait(WaitReason.RESERVED_FOR_OTHER, reasons=(WaitReason.RESERVED_FOR_OTHER.value,))
 """Another owner has reserved the item, or the item's last bind has an unknown outcome."""
 
@@ -47,7 +52,7 @@ class CycleResult(Struct, Generic[T_co], frozen=True):
     """The item's version that a write conflict proved to be outdated."""
     decision_id: str = ""
     by_member: dict[str, Wait] | None = None
-    """If several runs of a gang were tried: why that of each member waits, by UID."""
+    """Set if several gang runs of one PodGroup were tried: a member's UID -> why its run waits."""
 
     @property
     def code(self) -> Done | WaitReason:
@@ -62,7 +67,7 @@ class CycleResult(Struct, Generic[T_co], frozen=True):
 
 
 def put_back(reason: WaitReason, message: str, until: float) -> CycleResult[Any]:
-    """Return the result of an attempt that must not go on yet."""
+    """Return the result that sends a key back to the queue undecided, until the monotonic time `until`."""
     text = f"{message}: call Done, and it returns to the queue."
     error = PlacementError(Reason.RESERVATION_CONFLICT, text, metadata={"why": POSTPONED})
     return CycleResult(Wait(reason, message, until), error)

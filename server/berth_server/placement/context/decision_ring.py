@@ -35,6 +35,7 @@ class DecisionRing:
         self._tracer = tracer
         self._kept: deque[Decision] = deque()
         self._newest = self._placements = 0
+        """The sequence number of the newest decision. `_placements` is the total size of the stored ones."""
         self._news = Notifier(clock)
 
     def __iter__(self) -> Iterator[Decision]:
@@ -87,21 +88,25 @@ class DecisionRing:
             self._keep(decision)
 
     async def read(self, request: DecisionsRequest) -> DecisionsResult:
-        """Return the decisions after `request.since_id`. If there is none, wait up to `request.wait` seconds."""
+        """Return the decisions after `request.since_id`. If there is none, wait up to `request.wait` seconds.
+
+        The result has a `Gap` if the ring no longer has all decisions since then. It then starts with the oldest.
+        """
         if request.wait > 0 and request.since_id == self._id(self._newest):
             await self._news.until(self._clock.monotonic() + request.wait)
-        evicted = self._newest - len(self._kept)
-        prefix, seen = _parse(request.since_id) if request.since_id else (self._prefix, evicted)
+        dropped = self._newest - len(self._kept)
+        prefix, seen = _parse(request.since_id) if request.since_id else (self._prefix, dropped)
         gap = None
+        # The cursor is not from this process, as after a failover. So the number of missed decisions is unknown.
         if prefix != self._prefix or seen > self._newest:
-            gap = Gap(0, self._id(evicted))
-            seen = evicted
-        elif seen < evicted:
-            gap = Gap(evicted - seen, self._id(evicted))
-            seen = evicted
+            gap = Gap(0, self._id(dropped))
+            seen = dropped
+        elif seen < dropped:
+            gap = Gap(dropped - seen, self._id(dropped))
+            seen = dropped
         decisions = [
             decision
-            for decision in islice(self._kept, seen - evicted, None)
+            for decision in islice(self._kept, seen - dropped, None)
             if request.namespace in ("", decision.namespace)
         ]
         return DecisionsResult(decisions, self._id(self._newest), gap, request.namespace)
@@ -118,6 +123,7 @@ class DecisionRing:
 
 
 def _parse(decision_id: str) -> tuple[str, int]:
+    """Return the prefix and the sequence number of an id. Raises PlacementError INVALID_FIELD."""
     match = _ID.fullmatch(decision_id)
     if match is None:
         description = "must be the id of a decision, such as 3f9a1c2e-42, or empty"

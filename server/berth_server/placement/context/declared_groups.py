@@ -1,7 +1,18 @@
-"""Keeps the groups in the state that Pods declare outside the Workload API. `Ingest` reports what they depend on.
+"""Makes groups for the gangs that Pods declare outside the Workload API, and keeps them current in the state.
 
-Each run of a gang is a group, which exists while it has a member. Its UID stays, but the gang's name passes to the
-latest run. A PodGroup of the Workload API with that name takes the place of all.
+Such a gang has only a name, which a Pod gives in a label or an annotation, for example for another scheduler's
+PodGroup. The rest of Berth places `Group` objects, so this module derives them. `Ingest` reports every change that can
+affect them: of a member, of its controller, of such a PodGroup, or of a Node.
+
+Several *runs* can share one gang name, such as two Jobs of a CronJob. `groups.model.runs` decides which Pods form a
+run. Each run is a group of its own, which exists while it has a member:
+
+- The group's UID is derived from the run's *founder*, the workload that started the run. The UID never changes.
+- The latest run has the gang's name. When a newer run appears, the earlier one is renamed, and so is the `group` of its
+  members in the state.
+- If a PodGroup of the Workload API has the gang's name, no group is derived, and all members belong to that PodGroup.
+
+A derived group has a `Group.source`. A group of the Workload API has none.
 """
 
 from bisect import bisect_left, insort
@@ -42,32 +53,39 @@ class _Publish(Protocol):
 
 
 class _Members:
-    """The members of one gang, kept so that an event does not cost a pass over a gang of thousands."""
+    """A summary of the members of one gang, so that an event does not cost a pass over thousands of Pods.
+
+    Members whose `Membership` differs only in the arrival are of one *sort*. The runs depend only on the oldest and the
+    newest member of each sort, which together are the *sample*. If an event leaves the sample as it is, the groups need
+    not be derived again.
+    """
 
     def __init__(self) -> None:
         self.arrivals: dict[Membership, list[int]] = {}
-        """The sorted arrivals of the members that are otherwise equal."""
+        """A sort (a Membership with arrival 0) -> the sorted arrivals of its members."""
         self._samples: dict[Membership, list[Membership]] = {}
         self.has_new_sample = False
         """Whether the runs may differ from those of the last `sample`."""
         self.uids: dict[GangOwner, set[str]] = {}
+        """A controller -> the UIDs of its members."""
         self.live_pods: Counter[GangOwner] = Counter()
         self.placed: dict[GangOwner, set[str]] = {}
-        """The UIDs of the live members that have a Node."""
+        """A controller -> the UIDs of its live members that have a Node."""
         self.group_names: dict[GangOwner, str] = {}
+        """A controller -> the name of the group of its run."""
         self.runs: dict[WorkloadStart, GangRun] = {}
         """The runs from which the groups were last derived, by founder."""
         self.aliases: dict[str, str] = {}
-        """The UIDs of runs, by those under which the previous leader has stored their holds."""
+        """The UID under which the previous leader has stored a run's hold -> the run's UID on this replica."""
 
     def add(self, member: Membership, uid: str) -> None:
         self.uids.setdefault(member.owner, set()).add(uid)
         self.live_pods[member.owner] += member.is_live
         if member.is_placed:
             self.placed.setdefault(member.owner, set()).add(uid)
-        key = member._replace(arrival=0)
-        insort(self.arrivals.setdefault(key, []), member.arrival)
-        self._resample(key)
+        sort = member._replace(arrival=0)
+        insort(self.arrivals.setdefault(sort, []), member.arrival)
+        self._resample(sort)
 
     def remove(self, member: Membership, uid: str) -> None:
         self.uids[member.owner].remove(uid)
@@ -79,23 +97,23 @@ class _Members:
         if not self.uids[member.owner]:
             del self.uids[member.owner]
             del self.live_pods[member.owner]
-        key = member._replace(arrival=0)
-        arrivals = self.arrivals[key]
+        sort = member._replace(arrival=0)
+        arrivals = self.arrivals[sort]
         del arrivals[bisect_left(arrivals, member.arrival)]
-        self._resample(key)
+        self._resample(sort)
 
-    def _resample(self, key: Membership) -> None:
-        before = self._samples.get(key)
-        if arrivals := self.arrivals[key]:
-            self._samples[key] = [key._replace(arrival=arrival) for arrival in {arrivals[0], arrivals[-1]}]
+    def _resample(self, sort: Membership) -> None:
+        before = self._samples.get(sort)
+        if arrivals := self.arrivals[sort]:
+            self._samples[sort] = [sort._replace(arrival=arrival) for arrival in {arrivals[0], arrivals[-1]}]
         else:
-            del self.arrivals[key], self._samples[key]
-        self.has_new_sample |= self._samples.get(key) != before
+            del self.arrivals[sort], self._samples[sort]
+        self.has_new_sample |= self._samples.get(sort) != before
         # The number of Pods decides whether a second RayCluster has a minimum of its own.
-        self.has_new_sample |= key.owner.is_custom and len(self.uids) > 1
+        self.has_new_sample |= sort.owner.is_custom and len(self.uids) > 1
 
     def sample(self) -> list[Membership]:
-        """Return the oldest and the newest of each sort of member. The others do not affect the group."""
+        """Return the oldest and the newest member of each sort, and reset `has_new_sample`."""
         self.has_new_sample = False
         return list(chain.from_iterable(self._samples.values()))
 
@@ -108,16 +126,21 @@ class DeclaredGroups:
         self._state = state
         self._publish = publish
         self._members: dict[Named, _Members] = {}
+        """By the namespace and name of the gang."""
         self._named_by: dict[Named, Counter[str]] = {}
-        """By namespace and `Kind/name` of a controller: the groups that its Pods name, in any way."""
+        """(namespace, `Kind/name` of a controller) -> the name of a gang or PodGroup -> how many of its Pods name it.
+        """
         self._jobs: dict[Named, JobProgress] = {}
         """The last progress of each Job. Most updates of a Job do not change it."""
         self._controllers: dict[tuple[str, ...], object] = {}
-        """The UID, the parent and the replicas of each other controller of members."""
+        """For each controller of members that is no Job: its last (UID, parent, replicas), by its key in the state."""
         self._nodes: dict[Named, set[str]] = {}
         """For each gang whose runs depend on topology domains: the Nodes whose labels were read."""
         self.is_deferring = False
-        """Set while an object of a first list is applied. Each would cost a pass over all controllers of its gang."""
+        """Set while `Ingest` applies an object of a first list. Gangs are then only noted, for `derive_deferred`.
+
+        Deriving at once would cost a pass over all controllers of the gang for each listed object.
+        """
         self._deferred: dict[Named, None] = {}
 
     def derive_deferred(self) -> Iterator[None]:
@@ -128,7 +151,7 @@ class DeclaredGroups:
             yield
 
     def in_its_run(self, item: Item) -> Item:
-        """Return an observed item, which names its gang, as a member of the group of its run."""
+        """Return the item with the name of its run's group in `group`. As observed, that field has the gang's name."""
         if not item.group:
             return item
         if item.declaration is None and (declaration := self._hidden_gang(item)):
@@ -141,12 +164,15 @@ class DeclaredGroups:
         """Handle an added, updated or deleted item."""
         self._count(after, 1)
         self._count(before, -1)
-        was = membership_of(before)
-        now = membership_of(after)
-        if was == now:
+        old_membership = membership_of(before)
+        new_membership = membership_of(after)
+        if old_membership == new_membership:
             return
         changed: dict[Named, None] = {}
-        for item, membership, change in ((before, was, _Members.remove), (after, now, _Members.add)):
+        for item, membership, change in (
+            (before, old_membership, _Members.remove),
+            (after, new_membership, _Members.add),
+        ):
             if item is not None and membership is not None:
                 name = (item.namespace, membership.declaration.name)
                 change(self._members.setdefault(name, _Members()), membership, item.uid)
@@ -162,8 +188,8 @@ class DeclaredGroups:
         elif resource == BaseNode.kind:
             # After a restart, the Pods may be listed before their Nodes.
             _, node = name
-            for reader in [reader for reader, nodes in self._nodes.items() if node in nodes]:
-                self._derive(reader, only_changed=True)
+            for gang_name in [gang_name for gang_name, nodes in self._nodes.items() if node in nodes]:
+                self._derive(gang_name, only_changed=True)
         elif resource in WATCHED_KINDS:
             namespace, controller = name
             gangs = set(self._named_by.get((namespace, f"{resource}/{controller}"), ()))
@@ -175,14 +201,14 @@ class DeclaredGroups:
                 self._controller_changed(resource, name, gangs)
 
     def absence_changed(self, resource: str) -> None:
-        """Handle a resource that can be listed now, or no longer."""
+        """Derive all gangs again if Berth has gained or lost the list of Jobs, or of another project's PodGroups."""
         if resource not in FOREIGN_KINDS and resource != JOB:
             return
         for name in list(self._members):
             self._derive(name)
 
     def add_alias(self, member: Item, alias: str, uid: str) -> None:
-        """Let callers go on naming a member's run by the UID that the previous leader gave it."""
+        """Let callers go on naming a member's run by `alias`, its UID at the previous leader. Here it has `uid`."""
         if member.declaration and (members := self._members.get((member.namespace, member.declaration.name))):
             members.aliases[alias] = uid
 
@@ -200,14 +226,14 @@ class DeclaredGroups:
         return named.uid if named and named.source and uid == uid_of(namespace, name) else ""
 
     def give_way(self, name: Named) -> None:
-        """Remove the declared group with this name, if there is one."""
+        """Remove the derived group with this name, if there is one, because a real PodGroup takes the name."""
         known = self._state.groups.named(POD_GROUP, *name)
         if known is not None and known.source:
             self._state.remove_group(known.uid)
             self._publish(None, None, known.uid)
 
     def keep_conditions(self, uid: str, conditions: Sequence[OwnCondition], now: datetime) -> None:
-        """Set conditions of a group, for which no object has a place. They are lost with this process."""
+        """Set the conditions of a derived group. No object can store them, so they are lost with this process."""
         if group := self._state.groups.get(uid):
             raw = msgspec.json.encode(with_own(group.conditions, conditions, now))
             self._state.put_group(replace(group, conditions=raw))
@@ -231,6 +257,7 @@ class DeclaredGroups:
                 self.member_changed(before, after)
 
     def _count(self, item: Item | None, change: int) -> None:
+        """Add `change`, 1 or -1, to the count in `_named_by` for the item's controller and group."""
         if item is None or not item.group or not item.owners:
             return
         controller = item.namespace, revision_name(item)
@@ -240,7 +267,11 @@ class DeclaredGroups:
             del self._named_by[controller]
 
     def _job_changed(self, name: Named, gangs: set[str]) -> None:
-        """Wake the groups of a Job, also those of the Workload API: what it owes decides whether they are complete."""
+        """Update and wake the groups of a Job, also those of the Workload API.
+
+        The Pods that the Job has yet to create decide whether a group is complete. `gangs` are those that its Pods
+        name.
+        """
         before = self._jobs.pop(name, None)
         after = progress_of(self._state.related.get((BasePod.kind, JOB, *name)))
         if after is not None:
@@ -257,9 +288,9 @@ class DeclaredGroups:
                     self._publish(None, None, group.uid, by_job=True)
 
     def _controller_changed(self, resource: str, name: Named, gangs: set[str]) -> None:
-        """Wake the groups of a controller that has come or gone, or was adopted or scaled.
+        """Wake the groups of a controller that was created, deleted, adopted or scaled.
 
-        That decides whether its Pods count, and how many more are to come.
+        Such a change decides whether the controller's Pods count as members, and how many more are to come.
         """
         key = (BasePod.kind, resource, *name)
         (namespace, _) = name
@@ -273,12 +304,17 @@ class DeclaredGroups:
                     self._publish(None, None, group.uid, by_job=True)
 
     def _groups_of(self, namespace: str, gang: str) -> list[Group]:
+        """Return the groups of all runs of a gang, or the PodGroup of the Workload API that has its name."""
         members = self._members.get((namespace, gang), _Members())
         names = sorted({gang, *members.group_names.values()})
         return list(filter(None, (self._state.groups.named(POD_GROUP, namespace, name) for name in names)))
 
     def _derive(self, name: Named, *, only_changed: bool = False) -> None:
-        """Bring a gang's groups up to date. With `only_changed`, only members and Jobs have changed."""
+        """Bring the groups of the gang `name` up to date.
+
+        With `only_changed`, a group is built again only if its run has changed. That is enough after a change of a
+        member, a Job or a Node.
+        """
         members = self._members.get(name)
         (namespace, gang) = name
         if members is None:
@@ -286,16 +322,20 @@ class DeclaredGroups:
         if self.is_deferring:
             self._deferred[name] = None
             return
+        # 1. Sort the members into runs, the oldest first.
         before = members.runs
         members.runs = by_founder(self._runs(namespace, gang, members), before)
         self._watch_nodes(name, members)
+        # 2. Name the runs. The latest gets the gang's name.
         names = {founder: earlier_run_name(gang, founder) for founder in members.runs}
         if names:
             names[next(reversed(names))] = gang
-        # In this order, the gang's name is free by the time that the latest run takes it.
+        # 3. Remove the groups of vanished runs, and then rename the others. In this order, the gang's name is free by
+        # the time that the latest run takes it.
         for founder in (*sorted(before.keys() - names.keys()), *names):
             self._rename(run_uid(namespace, gang, founder), names.get(founder))
         self._move_members(members, gang, names)
+        # 4. Store the group of each run, unless a PodGroup of the Workload API has its name.
         for founder, run in members.runs.items():
             known = self._state.groups.named(POD_GROUP, namespace, names[founder])
             if known is not None and (not known.source or (only_changed and run == before.get(founder))):
@@ -315,6 +355,7 @@ class DeclaredGroups:
             self._nodes.pop(name, None)
 
     def _runs(self, namespace: str, gang: str, members: _Members) -> list[GangRun]:
+        """Return the runs of a gang. It has none without members, or if a real PodGroup has its name."""
         sample = members.sample()
         known = self._state.groups.named(POD_GROUP, namespace, gang)
         if not sample or (known is not None and not known.source):
@@ -326,7 +367,7 @@ class DeclaredGroups:
         )
 
     def _rename(self, uid: str, name: str | None) -> None:
-        """Rename a run's group, which keeps its holds and conditions. Remove it if it gets no name, or a taken one."""
+        """Rename a run's group, which keeps its holds and conditions. Remove it if `name` is None or is taken."""
         group = self._state.groups.get(uid)
         if group is None or group.name == name:
             return

@@ -1,16 +1,19 @@
 """Applies lists and watch events to the state. This is the only path from the cluster into the state.
 
-The view of a kind is the set of its objects that has been applied so far, with the resourceVersion reached. A list
-replaces all objects of a kind, and a watch event changes one object. An update that is older than the stored object is
-ignored. If an object cannot be decoded, a stand-in keeps what it holds, or else its last good version stays.
+Here a *kind* is any watched resource, such as Pod, Node or ResourceClaim. Its *view* is the set of its objects that has
+been applied so far, with the resourceVersion reached. One task for each kind lists it, watches it, and lists it again
+if the watch cannot go on. A list replaces all objects of a kind. Each object takes these steps, without an await:
 
-Subscribers receive each changed item in its old and new form, together with the state's events. One task watches each
-kind, and applies events synchronously.
+1. It is ignored if it is older than the stored object.
+2. Each `Kind` that follows the resource, that of Pods or of Runs, translates it to an item, a candidate or a related
+   object. If it cannot be decoded, a *stand-in* keeps the capacity that it uses, or else its last good version stays.
+3. The result is stored in the state.
+4. The subscribers get an `Update`: the item in its old and new form, and the state's events.
 """
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from functools import partial
 from typing import Final
 
@@ -32,6 +35,7 @@ from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.steps import ShortSteps
 from berth_server.observability.logging import Log
 from berth_server.placement.context.declared_groups import DeclaredGroups
+from berth_server.placement.context.freshness import Freshness
 from berth_server.placement.context.listings import KindView, Named, assigned_first, key_of, mark_absence
 from berth_server.placement.context.related_objects import RelatedObjects
 from berth_server.placement.context.timers import Timed
@@ -43,10 +47,6 @@ OPTIONAL_SECONDS: Final = 10.0
 """The server goes on without the optional kinds that have made no progress for this long."""
 RESTORED_LISTS: Final = 10
 """After this many consecutive lists older than the view, assume that etcd was restored from a backup."""
-CONFIRM_SECONDS: Final = 4.0
-"""The longest that a call waits to learn that the view is up to date. A quiet kind needs one or two seconds."""
-_CONFIRMATIONS: Final = 64
-"""The most requests that such calls have open at the API server."""
 
 
 class Update(Struct, frozen=True):
@@ -94,11 +94,13 @@ class Ingest(Timed):
         self._rewound: list[Rewound] = []
         self._tasks: list[asyncio.Task[object]] = []
         self._moved = asyncio.Event()
+        """Set whenever the version of a view may have advanced."""
         self._watches: dict[str, asyncio.Timeout] = {}
+        """Kind -> the timeout around its open watch. Making it expire aborts the watch, and causes a relist."""
         self._listing: set[str] = set()
+        """The required kinds whose list has begun and not ended."""
         self._publishing = False
-        self._confirming = {kind: asyncio.Lock() for kind in self.views}
-        self._confirmations = asyncio.Semaphore(_CONFIRMATIONS)
+        self.freshness = Freshness(store, clock, self.views, self.age, self.wait_for)
 
     # --- following the store --------------------------------------------------------------------------------------
 
@@ -188,39 +190,6 @@ class Ingest(Timed):
             if watch is not None:
                 watch.reschedule(0.0)
 
-    async def refresh(self, max_age: float, seconds: float) -> None:
-        """Try for `seconds` to bring the age of every view below `max_age`.
-
-        A healthy watch without events looks like one that lags, so this asks the API server. Unlike `catch_up` it never
-        relists, which no caller may cause.
-        """
-        # Include the kinds that would become too old meanwhile.
-        wanted_age = max(max_age - CONFIRM_SECONDS, max_age / 2)
-
-        async def refresh(kind: str) -> bool:
-            async with self._confirming[kind]:  # concurrent calls share one answer
-                return self.age(kind) <= wanted_age or await self._confirm(kind)
-
-        await _all_within(seconds, map(refresh, self.views))
-
-    async def shows_namespace(self, kinds: Iterable[str], namespace: str, seconds: float) -> bool:
-        """Wait until the views have all objects that the namespace has now. Return False if `seconds` pass first."""
-        unsure = [kind for kind in kinds if not self.views[kind].absent and self.age(kind) > 0]
-        return await _all_within(seconds, (self._confirm(kind, namespace) for kind in unsure))
-
-    async def _confirm(self, kind: str, namespace: str = "") -> bool:
-        view = self.views[kind]
-        began = self._clock.monotonic()
-        try:
-            async with self._confirmations:
-                version = await self._store.version_to_reach(kind, view.version, namespace)
-        except KubeError:
-            return False
-        is_reached = await self.wait_for(kind, version, began + CONFIRM_SECONDS)
-        if is_reached and not namespace:
-            view.confirmed_at = began
-        return is_reached
-
     @property
     def synced(self) -> bool:
         """Whether every kind has been listed, or is known to be unavailable."""
@@ -236,7 +205,10 @@ class Ingest(Timed):
         return age if view.confirmed_at is None else min(age, self._clock.monotonic() - view.confirmed_at)
 
     def subscribe(self, subscriber: Subscriber) -> None:
-        """Call `subscriber` synchronously after every change, except for the quiet items of a kind's first list."""
+        """Call `subscriber` synchronously after every change.
+
+        A first list omits items that only run: see `_is_quiet`.
+        """
         self._subscribers.append(subscriber)
 
     def subscribe_rewound(self, rewound: Rewound) -> None:
@@ -244,24 +216,25 @@ class Ingest(Timed):
         self._rewound.append(rewound)
 
     async def _follow(self, kind: str, first_list: Awaitable[object] | None = None) -> None:
+        """Watch a kind for ever, and list it again whenever the watch cannot be resumed."""
         if first_list is not None:
             await first_list
-        gone = False
-        older = 0
+        must_relist = False
+        older_lists = 0
         while True:
             try:
-                if gone and not await self.relist(kind):
+                if must_relist and not await self.relist(kind):
                     # The list is older than the view. The API server lags, and would refuse a watch as well.
-                    older += 1
-                    if older == RESTORED_LISTS:
+                    older_lists += 1
+                    if older_lists == RESTORED_LISTS:
                         self._rewind(kind)
                     await asyncio.sleep(RELIST_PAUSE_SECONDS)
                     continue
-                gone = False
-                older = 0
+                must_relist = False
+                older_lists = 0
                 await self._watch(kind)
             except (GoneError, TimeoutError):
-                gone = True
+                must_relist = True
             except KubeError as error:
                 self._log.warning("watch ended", kind=kind, reason=str(error))
                 await asyncio.sleep(RELIST_PAUSE_SECONDS)
@@ -279,6 +252,7 @@ class Ingest(Timed):
         """List a kind. Return False if the list is older than the view. Do not run two lists of a kind at once."""
         pages = self._store.list(kind)
         if self.views[kind].absent and self._kinds.followed[kind].role is Role.ITEM:
+            # The kind has appeared after the start, so the driver may be running.
             pages = assigned_first(pages, self._kinds[kind])
         pause = ShortSteps(self._clock)
         async for page in pages:
@@ -333,6 +307,7 @@ class Ingest(Timed):
         return True
 
     def _open_page(self, page: Listing) -> bool:
+        """Note the progress of a list before a page is applied. Return False if the list is older than the view."""
         view = self.views[page.kind]
         if page.absent:
             view.absent_lists += 1
@@ -351,10 +326,10 @@ class Ingest(Timed):
         return True
 
     def _apply_page(self, page: Listing) -> Iterator[None]:
-        """Yield after each change, where the caller may let other tasks run."""
+        """Apply the objects of a page. Yield after each change, where the caller may let other tasks run."""
         view = self.views[page.kind]
-        every: list[Resource | Undecodable] = [*page.resources, *page.undecodable]
-        for resource in every:
+        resources: list[Resource | Undecodable] = [*page.resources, *page.undecodable]
+        for resource in resources:
             if view.unlisted and resource.metadata is not None:
                 view.unlisted.pop(key_of(resource.metadata), None)
             if not view.shows(resource):
@@ -370,6 +345,7 @@ class Ingest(Timed):
             yield from self._conclude(page)
 
     def _conclude(self, page: Listing) -> Iterator[None]:
+        """Finish a list after its last page. Yield after each removed object."""
         view = self.views[page.kind]
         if not view.nameless:
             # Remove the objects that the list did not contain. This is skipped if an object's metadata was unreadable,
@@ -392,6 +368,7 @@ class Ingest(Timed):
             self._mark_absence(page.kind)
 
     def _mark_absence(self, resource: str) -> None:
+        """Tell the state, and so the plugins, whether the objects of a resource are known."""
         view = self.views[resource]
         absent = Absence.UNDECODABLE if view.hiding_keys else view.absent
         for kind, _ in self._kinds.followers(resource):
@@ -424,6 +401,7 @@ class Ingest(Timed):
             self._publish(None, None)
 
     def _take(self, kind: str, resource: Resource | Undecodable) -> None:
+        """Apply one added or updated object, from a list or a watch."""
         view = self.views[kind]
         metadata = resource.metadata
         fault = resource.fault if isinstance(resource, Undecodable) else ""
@@ -454,7 +432,7 @@ class Ingest(Timed):
             self._warn(kind, fault, outcome or otherwise)
 
     def _put_stand_in(self, remains: Remains, key: Named) -> str:
-        """Keep what an undecodable object holds from being given out. Return the outcome for the log, if it has one."""
+        """Keep the capacity of an undecodable object from being given out. Return the outcome for the log, or ""."""
         resource = remains.resource
         for kind, role in self._kinds.followers(resource.kind):
             stand_in = kind.decoding.stand_in(remains, self._translated(kind, role, resource))
@@ -467,18 +445,20 @@ class Ingest(Timed):
         return ""
 
     def _forget_fault(self, kind: str, key: Named) -> None:
-        """Call this after the state has the object's change, because waiting items may be woken."""
+        """Note that an object is no longer undecodable. This may wake waiting items, so change the state first."""
         if key in self.views[kind].undecodable_keys:
             self.views[kind].undecodable_keys.remove(key)
             self._set_hiding(kind, key, is_hiding=False)
 
     def _set_hiding(self, kind: str, key: Named, *, is_hiding: bool) -> None:
+        """Note whether an undecodable object may use any capacity. While one does, its kind counts as absent."""
         hiding_keys = self.views[kind].hiding_keys
         if is_hiding != (key in hiding_keys):
             hiding_keys ^= {key}
             self._mark_absence(kind)
 
     def _put(self, resource: Resource, key: Named, *, is_new: bool) -> None:
+        """Store a decoded object. If it now translates to nothing, remove what its earlier version has left."""
         if isinstance(resource, GroupResource):
             if resource.kind == POD_GROUP:
                 self.declared.give_way(key)
@@ -532,8 +512,11 @@ class Ingest(Timed):
     def _delete(self, kind: str, metadata: Identity) -> None:
         key = key_of(metadata)
         known = self.views[kind].held.get(key)
+        if known is None:
+            return
+        uid, version = known
         # If the deleted object is a newer one with the same name, the stored object must have been deleted before it.
-        if known is not None and (known[0] == metadata.uid or known[1] < metadata.version):
+        if uid == metadata.uid or version < metadata.version:
             self._drop(kind, key)
 
     def _drop(self, resource: str, key: Named) -> None:
@@ -575,16 +558,10 @@ class Ingest(Timed):
     def _advance_to(self, kind: str, version: int) -> None:
         view = self.views[kind]
         view.version = max(view.version, version)
+        # Halfway through a list, the state mixes old and new objects, and may show an overcommit that is not real.
         if not self._listing:
             self.state.overcommits.settle()
         self._moved.set()
-
-
-async def _all_within(seconds: float, checks: Iterable[Awaitable[bool]]) -> bool:
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            return all(await asyncio.gather(*checks))
-    return False
 
 
 def _is_quiet(item: Item) -> bool:

@@ -1,4 +1,8 @@
-"""The progress of the list and watch of one resource, and the order in which `Ingest` applies a list."""
+"""Helpers of `Ingest`: the progress of each resource's list and watch, and what follows if a list is not possible.
+
+Here a *kind* is any resource that Berth watches, such as Pod or ResourceSlice. A kind is *absent* if Berth cannot know
+its objects, for example because the cluster lacks the API, or Berth lacks the right to list it.
+"""
 
 from collections.abc import AsyncIterator
 from dataclasses import replace
@@ -25,18 +29,21 @@ class KindView(Mutable):
     """The progress of the list and watch of one kind."""
 
     version: int = 0
+    """The resourceVersion up to which all changes have been applied."""
     listed: bool = False
+    """Whether a list has been applied up to its last page."""
     unlisted: dict[Named, tuple[str, int]] = msgspec.field(default_factory=dict)
     """During a list: the entries of `held` that no page has contained yet."""
     held: dict[Named, tuple[str, int]] = msgspec.field(default_factory=dict)
-    """The UID and newest observed version of each existing object."""
+    """(namespace, name) -> (UID, newest observed version), for each object that exists."""
     undecodable_keys: set[Named] = msgspec.field(default_factory=set)
     """Objects whose newest version cannot be decoded. The state has a stand-in, their last good version, or nothing."""
     hiding_keys: set[Named] = msgspec.field(default_factory=set)
-    """Those of them that may hold anything, such as a claim whose allocation is unreadable."""
+    """The undecodable objects that may use any capacity, such as a claim whose allocation is unreadable."""
     nameless: int = 0
     """The number of objects with unreadable metadata, counted from the start of the last list."""
     older: OlderApi | None = None
+    """How the cluster serves the kind, if it is too old to serve it as Berth declares it."""
     listed_absent: Absence | None = None
     """Why the last list found the kind absent. None if it could be listed."""
     overdue: int = 0
@@ -44,11 +51,11 @@ class KindView(Mutable):
     pages: int = 0
     """The number of pages that the latest list has delivered."""
     most_pages: int = 0
-    """How far any list has got. It stops growing if each list fails at the same object."""
+    """The most pages that any list has delivered. It stops growing if each list fails at the same object."""
     absent_lists: int = 0
     """How many lists have found the resource absent."""
     confirmed_at: float | None = None
-    """The monotonic time up to which `Ingest.refresh` has shown that the view has every change."""
+    """The monotonic time up to which `Freshness.refresh` has shown that the view has every change."""
 
     @property
     def absent(self) -> Absence | None:
@@ -79,14 +86,18 @@ def key_of(metadata: Identity) -> Named:
 def mark_absence(
     state: ClusterState, kind: str, resource: str, absent: Absence | None, older: OlderApi | None = None
 ) -> None:
-    """Record in the state why a resource is empty or served differently, if that affects the items of `kind`."""
+    """Record in the state whether `resource` is absent, or served by an older API, for the items of `kind`.
+
+    Each fact is a *marker*: a related object that exists while the fact holds. For example, the marker FORBIDDEN for
+    ResourceSlices tells the plugins that devices may exist although the state has none.
+    """
     markers = {
         FORBIDDEN: absent is not None and absent.hides_objects,
         OLDER_API: older is not None,
         NOT_SERVED: absent is Absence.NOT_SERVED and resource in FOREIGN_KINDS,
     }
-    failures: dict[Absence | None, object] = {Absence.UNAVAILABLE: True, Absence.UNDECODABLE: UNDECODABLE}
-    values = {OLDER_API: older, FORBIDDEN: failures.get(absent)}
+    causes: dict[Absence | None, object] = {Absence.UNAVAILABLE: True, Absence.UNDECODABLE: UNDECODABLE}
+    values = {OLDER_API: older, FORBIDDEN: causes.get(absent)}
     for name, applies in markers.items():
         marker = Related(PoolKey(kind, "", ""), name, "", resource, uid="", version=0, value=values.get(name))
         if applies:
@@ -105,11 +116,11 @@ async def assigned_first(pages: AsyncIterator[Listing], kind: Kind) -> AsyncIter
     async for page in pages:
         if page.first:
             pending.clear()
-        parts: dict[bool, list[Resource]] = {False: [], True: []}
+        by_is_pending: dict[bool, list[Resource]] = {False: [], True: []}
         for resource in page.resources:
             item = kind.decoding.translate(resource, monotonic=0.0, before=None)
-            parts[isinstance(item, Item) and not item.holds_capacity].append(resource)
-        pending.append(replace(page, resources=parts[True], undecodable=(), first=False))
-        yield replace(page, resources=parts[False], last=False)
+            by_is_pending[isinstance(item, Item) and not item.holds_capacity].append(resource)
+        pending.append(replace(page, resources=by_is_pending[True], undecodable=(), first=False))
+        yield replace(page, resources=by_is_pending[False], last=False)
     for page in pending:
         yield page

@@ -1,4 +1,7 @@
-"""Builds what all packages of `placement` share."""
+"""Builds what all packages of `placement` share: the state, the queue, the reservations and their timers.
+
+`PlacementService` builds one `ContextParts` from the `Dependencies` that `app` gives it, and passes it to each package.
+"""
 
 from collections.abc import Callable
 
@@ -56,7 +59,11 @@ class Dependencies(Frozen):
 
 
 class ContextParts:
-    """The state, the queue and their timers. It has no policy: the callbacks lead to the packages that do."""
+    """The shared objects. They decide nothing: three callbacks lead to the packages that do.
+
+    `signature` returns what puts the queue key with a UID into its class. `reservation_ended` is called after each end
+    of a reservation, and `lease_expired` with each attempt that its driver has not finished in time.
+    """
 
     def __init__(
         self,
@@ -80,6 +87,7 @@ class ContextParts:
         self.decisions = DecisionRing(given.replica.instance, self.state, clock, given.tracer)
 
         self.notifier = Notifier(clock)
+        """The queue notifies it to wake the calls of Pop that wait for a key."""
         self.queue = PendingQueue(hints, given.jitter, wakeup, signature, self.notifier.notify)
         # Timers run in the order in which they are added: the state first, so that the others see it up to date.
         self.timers.add(self.ingest, self.reservations, self.queue)

@@ -37,7 +37,8 @@ from berth_server.objects.resources import Resource
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.arrivals import Arrivals
-from berth_server.placement.context.ingest import CONFIRM_SECONDS, Ingest
+from berth_server.placement.context.freshness import CONFIRM_SECONDS
+from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.replica import Replica
 from berth_server.placement.context.waiters import Waiters
 from berth_server.queue.key import QueueKey
@@ -48,7 +49,9 @@ if TYPE_CHECKING:
     from berth_server.state.reservations import End
 
 DEFAULT_WAIT_SECONDS: Final = 30.0
+"""The time that a call without a deadline is taken to have."""
 ANSWER_SECONDS: Final = 0.1
+"""A wait ends this long before the call's deadline, so that the answer still reaches the caller."""
 
 
 class Reader:
@@ -63,18 +66,25 @@ class Reader:
             for kind in next(iter(engines.values()))
             if kind in kinds
         }
-        """By kind, for calls that name no profile."""
+        """Kind of item -> the engine for calls that name no profile. It gives each item its own profile."""
         self.clock = clock
         self.replica = replica
         self.waiters = Waiters()
         self.arrivals = Arrivals(ingest.state)
         ingest.subscribe(self.arrivals.updated)
         self.newcomers: dict[str, dict[str, End]] = {}
-        """By the ID of a caller's reservation: the items that have come near it since its last check, and how."""
+        """The ID of a caller's reservation -> the UIDs of the items that may have got in its way since its last check.
+
+        Each UID has the end to report if that item is to blame. `callers.suspects` writes this, and `cycle.validity`
+        reads it.
+        """
         self.amend: Callable[[Item, str], Item] = lambda item, _: item
-        """Changes the item of the manifest with a given field. A simulation sets it to try a remedy."""
+        """Changes the item that was built from a manifest. A simulation sets this hook to try a remedy.
+
+        The second argument is the field of the request that has the manifest.
+        """
         self.manifest_caveats: tuple[str, ...] = ()
-        """What the state hides from every manifest, although the cluster's own items are evaluated exactly."""
+        """Caveats for every manifest. A redacted dump sets them: only its own items can be evaluated exactly."""
         self._ingest = ingest
 
     # --- lookups --------------------------------------------------------------------------------------------------
@@ -93,7 +103,7 @@ class Reader:
         return self.find(ref)
 
     async def locate_for_cycle(self, ref: ItemRef, read: ReadOptions, *, indexes_only: bool = False) -> Item:
-        """Like `locate`, for a caller that evaluates the item on its whole pool next."""
+        """Like `locate`, and also `warm_up`, for a call that evaluates the item on its whole pool next."""
         pause = ShortSteps(self.clock)
         item = await self.locate(ref, read)
         if isinstance(ref, HypotheticalItem) and not item.uid:
@@ -101,10 +111,15 @@ class Reader:
             await pause()
             await self.warm_up(item, indexes_only=indexes_only)
             return item
+        # If other tasks ran during the warm-up, the item may have changed. Then look it up again.
         return await self.locate(ref, read) if await self.warm_up(item, indexes_only=indexes_only) else item
 
     async def warm_up(self, item: Item, *, indexes_only: bool = False) -> bool:
-        """Run the warm-ups of the item's plugins in short steps. Return whether other tasks ran meanwhile."""
+        """Do the slow preparations of the item's plugins in short steps. Return whether other tasks ran meanwhile.
+
+        The cycle cannot pause, so it must find the results in a cache, such as those of device selectors. With
+        `indexes_only`, build only the indexes that all items share.
+        """
         pause = ShortSteps(self.clock)
         has_yielded = False
         for _ in self.profile_of(item).warm_up(item, self.state, indexes_only=indexes_only):
@@ -116,9 +131,9 @@ class Reader:
         if not version:
             return
         now = self.clock.monotonic()
-        left = DEFAULT_WAIT_SECONDS if read.deadline is None else read.deadline - now
+        seconds_left = DEFAULT_WAIT_SECONDS if read.deadline is None else read.deadline - now
         # Stop shortly before the deadline, so that the caller receives this error instead of a timeout.
-        if not await self._ingest.wait_for(kind, version, now + left - min(ANSWER_SECONDS, left / 4)):
+        if not await self._ingest.wait_for(kind, version, now + seconds_left - min(ANSWER_SECONDS, seconds_left / 4)):
             raise PlacementError(
                 Reason.VIEW_BEHIND,
                 f"the view of {kind}s has not reached version {version} within the deadline: try again.",
@@ -161,12 +176,14 @@ class Reader:
         if is_copy or (stored is not None and stored.namespace != item.namespace):
             item = replace(item, uid="")
             stored = None
+        # A new Pod may be routed to another scheduler than the one that its manifest names.
         scheduler = kind.eligibility.next_scheduler(item)
         if scheduler != item.scheduler and stored is None and not item.assigned:
             admitted = replace(admitted, manifest=routed_manifest(admitted.manifest, scheduler))
             item = replace(self.translate(replace(ref, manifest=admitted.manifest), field), uid=item.uid)
         if isinstance(kind.eligibility.settled(item), AlreadyAssigned) and not (stored and stored.assigned):
-            # Nothing runs there yet: the manifest only asks for that candidate.
+            # The manifest has a `nodeName`, but nothing runs there yet. So evaluate it as a waiting item that may only
+            # go to that candidate.
             is_valid = item.fault is None
             pinned = replace(
                 ref, manifest=pinned_manifest(admitted.manifest) if item.kind == POD else admitted.manifest
@@ -257,10 +274,10 @@ class Reader:
         return self.engine(profile, item.kind).cycle(item, view)
 
     def on(self, state: ClusterState) -> "Reader":
-        """Return a reader of another state, such as the fork of a simulation."""
-        other = copy(self)
-        other.state = state
-        return other
+        """Return a reader of another state, such as the fork of a simulation. It shares all else with this reader."""
+        reader = copy(self)
+        reader.state = state
+        return reader
 
     # --- eligibility ----------------------------------------------------------------------------------------------
 
@@ -279,7 +296,7 @@ class Reader:
         return self.state.groups.get(self._ingest.declared.current_uid(namespace, name, uid))
 
     def member_ineligibility(self, item: Item) -> Ineligibility | None:
-        """Return why a member cannot be scheduled with its group now, or None if it can."""
+        """Like `ineligibility`, for an item that is placed with its group. Being a member is then no obstacle."""
         why = self.ineligibility(item)
         if isinstance(why, Member):
             return self.kinds.of(item).eligibility.delayed(
@@ -319,7 +336,7 @@ class Reader:
         except PlacementError as error:
             if error.reason is not Reason.VIEW_TOO_OLD or not read.max_view_age:
                 raise
-            await self._ingest.refresh(read.max_view_age, self.patience(read))
+            await self._ingest.freshness.refresh(read.max_view_age, self.patience(read))
             self.check_view(read)
 
     async def wait_for_members(self, namespace: str, read: ReadOptions) -> None:
@@ -329,12 +346,12 @@ class Reader:
             for kind, followed in self.kinds.followed.items()
             if kind in self.kinds or followed.role is Role.GROUP or kind in FOREIGN_KINDS
         ]
-        if not await self._ingest.shows_namespace(kinds, namespace, self.patience(read)):
+        if not await self._ingest.freshness.shows_namespace(kinds, namespace, self.patience(read)):
             message = f"the view may lack the newest groups or members in namespace {namespace}: try again."
             raise PlacementError(Reason.VIEW_BEHIND, message)
 
     def patience(self, read: ReadOptions, most: float = CONFIRM_SECONDS) -> float:
-        """Return the seconds for one wait within a call: half of its time at most, so that the answer arrives."""
+        """Return the seconds for one wait within a call: `most`, but no more than half of the time to the deadline."""
         left = DEFAULT_WAIT_SECONDS if read.deadline is None else read.deadline - self.clock.monotonic()
         return min(most, left / 2)
 

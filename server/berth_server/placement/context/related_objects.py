@@ -1,7 +1,10 @@
-"""Writes related objects to the state, with the two things that no watch event reports.
+"""Stores related objects in the state for `Ingest`, and makes the changes that no watch event reports.
 
-A hold or a new volume lapses at a set time, and the counters of a device outlast its slice. Both become ordinary
-changes of the state, so they wake waiting items, and dumps, replays and simulations see them.
+- Some objects change at a set time, their *lapse*. A hold expires, and is removed. A new volume counts against the
+  reported storage capacity only for a while, and is then replaced by a copy that does not count.
+- If a driver stops publishing an allocated device, the counters that the device consumes must be remembered.
+
+Both become ordinary changes of the state. So they wake waiting items, and dumps, replays and simulations see them.
 """
 
 from berth_server.kinds.pod.devices.kept_counters import remember_counters
@@ -19,7 +22,7 @@ class RelatedObjects:
         self._state = state
         self._clock = clock
         self._lapsed: dict[RelatedKey, Related] = {}
-        """What replaces an object at its deadline. One that has no replacement is removed."""
+        """The replacement of each object at its deadline. An object with a deadline but no entry here is removed."""
         self.deadlines: Deadlines[RelatedKey] = Deadlines(self._lapse, schedule_wakeup)
 
     def put(self, related: Related) -> None:

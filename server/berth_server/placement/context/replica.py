@@ -1,4 +1,7 @@
-"""The role of this process, and what it knows of the leader."""
+"""Whether this process is the leader, and where the leader is if it is not.
+
+Leader election writes these fields. Calls that need the leader read them, and tell the client where to go instead.
+"""
 
 from collections.abc import Callable
 
@@ -9,14 +12,14 @@ class Replica:
     """This process and its role. Only leader election changes it."""
 
     has_lease: Callable[[], bool]
-    """Asks the election. Once it says no to a leader, it never says yes again."""
+    """Asks the election whether the Lease still holds. Once a leader has got False, it never gets True again."""
 
     def __init__(self, instance: str, *, leader: bool = True, elects: bool = False) -> None:
         self.instance = instance
         self._is_promoted = leader
         self.has_lease = lambda: True
         self.is_taking_over = False
-        """Whether it leads, but has yet to derive what the last leader kept. Callers must come back later."""
+        """Whether it leads, but is still deriving the standing reservations. Calls get NO_LEADER meanwhile."""
         self.elects = elects
         """Whether this replica takes part in leader election or observes it."""
         self.other = False
@@ -30,7 +33,11 @@ class Replica:
 
     @property
     def leader(self) -> bool:
-        """Whether this replica leads now. A process that was frozen can get calls before its election runs again."""
+        """Whether this replica leads now.
+
+        Having been promoted is not enough. A process that was frozen beyond its Lease can get a call before its
+        election runs again.
+        """
         return self._is_promoted and self.has_lease()
 
     @leader.setter

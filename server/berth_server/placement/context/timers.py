@@ -1,8 +1,9 @@
 """Runs every timer of the scheduler.
 
-A component that waits for a moment gets `Deadlines`, which call it back. Two sorts of component are `Timed` instead,
-and are asked for their next deadline: the queue and the state, which know no clock, and the reconciler, whose
-next write depends on its rate.
+Most components ask `Timers.deadlines` for a table of deadlines, and are called back with each key whose time has come.
+For example, `Attempts` has one deadline for the lease of each attempt. The others implement `Timed`, and are asked for
+their next deadline: the queue and the state, which know no clock, and the reconciler, whose next write depends on its
+rate.
 
 One task runs the timers when they are due. That task can be late, so the service also runs them before each call that
 can reserve or bind. Otherwise a decision could rely on a heartbeat that has already expired.
@@ -43,6 +44,7 @@ class Timers:
         self._due = inf
         """A lower bound on the next deadline. It can be too early if a timer was cancelled, but never too late."""
         self._waiter: asyncio.Future[None] | None = None
+        """The future on which `keep` sleeps. Resolving it makes `keep` look at `_due` again."""
 
     def add(self, *sources: Timed) -> None:
         """Register sources of timers. Add each source once."""

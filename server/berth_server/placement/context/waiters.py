@@ -1,4 +1,9 @@
-"""The callers that wait in the queue. `placement.callers.line` adds and removes them, and the cycles read them."""
+"""The table of the callers that wait in the queue. `placement.callers.turns` writes it, and the cycles read it.
+
+A controller that calls WaitForReservation gets a *turn* for its item or tree. When the driver's attempt on that key
+finds a place, it reserves the place for the controller and wakes the call. The turn is *present* while the call is
+open. After a call that ended without reservations, the caller is *expected* back for some seconds.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -18,19 +23,21 @@ class Waiter(Mutable, eq=False):
     owner: str = ""
     """Empty if the caller has waited at the previous leader, and has yet to find this one."""
     hold: float = 0.0
+    """For how many seconds to reserve."""
     items: Sequence[Item] = ()
     """The item, or the waiting members of the tree."""
     member: Item | None = None
-    """The member by which the caller has named the tree. If runs overlap in its PodGroup, only its run is placed."""
+    """The member that the request names, if any. If gang runs overlap in its PodGroup, only its run is placed."""
     is_counted: bool = False
     """Whether `items` count against the caller's share of their pool. They do not while they need new candidates."""
     back_by: float = inf
     """Once the call has ended: the monotonic time by which the caller must repeat it."""
     reserved: Sequence[Reservation] = ()
+    """The reservations that an attempt has made for this turn."""
     error: PlacementError | None = None
     is_timed_out: bool = False
     news: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
-    """Set when the call may have its answer."""
+    """Set to wake the call: it has been served, has failed or has timed out, or its item or tree has changed."""
 
     def serve(self, reserved: Sequence[Reservation]) -> None:
         """Note what an attempt has reserved for the caller."""
@@ -49,7 +56,7 @@ class Waiter(Mutable, eq=False):
 
 
 class Waiters(Mutable):
-    """All tables are by the UID of the queue key. A key is never both present and expected."""
+    """All turns. Each table is by the UID of the queue key. A key is never both present and expected."""
 
     present: dict[str, Waiter] = msgspec.field(default_factory=dict)
     """The keys whose caller has a call open."""

@@ -1,0 +1,81 @@
+"""Finds out whether the view of a kind is up to date, for the calls that need to know. `Reader` uses it.
+
+A watch without events may be healthy, or may lag. For example, a caller accepts a view that is at most 5 s old, and the
+watch of Nodes has been silent for 20 s. Before refusing the call, Berth asks the API server which version the view must
+have, and waits briefly until the view has reached it. That is a *confirmation*.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import Final
+
+from berth_server.api.ports import KubeError, Store
+from berth_server.objects.clock import Clock
+from berth_server.placement.context.listings import KindView
+
+CONFIRM_SECONDS: Final = 4.0
+"""The longest that a call waits to learn that the view is up to date. A quiet kind needs one or two seconds."""
+_CONFIRMATIONS: Final = 64
+"""The most requests that such calls have open at the API server."""
+
+
+class Freshness:
+    """Confirms the views of an `Ingest`. `age` and `wait_for` are its methods of those names."""
+
+    def __init__(
+        self,
+        store: Store,
+        clock: Clock,
+        views: Mapping[str, KindView],
+        age: Callable[[str], float],
+        wait_for: Callable[[str, int, float], Awaitable[bool]],
+    ) -> None:
+        self._store = store
+        self._clock = clock
+        self._views = views
+        self._age = age
+        self._wait_for = wait_for
+        self._confirming = {kind: asyncio.Lock() for kind in views}
+        self._confirmations = asyncio.Semaphore(_CONFIRMATIONS)
+
+    async def refresh(self, max_age: float, seconds: float) -> None:
+        """Try for `seconds` to bring the age of every view below `max_age`.
+
+        A healthy watch without events looks like one that lags, so this asks the API server. Unlike `Ingest.catch_up`
+        it never relists, which no caller may cause.
+        """
+        # Include the kinds that would become too old meanwhile.
+        wanted_age = max(max_age - CONFIRM_SECONDS, max_age / 2)
+
+        async def refresh(kind: str) -> bool:
+            async with self._confirming[kind]:  # concurrent calls share one answer
+                return self._age(kind) <= wanted_age or await self._confirm(kind)
+
+        await _all_within(seconds, map(refresh, self._views))
+
+    async def shows_namespace(self, kinds: Iterable[str], namespace: str, seconds: float) -> bool:
+        """Wait until the views have all objects that the namespace has now. Return False if `seconds` pass first."""
+        unsure = [kind for kind in kinds if not self._views[kind].absent and self._age(kind) > 0]
+        return await _all_within(seconds, (self._confirm(kind, namespace) for kind in unsure))
+
+    async def _confirm(self, kind: str, namespace: str = "") -> bool:
+        """Return whether the view has caught up with the API server, for one namespace or else for all."""
+        view = self._views[kind]
+        began = self._clock.monotonic()
+        try:
+            async with self._confirmations:
+                version = await self._store.version_to_reach(kind, view.version, namespace)
+        except KubeError:
+            return False
+        is_reached = await self._wait_for(kind, version, began + CONFIRM_SECONDS)
+        if is_reached and not namespace:
+            view.confirmed_at = began
+        return is_reached
+
+
+async def _all_within(seconds: float, checks: Iterable[Awaitable[bool]]) -> bool:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            return all(await asyncio.gather(*checks))
+    return False
