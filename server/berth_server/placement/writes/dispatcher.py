@@ -1,4 +1,8 @@
-"""Sends every write of the scheduler, and owns the tasks that wait for them."""
+"""Sends every write of the scheduler to the API server, and owns the tasks that wait for the answers.
+
+The sender chooses a *lane* by the purpose of the write. Each lane allows a number of writes in flight, its *slots*. So
+when 10,000 Pods need a new status message, a bind does not wait behind them.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
@@ -16,28 +20,35 @@ from berth_server.placement.writes.slots import WriteSlots
 
 T = TypeVar("T")
 _DELETED: Final = 2**63
-"""A version above all others."""
+"""Stands for the version of a deleted object. It is above all real versions."""
 
 
 class Lane(IntEnum):
-    """Each lane has its own slots, so none can starve another. The last three share one rate, in this order."""
+    """The purposes of writes, the most urgent first. Each lane has its own slots, so none can starve another.
+
+    The `Reconciler` gives the last three lanes one common rate, and serves them in this order.
+    """
 
     BIND = auto()
     """Assignments, their claims and their dry runs."""
     EVICT = auto()
     """Evictions, and the nominations and taints that must precede them."""
     URGENT = auto()
-    """What must not wait for thousands of messages: a group's status, the end of a nomination, a wake-up, a rescue."""
+    """Status that must not wait behind thousands of messages.
+
+    This is a group's status, the end of a nomination, the extender's wake-up of a Pod, and the reset of a Run whose
+    Runtime Pod is gone.
+    """
     CONDITION = auto()
     """What autoscalers act on: an item's first condition, or a new reason."""
     STATUS = auto()
-    """A new text, and any status write that keeps failing."""
+    """A new text of an item's message, and any status write that keeps failing."""
 
 
 AT_ONCE: Final = 32
 """How many writes one gang or preemption sends at a time. That leaves half of the lane's slots to others."""
 STATUS_SLOTS: Final = 8
-"""Few, because each write in flight needs a connection, and opening many delays the next bind."""
+"""The slots of each lane for status. They are few, because opening many connections delays the next bind."""
 
 
 class Dispatcher:
@@ -53,7 +64,7 @@ class Dispatcher:
         self._log = log
         self._slots = {lane: WriteSlots(2 * AT_ONCE if lane < Lane.URGENT else STATUS_SLOTS, clock) for lane in Lane}
         self.tasks = Tasks(self._log_bug)
-        """No task sleeps: work that must be retried later sets a timer. So draining them waits only for requests."""
+        """The tasks that a shutdown waits for. None of them may sleep: work that must be retried later sets a timer."""
         ingest.subscribe(self._seen)
         ingest.subscribe_rewound(writer.rewound)
 
@@ -68,7 +79,10 @@ class Dispatcher:
         lane: Lane,
         starting: Callable[[ObjectRef], None] = lambda _: None,
     ) -> bool:
-        """Send the write that `desired` returns when its slot is free, and return whether there was one."""
+        """Send the write that `desired` returns when a slot is free. Return False if it returns None instead.
+
+        `starting` is called with the target just before the write is sent. Raises a KubeError.
+        """
         request = desired()
         if request is None:
             return False
@@ -100,7 +114,7 @@ class Dispatcher:
         return result
 
     def _seen(self, change: Update) -> None:
-        """The writer remembers each write until the watch shows it."""
+        """Tell the writer which version the watch has shown, so that it can forget its writes up to there."""
         if change.after is not None:
             self._writer.seen(change.after.uid, change.after.version)
         elif change.before is not None:
@@ -120,18 +134,19 @@ class Dispatcher:
 
 
 def _tenant(request: WriteRequest[Any]) -> tuple[str, str]:
-    """Rights and admission webhooks mostly apply to one kind in one namespace."""
+    """Return the kind and namespace of the target. Rights and webhooks mostly treat all such objects alike."""
     return request.ref.kind, request.ref.namespace
 
 
 async def for_each(values: Iterable[T], write: Callable[[T], Awaitable[bool]]) -> bool:
     """Call `write` for all values, up to AT_ONCE at a time. Return whether every call returned True."""
-    every = list(values)
-    left = iter(every)
+    all_values = list(values)
+    remaining = iter(all_values)
 
     async def worker() -> bool:
-        return False not in [await write(value) for value in left]
+        # The workers share one iterator. The list makes a worker go on after a call that has returned False.
+        return False not in [await write(value) for value in remaining]
 
-    if len(every) <= 1:
+    if len(all_values) <= 1:
         return await worker()
-    return all(await asyncio.gather(*(worker() for _ in every[:AT_ONCE])))
+    return all(await asyncio.gather(*(worker() for _ in all_values[:AT_ONCE])))

@@ -1,4 +1,4 @@
-"""Builds the way to the API server."""
+"""Builds the two objects through which the other packages write to the API server."""
 
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.writes.dispatcher import Dispatcher
@@ -6,7 +6,7 @@ from berth_server.placement.writes.reconciler import Reconciler
 
 
 class WriteParts:
-    """The dispatcher sends a write once, and the reconciler until it has succeeded."""
+    """The `dispatcher` sends a write once. The `reconciler` repeats a write until it has succeeded."""
 
     def __init__(self, context: ContextParts) -> None:
         given = context.given

@@ -1,7 +1,11 @@
-"""Writes status until it is as desired: a work queue with one rate limit and one backoff.
+"""Repeats a write until the object is as desired. It is a controller's work queue, with a rate limit and a backoff.
 
-A caller names an object and gives a function that returns the write which is needed now, or None. The function is
-called again before every try, so a retry never writes what has become outdated. Each key has one write in flight.
+The sender names a key and gives a function, `desired`, that returns the write which is needed now, or None. The
+function is called again before every try, so a retry never writes what has become outdated. For example, the write of
+"no Node fits" fails, and the Pod is bound during the backoff. `desired` then returns None, and the key is done.
+
+A key waits in the *line* of its lane until it is due, and has at most one write in flight. The reconciler has no task
+of its own: `Timers` calls `pass_time`, which starts the writes that are due.
 """
 
 import asyncio
@@ -25,29 +29,33 @@ from berth_server.placement.writes.requests import WriteRequest
 from berth_server.queue.backoff import BASE, backoff
 
 MESSAGES_A_SECOND: Final = 50
-"""kube-scheduler's default rate for all its writes. An API server handles a few hundred, and binds need them most."""
+"""The rate of the three lanes for status together.
+
+It is kube-scheduler's default for all its writes. An API server handles a few hundred, and binds need them most.
+"""
 RETRY_LIMIT: Final = 60.0
 """The longest backoff, in seconds."""
 _URGENT_RETRIES: Final = 2
-"""Later retries go last, so that a namespace whose writes all fail cannot use up the rate."""
+"""Later retries use the last lane, so that a namespace whose writes all fail cannot use up the rate."""
 
 Key = tuple[str, str]
-"""What is written, as the log calls it, and the object's UID."""
+"""(what is written, the object's UID). The first part appears in the log, for example "a status message"."""
 Desired = Callable[[], WriteRequest[Any] | None]
 
 
 class _Work(Mutable):
-    """Times are monotonic seconds."""
+    """The state of one key. Times are monotonic seconds."""
 
     desired: Desired
     lane: Lane
     due: float = inf
-    """Infinity while nobody has asked for another try."""
+    """When to try next. Infinity if no further try has been asked for."""
     failures: int = 0
     backoff_until: float = -inf
     sending: asyncio.Task[bool] | None = None
+    """The task of the current try, if one has started."""
     awaits_slot: bool = False
-    """Whether `sending` is still behind other status writes."""
+    """Whether `sending` has sent nothing yet, because other status writes have all slots of its lane."""
 
     def needed(self) -> WriteRequest[Any] | None:
         """Ask the latest `desired`, which may have been replaced during a wait."""
@@ -67,14 +75,16 @@ class Reconciler(Timed):
         self._schedule_wakeup = schedule_wakeup
         self._work: dict[Key, _Work] = {}
         self._lines: dict[Lane, LazyHeap[Key, tuple[float, int]]] = {lane: LazyHeap() for lane in Lane}
+        """For each lane: its waiting keys, ordered by (due time, serial number)."""
         self._serials = count()
         self._second_ends = -inf
         self._messages = 0
-        """How many were sent in the current second."""
+        """How many status writes have started in the second that lasts until `_second_ends`."""
         self._rests_until = -inf
+        """No write starts before this time. A long `pass_time` sets it, so that other tasks get to run."""
 
     def reconcile(self, key: Key, desired: Desired, lane: Lane, delay: float = 0.0) -> None:
-        """Reconcile a key in `delay` seconds. One that is scheduled keeps its turn, unless this is more urgent."""
+        """Try a key's write in `delay` seconds. A key that is scheduled keeps its earlier time or more urgent lane."""
         work = self._work.setdefault(key, _Work(desired, lane))
         work.desired = desired
         due = self._clock.monotonic() + max(delay, 0.0)
@@ -84,7 +94,11 @@ class Reconciler(Timed):
             self._line_up(key, work)
 
     async def confirm(self, key: Key, desired: Desired) -> bool:
-        """Reconcile a key at once, as a step of an eviction. Return False if its write has failed."""
+        """Try a key's write at once, in the lane of evictions, and wait for the answer. Return False if it fails.
+
+        For example, a preemptor's nomination must be written before its victims are evicted.
+        """
+        # Do not wait for a try that is stuck behind other status writes. Replace it.
         if key in self._work and self._work[key].awaits_slot:
             self._work.pop(key).desired = _nothing  # its task will find nothing to do
         while (work := self._work.setdefault(key, _Work(desired, Lane.EVICT))).sending is not None:
@@ -133,10 +147,12 @@ class Reconciler(Timed):
                 self._rests_until = self._clock.monotonic() + STEP_SECONDS
 
     def _first_ready(self) -> Lane | None:
+        """Return the most urgent lane that may start a write now, or None."""
         now = self._clock.monotonic()
         return next((lane for lane in self._lines if self._due(lane) <= now), None)
 
     def _due(self, lane: Lane) -> float:
+        """Return when the first key of a lane may be written, given the rate limit. Infinity if no key waits."""
         head = self._lines[lane].head()
         if head is None:
             return inf
@@ -154,9 +170,9 @@ class Reconciler(Timed):
         self._messages += 1
 
     def _line_up(self, key: Key, work: _Work) -> None:
-        """Put a key where its record says: in a line, in flight, or nowhere."""
+        """Put a key into its line, unless its write is in flight. Forget the key if no further try is due."""
         if self._work.get(key) is not work:
-            return
+            return  # `confirm` has replaced this record
         self._leave_line(key)
         if work.sending is not None:
             return
@@ -214,4 +230,4 @@ class Reconciler(Timed):
 
 
 def _nothing() -> None:
-    return None
+    """The `desired` of a key that has been forgotten."""

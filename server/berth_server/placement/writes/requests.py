@@ -16,7 +16,10 @@ T = TypeVar("T")
 
 
 class WriteRequest(Mutable, Generic[T]):
-    """One write to the object `ref`."""
+    """One write to the object `ref`, with a result of type T.
+
+    The dispatcher runs `call` to send the write. It then passes the result to `succeeded`, or the error to `failed`.
+    """
 
     ref: ObjectRef
     call: Callable[[Store, Writer], Awaitable[T]]
@@ -37,17 +40,20 @@ def change_item(item: Item, write: Write) -> WriteRequest[int]:
 
 
 def note_item(item: Item, patch: StatusPatch) -> WriteRequest[int | None]:
-    """Write why an item waits. The result is None if a change of the item has made that needless."""
+    """Write why an item waits. The result is its new version, or None if a change of the item made that needless."""
     target = _outgoing(item)
     return WriteRequest(target.ref, lambda _, writer: writer.note(target, patch))
 
 
 def note_group(group: Group, patch: StatusPatch, older: StatusPatch, since: int) -> WriteRequest[int | None]:
-    """Write a group's conditions. Kubernetes before the minor version `since` gets the `older` patch."""
+    """Write a group's conditions. Kubernetes before the minor version `since` gets the `older` patch.
+
+    The result is as for `note_item`.
+    """
     target = Outgoing(ref_of(group), group.version, group.conditions)
 
     async def call(store: Store, writer: Writer) -> int | None:
-        # Asking for the version is a request of its own.
+        # Asking for the cluster's version is a request of its own, so ask only if the patches differ.
         is_old = older != patch and await store.minor() < since
         return await writer.note(target, older if is_old else patch)
 
@@ -55,13 +61,13 @@ def note_group(group: Group, patch: StatusPatch, older: StatusPatch, since: int)
 
 
 def invalidate_bind(item: Item, sent: int, patch: StatusPatch) -> WriteRequest[int]:
-    """Make sure that a bind that was sent with the version `sent` is never applied."""
+    """Change the item's version, so that a bind that was conditional on the version `sent` can never be applied."""
     target = _outgoing(item)
     return WriteRequest(target.ref, lambda _, writer: writer.invalidate(target, sent, patch))
 
 
 def try_bind(item: Item, candidate: str) -> WriteRequest[None]:
-    """Send a binding as a dry run."""
+    """Send a binding as a dry run, to learn whether the API server would refuse the real one."""
     ref = ref_of(item)
     return WriteRequest(ref, lambda store, _: store.dry_run_bind(ref, candidate))
 
@@ -85,7 +91,10 @@ def patch_custom_status(patch: PatchObject) -> WriteRequest[Identity]:
 
 
 def is_forbidden(error: KubeError) -> bool:
-    """Whether the API server objects to the write itself, and not to a token that may have expired."""
+    """Whether the API server has refused the write itself.
+
+    An expired token (401) and no answer (code 0) do not count.
+    """
     return isinstance(error, RefusedError) and error.code not in (0, HTTPStatus.UNAUTHORIZED)
 
 

@@ -1,4 +1,14 @@
-"""Limits the writes in flight, without letting those that hang in an admission webhook block the others."""
+"""Limits the writes in flight, without letting those that hang in an admission webhook block the others.
+
+A write needs one of `size` shared slots. If it has no answer after STALL_SECONDS, it has *stalled*: it stays in flight,
+but gives its shared slot to the next write.
+
+Two more limits keep the stalled writes from growing without end. A *tenant*, which is one kind of object in one
+namespace, may have twice `size` writes in flight. And only STALLED_TENANTS times that many give their slots back.
+
+For example, `size` is 64 and a webhook hangs for namespace A. Then 128 writes of A stall, and the rest of A wait. All
+64 shared slots are free again for the other namespaces.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Hashable
@@ -20,15 +30,16 @@ class _Tenant(Mutable):
 
 
 class WriteSlots:
-    """Allows `size` writes that have not stalled."""
+    """The slots of one lane. Its length is the number of writes that are in flight or wait for a slot."""
 
     def __init__(self, size: int, clock: Clock) -> None:
-        self._of_a_tenant = 2 * size
-        """With the stalled ones. If one workload's writes hang in all slots, its neighbours still have as many."""
+        self._max_per_tenant = 2 * size
+        """Includes stalled writes. If one workload hangs with `size` writes, the rest of its tenant has as many."""
         self._clock = clock
         self._shared = asyncio.Semaphore(size)
         self._tenants: dict[Hashable, _Tenant] = {}
         self._stalled = 0
+        """The number of writes in flight that have given their shared slot back."""
 
     def __len__(self) -> int:
         return sum(tenant.writes for tenant in self._tenants.values())
@@ -36,33 +47,33 @@ class WriteSlots:
     @asynccontextmanager
     async def take(self, tenant: Hashable, stalled: Callable[[], None] = lambda: None) -> AsyncIterator[None]:
         """Hold a slot during one write. `stalled` is called if the write takes longer than STALL_SECONDS."""
-        own = self._tenants.get(tenant) or self._tenants.setdefault(
-            tenant, _Tenant(asyncio.Semaphore(self._of_a_tenant))
+        of_tenant = self._tenants.get(tenant) or self._tenants.setdefault(
+            tenant, _Tenant(asyncio.Semaphore(self._max_per_tenant))
         )
-        is_shared = True
+        has_shared_slot = True
 
         def stall() -> None:
-            nonlocal is_shared
-            if self._stalled < STALLED_TENANTS * self._of_a_tenant:
+            nonlocal has_shared_slot
+            if self._stalled < STALLED_TENANTS * self._max_per_tenant:
                 self._stalled += 1
-                is_shared = False
+                has_shared_slot = False
                 self._shared.release()
             stalled()
 
-        own.writes += 1
+        of_tenant.writes += 1
         try:
-            async with own.slots:
+            async with of_tenant.slots:
                 await self._shared.acquire()
                 timer = self._clock.call_at(self._clock.monotonic() + STALL_SECONDS, stall)
                 try:
                     yield
                 finally:
                     timer.cancel()
-                    if is_shared:
+                    if has_shared_slot:
                         self._shared.release()
                     else:
                         self._stalled -= 1
         finally:
-            own.writes -= 1
-            if not own.writes:
+            of_tenant.writes -= 1
+            if not of_tenant.writes:
                 del self._tenants[tenant]
