@@ -1,1 +1,38 @@
-"""The scheduling cycle of one item: Filter, Score and Reserve."""
+"""The scheduling cycle of one item, and the steps that the cycle of a tree of groups shares with it.
+
+Here a *row* is the index of a candidate in the item's pool, and a *code* is the number of a rejection reason. Code 0
+means that the candidate is feasible.
+
+Choosing and reserving a candidate:
+
+- `plan`: the cycle, in numbered phases. Start here.
+- `evaluation`: whether one item would be placed, and where.
+- `reserve`: creates and releases a reservation.
+- `post_filter`: the extension point for an attempt that has found no place.
+- `parts`: builds the objects that both cycles use.
+
+What can hold back an item that fits:
+
+- `left_to_callers`: the item is labelled for a controller to place.
+- `quota`: the caller already holds too much.
+- `rivals`: another scheduler may be binding to the same capacity.
+- `warm_ups`: its device selectors take long to evaluate. `shared_indexes` does the common work in advance.
+
+Checking a reservation again, at a renewal or a bind:
+
+- `validity`: whether it still fits, and which one ends if two conflict.
+- `loss_causes`: what has caused its end.
+
+Calls that reserve nothing:
+
+- `reads`: Filter and Score.
+- `dry_run`: Plan as a dry run.
+- `admission`: whether the API server would accept a manifest.
+
+Building the results:
+
+- `rows`: candidates, scores and rejections.
+- `diagnosis`: the counts of the rejections, and the status message.
+- `nearest_miss`: how close the best rejected candidate came.
+- `descriptions`: reservations, and the errors about them.
+"""

@@ -1,4 +1,12 @@
-"""Predicts whether the API server would refuse items that exist only as manifests, also because of a quota."""
+"""Predicts whether the API server would refuse to create items that exist only as manifests.
+
+Dry runs and simulations use this. Each manifest comes with its `Admitted`, which has a refusal that concerns it alone,
+and its *charges*: what it would count against each limit of a ResourceQuota. This module adds the charges up. For
+example, a quota has 10 cpu left, and a request simulates three Pods of 4 cpu. Each Pod alone would be admitted, but the
+third is refused.
+
+A simulated rollout also deletes Pods, which `release` takes out of the usage.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -21,15 +29,22 @@ _Limit = tuple[str, str]
 
 
 class Admission:
-    """Checks the manifests of one request. `charge` adds an item to the quota usage that later checks see."""
+    """The usage of the quotas as one request changes it. `refusal` checks objects, and `charge` counts them.
+
+    In both, `others` are the admissions of further objects that are no items.
+    """
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
         self._used: dict[_Limit, int | Fraction] = {}
+        """The usage of each limit that has been needed so far, including what this request has charged and released."""
         self._requests: dict[str, Counter[str]] = {}
-        """By namespace, as they were when a quota without a status first needed them."""
+        """Namespace -> the total requests of its Pods when first needed.
+
+        It is the usage of a quota without a status.
+        """
         self._estimated: dict[_Limit, int | Fraction] = {}
-        """By how much `release` may have lowered the usage too far."""
+        """For each limit: by how much `release` may have lowered the usage too far."""
         self.is_in_doubt = False
         """Whether an estimate of `release` may have decided a check."""
 
@@ -60,8 +75,8 @@ class Admission:
     def release(self, old: Item, successors: Sequence[Item], *, is_exact: bool = False) -> None:
         """Take an item of the cluster out of the quotas that cover its successors. Call it before it is removed.
 
-        The state has only the requests of an item. Its limits and devices are estimated from those of a successor,
-        which `is_exact` if that has the same template.
+        The successors are the manifests that replace `old`. The state has only the requests of an item, so its limits
+        and devices are estimated from those of a successor. Set `is_exact` if the successor has the same template.
         """
         covering = {_limit(charge): (new, charge) for new in successors for charge in _charges([new], ())}
         for limit, (new, charge) in covering.items():
@@ -72,7 +87,7 @@ class Admission:
             self._used[limit] = max(self._usage(charge) - amount, 0)
 
     def of_copy(self, old: Item, successor: Item) -> Admitted:
-        """Return the admission of a copy of an item of the cluster. It takes what `release` frees."""
+        """Return the admission of a copy of the cluster's item `old`. Its charges equal what `release` frees."""
         charges = (replace(charge, amount=_share(old, successor, charge)) for charge in _charges([successor], ()))
         return Admitted(b"", charges=tuple(charge for charge in charges if charge.amount))
 
@@ -114,6 +129,7 @@ def refusal_message(title: str, verdict: Verdict) -> str:
 
 
 def _charges(items: Iterable[Item], others: Sequence[Admitted]) -> Iterator[Charge]:
+    """Yield the charges of all objects. A claim that a group shares is not charged to its members."""
     for admitted in others:
         yield from admitted.charges
     # The copies of a member share their admission, so each of its charges is visited once.
@@ -130,11 +146,16 @@ def _charges(items: Iterable[Item], others: Sequence[Admitted]) -> Iterator[Char
 
 
 def _is_estimated(charge: Charge) -> bool:
+    """Whether a charge is for a claim or for `limits`, which the state does not keep for the cluster's items."""
     return bool(charge.entry) or charge.limit.startswith("limits.")
 
 
 def _share(old: Item, new: Item, charge: Charge) -> int | Fraction:
-    """Return what an item of the cluster counts against the limit of one charge of its successor."""
+    """Return what the cluster's item `old` counts against the limit of `charge`, a charge of its successor `new`.
+
+    An estimate keeps the successor's ratio. If `new` requests 2 cpu with a limit of 4, and `old` requests 1 cpu, then
+    `old` is taken to have a limit of 2.
+    """
     requested, of_new = (dict(item.requests).get(charge.resource, 0) for item in (old, new))
     if not _is_estimated(charge):
         return requested

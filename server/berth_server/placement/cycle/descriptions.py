@@ -1,4 +1,7 @@
-"""Converts reservations and refusals to the results and errors that callers see."""
+"""Builds what the API returns about a reservation: its description, and the errors that several calls share.
+
+Plan, Reserve, Bind, renewals and transfers can fail for the same reasons, and must then use the same words.
+"""
 
 from typing import Final
 

@@ -23,6 +23,7 @@ from berth_server.state.view import Rows
 
 EMPTY_DIAGNOSIS = Diagnosis(0, 0, (), "")
 _MAX_ERROR = 600
+"""The most characters of a mistake in the item's own request that the message quotes."""
 
 
 def diagnose(cycle: Cycle, codes: Codes, summary: Diagnosis, kind: Kind, now: int | None = None) -> Diagnosis:
@@ -72,6 +73,7 @@ def _nearest_misses(
 
 
 def _error(cycle: Cycle, counted: ReasonCount) -> str:
+    """Return the text of the mistake in the item's request that has caused these rejections, or ""."""
     code = cycle.profile.reasons.index((counted.plugin, counted.reason)) + 1
     rows = np.flatnonzero(cycle.filter() == code)
     nearest = cycle.nearest(rows, code) if len(rows) else None

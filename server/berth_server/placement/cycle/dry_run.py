@@ -18,21 +18,22 @@ from berth_server.placement.cycle.rows import best_rows, candidate_at
 from berth_server.state.reservations import Reservations
 
 BEST_ROWS: Final = 3
+"""How many of the best candidates the result lists with their scores."""
 
 
 def dry_run(
     reader: Reader, reservations: Reservations, evaluation: Evaluation, *, now: int | None = None
 ) -> results.PlanResult:
-    """Return the plan that an evaluation amounts to. See `diagnose` for `now`."""
+    """Return the result of Plan for an evaluated item. See `diagnose` for `now`."""
     cycle = evaluation.cycle
     item = evaluation.item
     kind = evaluation.kind
     verdict = evaluation.verdict()
-    why = kind.eligibility.settled(item) or kind.eligibility.delayed(
+    ineligibility = kind.eligibility.settled(item) or kind.eligibility.delayed(
         item, wall=reader.clock.wall(), monotonic=reader.clock.monotonic()
     )
-    if why is not None:
-        return answered(reader, cycle, EMPTY_DIAGNOSIS, why, verdict)
+    if ineligibility is not None:
+        return answered(reader, cycle, EMPTY_DIAGNOSIS, ineligibility, verdict)
     held = reservations.of_item(item.uid)
     row = evaluation.row
     reservation = None if held is None else reservation_info(reader.clock, held)

@@ -1,6 +1,12 @@
 """Decides whether one item would be placed, and where. Every call that answers that question gets it from here.
 
-`placement.groups.verdict` does the same for a tree of groups.
+The verdict is the first of these that applies:
+
+1. `obstacle`: the item needs no candidate or cannot get one. For example, it is assigned, invalid or beyond a quota.
+2. `as_member`: it belongs to a group, so only the evaluation of that group can tell. See `placement.groups.verdict`.
+3. `by_filters`: no candidate fits, or Berth cannot evaluate one of its constraints, or it fits.
+
+A row is the index of a candidate in the item's pool. A code is the number of a rejection reason, or 0 for none.
 """
 
 from typing import Final
@@ -67,11 +73,12 @@ class Evaluation:
         self._codes: Codes | None = None
         self._ranked: Ranked | None = None
         self._choice: Choice | None = None
+        """The engine's result: the best row, and the number of rows with each code."""
         self._summary: Diagnosis | None = None
 
     @property
     def is_blind(self) -> bool:
-        """Whether the candidates, or some of the items on them, are not known. Then nothing is judged to fit."""
+        """Whether the candidates, or some of the items on them, are not known. Then no verdict says that it fits."""
         return self.cycle.view.is_forbidden(CANDIDATES)
 
     def verdict(self) -> Verdict:
@@ -96,12 +103,13 @@ class Evaluation:
         if not item.group or self.is_blind:
             return None
         if POD_GROUP not in self._reader.kinds.followed and item.declaration is None:
-            return None
+            return None  # this server does not watch its PodGroup, so no evaluation of the group will follow
         return Verdict(VerdictCode.WITH_GROUP, MEMBER_OF_GROUP, f"{item.title} is placed with its group {item.group}.")
 
     def by_filters(self) -> Verdict:
         """Return the verdict of an item without an `obstacle`, as if it had no group."""
         summary = self.summary()
+        # If the candidates are not known, an empty pool does not prove that the item is unschedulable.
         if not summary.feasible and (summary.considered or not self.is_blind):
             return unschedulable(self.kind, summary)
         # A constraint that is not evaluated can only reject more candidates, so it matters only if some are left.
@@ -164,7 +172,7 @@ def unschedulable(kind: Kind, diagnosis: Diagnosis) -> Verdict:
 
 
 def verdict_of_settled(item: Item, why: Settled) -> Verdict:
-    """Return the verdict on an item that is not scheduled for a reason of its own."""
+    """Return the verdict on an item that no candidate could change: it is assigned, ineligible or invalid."""
     message = not_eligible(item, why).message
     match why:
         case AlreadyAssigned():

@@ -1,7 +1,11 @@
 """What a driver's attempt does with an item or a tree that has the label `berth.dev/placed-by`.
 
-It leaves the key alone, unless a caller waits in line for it. Then it places the key like any other, but the
-reservation is the caller's.
+The label says that a controller, the *caller*, places the item through the API. The cycles of items and of trees use
+these functions. The result depends on the caller's turn in the queue (see `context.waiters`):
+
+- No caller waits: the attempt leaves the key alone. See `caller_wait`.
+- A caller has a call open: the attempt reserves for that caller, and binds nothing. See `handed_to`.
+- The caller is between two calls: the attempt only keeps the places until it is back. See `kept_for_expected`.
 """
 
 from collections.abc import Iterable, Sequence
@@ -26,7 +30,7 @@ WAITING_FOR_CALLER: Final = "WaitingForCaller"
 PARTLY_BOUND: Final = "PartlyBound"
 TOO_MANY_HELD: Final = "TooManyHeld"
 RESERVED_RETRY_SECONDS: Final = 1.0
-"""When another owner binds its reservations, no event wakes the remaining members of the tree."""
+"""When to try a key again that no event would wake, such as the rest of a tree after its caller's bind."""
 
 
 def placers_of(subjects: Sequence[Item | Group]) -> list[str]:
@@ -35,9 +39,10 @@ def placers_of(subjects: Sequence[Item | Group]) -> list[str]:
 
 
 def caller_wait(reader: Reader, subjects: Sequence[Item | Group], *, only_present: bool = False) -> Wait | None:
-    """Return why the driver leaves an item, or the tree with these groups and waiting members, alone. Or None.
+    """Return the wait of a key that the driver must leave to a caller, or None if the driver may try the key.
 
-    Unless `only_present`, a caller that is between two calls counts as waiting in line.
+    `subjects` is one item, or the groups and waiting members of a tree. The driver may try a key that has no label, or
+    whose caller waits in line. Unless `only_present`, a caller that is between two calls counts as waiting.
     """
     waiters = reader.waiters.present if only_present else reader.waiters
     names = placers_of(subjects)
@@ -66,8 +71,8 @@ def left_alone(title: str, wait: Wait) -> CycleResult[Any]:
 
 def handed_to(context: ContextParts, waiter: Waiter, attempt_id: str, subject: Item | Group) -> CycleResult[Any]:
     """Wake the caller for whom an attempt has reserved, and return the attempt's result."""
-    alone = context.reservations.of_item(subject.uid)
-    waiter.serve([alone] if alone else context.reservations.of_group(subject.uid))
+    of_item = context.reservations.of_item(subject.uid)
+    waiter.serve([of_item] if of_item else context.reservations.of_group(subject.uid))
     context.attempts.record(attempt_id, CycleResult(Done.RESERVED, None))  # the next key of its class may fit too
     until = context.reader.clock.monotonic() + RESERVED_RETRY_SECONDS if isinstance(subject, Group) else None
     reason = WaitReason.RESERVED_FOR_OTHER
@@ -87,7 +92,10 @@ def over_quota(context: ContextParts, error: PlacementError, subject: Item | Gro
 def kept_for_expected(
     context: ContextParts, quota: Quota, subject: Item | Group, placed: Sequence[Placed]
 ) -> CycleResult[Any] | None:
-    """If the key's caller is between two calls, keep the places until it is back, and return the attempt's result."""
+    """If the key's caller is between two calls, keep the places until it is back, and return the attempt's result.
+
+    Return None if no caller is expected.
+    """
     waiter = context.reader.waiters.expected.get(subject.uid)
     if waiter is None:
         return None

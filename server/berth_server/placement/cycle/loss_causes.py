@@ -14,10 +14,15 @@ from berth_server.state.view import View
 
 
 def newcomer_loss(newcomers: Mapping[str, End], fits_without: Callable[[Collection[str]], bool]) -> End | None:
-    """Return the end for a place that recent arrivals have taken, or None if it would not fit without them either."""
+    """Return the end for a place that other items have taken, or None if it would not fit without them either.
+
+    `newcomers` maps the UID of each item that may have got in the way to the end that it stands for. They are left out
+    in steps: first the Pods of other schedulers, then also the resized Pods, then all. The step after which the
+    reservation fits again names the cause. `fits_without` runs the filters without the items that have the given UIDs.
+    """
     blamed: list[str] = []
     for end in (End.TAKEN, End.RESIZED, End.CROWDED):
-        uids = [uid for uid, how in newcomers.items() if how is end]
+        uids = [uid for uid, end_if_blamed in newcomers.items() if end_if_blamed is end]
         blamed += uids
         if uids and fits_without(blamed):
             return end

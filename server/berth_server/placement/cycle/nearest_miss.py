@@ -1,5 +1,8 @@
 """Describes nearest misses: how close the best rejected candidate comes to fitting.
 
+"7 InsufficientCapacity" does not say whether one cpu is missing or fifty. So for each reason, a diagnosis also names
+one candidate with what the item needs and what is free there. `group_miss_text` says the same of a group.
+
 A row is a candidate's index in the pool, and a code is the number of a rejection reason.
 """
 
@@ -23,6 +26,7 @@ def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int 
     if now is not None and reason in kind.messages.unavailable and (silent := _longest_silent(view, rows)):
         text = "no heartbeat yet" if silent.stamp is None else f"oldest {max(now - silent.stamp, 0) // SECOND} s"
         return ReasonCount(plugin, reason, len(rows), text, silent.ref)
+    # The kind may know what to blame for this reason. Otherwise the plugin names the row that comes closest.
     culprit = kind.messages.culprit(cycle.item, view, rows, reason) or cycle.nearest(rows, code)
     if culprit is None:
         return ReasonCount(plugin, reason, len(rows))
@@ -42,8 +46,8 @@ def group_miss_text(
 ) -> str:
     """Describe what a group lacks, for example `lacks 2 members: needs 16 gpu, has 14 free`.
 
-    `totals` pairs the group's shortage of each resource with one member's request. `others` are the rejections that are
-    not about resources.
+    `members` is the number of members without a place, and an upper bound unless `exact`. `totals` pairs the group's
+    shortage of each resource with one member's request. `others` are the rejections that are not about resources.
     """
     words = [_free(kind, *total) for total in totals]
     for rejected in others:
@@ -75,6 +79,7 @@ def _needs(kind: Kind, lack: Lack) -> str:
 
 
 def _held(kind: Kind, view: View, row: int, lack: Lack) -> str:
+    """Return a remark on how much of the lacking resource is held there for nominated items, or "" if none is."""
     index = view.columns.resources.get(lack.resource)
     if view.nominated is None or index is None or not (units := view.nominated.item(index, row)):
         return ""
@@ -82,11 +87,12 @@ def _held(kind: Kind, view: View, row: int, lack: Lack) -> str:
 
 
 def _free(kind: Kind, total: Lack, request: int) -> str:
-    needs, one = (needed(kind.name, total.resource, units) for units in (total.needs, request))
+    """Describe a group's shortage of one resource. The total may suffice, but be spread over too many candidates."""
+    needs, piece = (needed(kind.name, total.resource, units) for units in (total.needs, request))
     free = rounded(kind.name, total.resource, total.free)
     if total.free < total.needs:
         return f"needs {needs} {total.resource}, has {free} free"
-    return f"has {free} {total.resource} free, but not in pieces of {one}"
+    return f"has {free} {total.resource} free, but not in pieces of {piece}"
 
 
 def _ties(cycle: Cycle, rows: Rows, lacks: Sequence[Lack]) -> int:

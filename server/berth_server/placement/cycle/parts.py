@@ -8,7 +8,7 @@ from berth_server.placement.cycle.warm_ups import WarmUps
 
 
 class CycleParts:
-    """What runs before and after the plugins."""
+    """The checks before and after the plugins run, and the `reserver`, which makes the reservation."""
 
     def __init__(self, context: ContextParts) -> None:
         reader = context.reader

@@ -1,6 +1,12 @@
-"""The scheduling cycle of one item, which chooses a candidate and reserves it.
+"""The scheduling cycle of one item, which chooses a candidate and reserves it. `Planner._cycle` has its phases.
 
-The cycle has no await, so the decision and its reservation are atomic. PostFilter runs after a cycle that has failed.
+The cycle has no await, so the decision and its reservation are atomic. If no candidate fits, PostFilter runs
+afterwards, and may evict for the item.
+
+A request with an `attempt_id` comes from a driver, which has popped the item from the queue. Only such a request runs
+PostFilter or gives way to others. A request without one comes from a caller, and takes what is free at that moment.
+
+A row is the index of a candidate in the item's pool.
 """
 
 from collections.abc import Mapping, Sequence
@@ -59,10 +65,14 @@ _OF_INELIGIBLE: Final[Mapping[IneligibleReason, Done | WaitReason]] = {
     IneligibleReason.SCHEDULING_GATED: Done.SETTLED,
     IneligibleReason.NOT_JUDGED: WaitReason.NOT_JUDGED,
 }
+"""What becomes of the queue key of an ineligible item: it is done, or it waits for this reason."""
 
 
 class _Batch(NamedTuple):
-    """What the earlier dry runs of a batch have placed, and have used of their quotas."""
+    """State that the dry runs of one PlanBatch share.
+
+    With it, the second Pod does not get the capacity or the quota that the first Pod would use.
+    """
 
     trial: Trial
     admission: Admission
@@ -89,8 +99,9 @@ class Planner:
         reader = self._reader
         if request.dry_run:
             return await self._dry_run(request, batch)
-        existing(request.item)
-        # An attempt keeps its turn while the cluster is indexed. `WarmUps` limits the time for the item's own work.
+        existing(request.item)  # raises for a manifest, which can only have a dry run
+        # An attempt waits here only for the indexes that all items share. The warm-up of its own item would hold up the
+        # queue, so `WarmUps` limits that below.
         item = await reader.locate_for_cycle(request.item, request.read, indexes_only=bool(request.attempt_id))
         with self._telemetry.tracer.span("scheduling_cycle", run_uid=item.uid) as trace:
             attempt = self._attempts.planning(request.attempt_id, item.uid, trace)
@@ -101,9 +112,10 @@ class Planner:
             return self._attempts.record(request.attempt_id, result).unwrap()
 
     async def _dry_run(self, request: PlanRequest, batch: _Batch | None) -> results.PlanResult:
-        """Account for the earlier dry runs of the batch, and add this item to them."""
+        """Evaluate the item after the earlier dry runs of the batch. If it fits, the later ones see it placed."""
         reader = self._reader
-        (trial, admission) = batch or (None, None)
+        trial = batch.trial if batch else None
+        admission = batch.admission if batch else None
         item = await reader.locate_for_cycle(request.item, request.read)
         cycle = reader.new_cycle(item, request.read.profile, trial)
         plan = dry_run(reader, self._reservations, Evaluation(reader, cycle, admission=admission))
@@ -116,6 +128,7 @@ class Planner:
         return plan
 
     async def _post_filtered(self, item: Item, request: PlanRequest, attempt: Attempt, result: _Result) -> _Result:
+        """Run PostFilter after a cycle that has found no place, and add its outcome to the key's wait."""
         wait = result.outcome
         assert isinstance(wait, Wait)
         pause = self._attempts.steps(attempt.id)
@@ -127,7 +140,10 @@ class Planner:
     async def plan_batch(
         self, batch: Sequence[PlanRequest | results.Failure], *, independent: bool
     ) -> Sequence[results.PlanResult | results.Failure]:
-        """Plan the requests in order. A failure does not stop the batch."""
+        """Plan the requests in order. A failure does not stop the batch.
+
+        If `independent`, a dry run does not see the earlier ones. An entry that is already a failure is passed through.
+        """
         earlier = None if independent else _Batch(Trial(self._reader.state), Admission(self._reader))
         planned: list[results.PlanResult | results.Failure] = []
         pause = ShortSteps(self._reader.clock)
@@ -199,6 +215,7 @@ class Planner:
             return self._reader.new_cycle(item, profile)
 
     def _ineligible(self, cycle: Cycle, why: Ineligibility) -> _Result:
+        """Return the result for an item that cannot be placed, whatever the candidates are."""
         if isinstance(why, Member):
             error = not_eligible(cycle.item, why)
             # The driver plans a member alone only while its PodGroup does not exist.
@@ -220,6 +237,7 @@ class Planner:
         return CycleResult(Done.SETTLED, answer)
 
     def _already_reserved(self, cycle: Cycle, held: Reservation, request: PlanRequest) -> _Result:
+        """Return the reservation that the item has, so that a repeated Plan has the same result."""
         try:
             check_owner(held, request.owner)
         except PlacementError as error:
@@ -255,6 +273,7 @@ class Planner:
     def _reserve_for(
         self, waiter: Waiter, cycle: Cycle, row: int, diagnosis: results.Diagnosis, request: PlanRequest
     ) -> _Result:
+        """Reserve in the name of a caller that waits in line, and wake its call."""
         try:
             result = self._reserve(cycle, row, diagnosis, PlanRequest(request.item, waiter.owner, hold=waiter.hold))
         except PlacementError as error:

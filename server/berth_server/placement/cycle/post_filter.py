@@ -1,6 +1,8 @@
 """The PostFilter extension point, which runs when a scheduling attempt finds no place for an item or a tree of groups.
 
-It runs only for a key that a driver has popped. Dry runs, and Plan or ReserveGroup without an attempt, never reach it.
+A PostFilter changes the cluster so that a later attempt may succeed. For example, preemption evicts Pods, and
+`binding.releaser` frees claims. It runs only for a key that a driver has popped. Dry runs, and Plan or ReserveGroup
+without an attempt, never reach it.
 """
 
 from collections.abc import Hashable
@@ -25,7 +27,7 @@ class PostFilterRequest(Frozen):
 
 
 class PostFilterResult(Frozen):
-    """The key stays unschedulable in any case."""
+    """How the key waits for its next attempt. The current attempt has failed in any case."""
 
     suffix: str = ""
     """The text to append to the message."""

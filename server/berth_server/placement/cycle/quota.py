@@ -1,8 +1,12 @@
 """Limits the capacity that one caller may reserve without binding it, so that the caller cannot starve others.
 
-A hold is a reservation that is not being bound yet. The quota applies to the caller's identity, across all its owner
-tokens. A driver's attempts have no quota: the queue chose them, and their holds end with their lease. Neither has an
-unauthenticated listener (a Unix socket or a port), because all its callers share one identity.
+Here a *hold* is the reservation of an item or a tree whose bind has not begun. There are two limits: on the number of
+holds, and on their share of each resource of a pool. For example, with a share of 50 % and 8 GPUs, a caller that holds
+4 GPUs must bind or release some before it gets more. This has nothing to do with a ResourceQuota.
+
+The quota applies to the caller's identity, across all its owner tokens. A driver's attempts have no quota: the queue
+chose them, and their holds end with their lease. Neither has an unauthenticated listener (a Unix socket or a port),
+because all its callers share one identity.
 """
 
 from collections import Counter
@@ -23,7 +27,9 @@ from berth_server.state.reservations import Reservations, State
 from berth_server.state.view import View
 
 TRUSTED: Final = frozenset({"driver", "unix", "local"})
+"""The identities without a quota."""
 _SOON: Final = 0.1
+"""The shortest retry delay that a refusal suggests, in seconds."""
 
 
 class Quota(Frozen):
@@ -48,10 +54,11 @@ class Quota(Frozen):
             raise error
 
     def admit(self, waiter: Waiter, key: str, *, continues_turn: bool = False) -> None:
-        """Raise PlacementError TOO_MANY_HELD if a caller may not wait for the items of `waiter`.
+        """Raise PlacementError TOO_MANY_HELD if a caller may not wait for the items of `waiter`. Set its `is_counted`.
 
         Items that need new candidates take no share of the present ones. Refusing them would keep their Pods from
-        asking an autoscaler for Nodes, for example when a pool of GPUs is scaled to zero.
+        asking an autoscaler for Nodes, for example when a pool of GPUs is scaled to zero. With `continues_turn`, the
+        call repeats a wait that was admitted earlier, so the share is not checked again.
         """
         if identity_of(waiter.owner) in TRUSTED:
             return
@@ -68,6 +75,10 @@ class Quota(Frozen):
         return self._refusal(items, waiter.owner, key, is_in_line=True)
 
     def _refusal(self, items: Sequence[Item], owner: str, replaced: str, *, is_in_line: bool) -> PlacementError | None:
+        """Return the error if the owner may not add `items` to its holds and waits, leaving out that of `replaced`.
+
+        With `is_in_line`, the items are about to be served in the queue. See `_waits_of` for the difference.
+        """
         identity = identity_of(owner)
         if identity in TRUSTED:
             return None
@@ -117,7 +128,7 @@ class Quota(Frozen):
         return waits
 
     def _excess(self, holds: Sequence[Sequence[Item]], items: Sequence[Item]) -> str:
-        """Describe the limit that `items` would exceed, or return ""."""
+        """Describe the limit that `items` would exceed beside the `holds`, or return ""."""
         most = self._limits.max_per_caller
         percent = self._limits.max_percent_of_pool
         if len(holds) >= most:
@@ -127,6 +138,8 @@ class Quota(Frozen):
         held = [item for hold in holds for item in hold]
         pools = {item.pool for item in held}
         before = _requested(held)
+        # Only pools in which the caller holds something count. A first hold may have any size, so that one large item
+        # can be placed.
         for (pool, resource), asked in _requested(item for item in items if item.pool in pools).items():
             capacity = _capacity(self._reader.state.view(next(item for item in items if item.pool == pool)), resource)
             together = asked + before[pool, resource]

@@ -1,4 +1,7 @@
-"""The Filter and Score RPCs. They reserve nothing."""
+"""The Filter and Score RPCs, which show how the plugins rate each candidate for one item. They reserve nothing.
+
+A row is the index of a candidate in the item's pool. A code is the number of a rejection reason, or 0 for none.
+"""
 
 from berth_server.api import paging, results
 from berth_server.api.requests import (
@@ -12,7 +15,7 @@ from berth_server.placement.cycle.rows import best_rows, candidate_at, filter_ro
 
 
 async def filter_candidates(reader: Reader, request: FilterRequest) -> results.FilterResult:
-    """Return one page of the filters' results."""
+    """Return one page of the candidates, each with its rejections, and the diagnosis of the whole pool."""
     item = await reader.locate_for_cycle(request.item, request.read)
     cycle = reader.new_cycle(item, request.read.profile)
     evaluation = Evaluation(reader, cycle)
@@ -28,7 +31,7 @@ async def filter_candidates(reader: Reader, request: FilterRequest) -> results.F
 
 
 async def score_candidates(reader: Reader, request: ScoreRequest) -> results.ScoreResult:
-    """Rank the feasible candidates, or those that the request names."""
+    """Rank the feasible candidates, or those that the request names. Names that the pool lacks are listed apart."""
     item = await reader.locate_for_cycle(request.item, request.read)
     cycle = reader.new_cycle(item, request.read.profile)
     evaluation = Evaluation(reader, cycle)

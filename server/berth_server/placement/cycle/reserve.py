@@ -1,6 +1,9 @@
-"""Reserve and Release, for a candidate that the caller names.
+"""Creates and releases the reservation of one item.
 
-There is no await between the check and the reservation. A row is a candidate's index in the item's pool.
+The RPC Reserve names its candidate, and Plan has chosen one. Both end in `Reserver.hold`, which runs the filters on
+that candidate once more. There is no await between this check and the reservation.
+
+A row is a candidate's index in the item's pool.
 """
 
 from dataclasses import dataclass
@@ -69,7 +72,7 @@ class Reserver:
     def take(self, cycle: Cycle, request: ReserveRequest) -> Reservation:
         """Create or renew a reservation, using a fresh cycle. On PlacementError, nothing new is reserved."""
         item = cycle.item
-        self._attempts.of(request.attempt_id, item.uid)
+        self._attempts.of(request.attempt_id, item.uid)  # raises if the attempt is over
         why = self._reader.ineligibility(item) or unjudged(self._reader.kind(item), item, cycle.view, cycle.profile)
         if why is not None:
             raise not_eligible(item, why)
@@ -113,6 +116,7 @@ class Reserver:
         return CycleResult(Done.RESERVED, reservation)
 
     def _renew(self, cycle: Cycle, held: Reservation, request: ReserveRequest) -> Reservation:
+        """Handle a repeated Reserve: check that the reservation still fits, and extend it."""
         item = cycle.item
         check_owner(held, request.owner)
         if request.candidate.name != held.candidate.name:
@@ -124,7 +128,7 @@ class Reserver:
             )
         if held.state is not State.HELD:
             raise in_progress(held)
-        row_of(cycle, request.candidate, self._reader.kind(item))
+        row_of(cycle, request.candidate, self._reader.kind(item))  # raises if the candidate is gone or was recreated
         if (invalid := invalidity(self._reader, self._reservations, held)) is not None:
             self._reservations.drop(held, invalid.end)
             self._telemetry.metrics.reservation_conflicts["reserve"].inc()

@@ -1,7 +1,11 @@
 """Follows the *rivals*: pending items of other schedulers, which compete with Berth for capacity as it is freed.
 
-Another scheduler ignores Berth's holds unless a *guard* keeps it away: the extender, or the taint of a preemption. The
-same event wakes both schedulers, and the API server accepts both binds. So without a guard, the rival goes first.
+For example, a Pod ends and frees 4 cpu on a Node. One Pod of Berth and one of kube-scheduler each wait for 4 cpu. The
+same event wakes both schedulers, and the API server accepts both binds, so the Node is overcommitted.
+
+Another scheduler ignores Berth's holds unless a *guard* keeps it away: the extender, or the taint of a preemption. So
+without a guard, the rival gets a *head start*: Berth puts its own key back for a few seconds, and then sees whether the
+capacity is still free.
 """
 
 from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
@@ -60,12 +64,13 @@ class Rivals:
         ingest.subscribe(self._updated)
         self._reader = reader
         self._alike: dict[Hashable, dict[str, Item]] = {}
-        """The rivals by template and UID. One evaluation answers for all that do not fit."""
+        """Template -> UID -> rival. Rivals of one template fit alike, so if one does not fit, the rest are skipped."""
         self._template_of: dict[str, Hashable] = {}
+        """The UID of a rival -> its key in `_alike`."""
         self._freed_at: dict[str, float] = {}
         """When capacity was last freed while a rival was pending, by the candidate's UID."""
         self._yielding_since: dict[str, float] = {}
-        """By the key's UID, the earliest first."""
+        """The UID of a queue key -> when it began to give way. The earliest comes first."""
 
     def _updated(self, change: Update) -> None:
         """Follow the rivals, and the candidates on which they may fit now."""
@@ -80,7 +85,7 @@ class Rivals:
                 self._freed_at.pop(event.subject, None)
 
     def follow(self, before: Item | None, after: Item | None) -> None:
-        """Follow the change of one item."""
+        """Add, update or remove one item in the table of rivals."""
         if before is not None and before.uid in self._template_of:
             template = self._template_of.pop(before.uid)
             del self._alike[template][before.uid]
@@ -103,27 +108,41 @@ class Rivals:
         if not self._freed_at:
             return None
         now = self._reader.clock.monotonic()
+        # Only places that were freed a moment ago can be in a race.
         exposed = (member for member in placed if self._is_exposed(member.item))
-        fresh = [member for member in exposed if now < self._freed_at.get(member.candidate, -inf) + HEAD_START_SECONDS]
-        if not fresh or now >= self._yielding_since.get(uid, now) + MAX_YIELD_SECONDS or not self._race(fresh, profile):
+        just_freed = [
+            member for member in exposed if now < self._freed_at.get(member.candidate, -inf) + HEAD_START_SECONDS
+        ]
+        if (
+            not just_freed
+            or now >= self._yielding_since.get(uid, now) + MAX_YIELD_SECONDS
+            or not self._race(just_freed, profile)
+        ):
             self._yielding_since.pop(uid, None)
             return None
         self._yielding_since.setdefault(uid, now)
         while self._yielding_since[oldest := next(iter(self._yielding_since))] < now - 2 * MAX_YIELD_SECONDS:
             del self._yielding_since[oldest]  # that key was deleted, or no longer fits
         # All keys that wait for this capacity return at the same moment, so that the queue's order decides among them.
-        freed_at = max(self._freed_at[member.candidate] for member in fresh)
+        freed_at = max(self._freed_at[member.candidate] for member in just_freed)
         again = freed_at + (floor((now - freed_at) / LOOK_AGAIN_SECONDS) + 1) * LOOK_AGAIN_SECONDS
         return put_back(WaitReason.HEAD_START, "another scheduler may be binding to the same capacity", again)
 
     def _is_exposed(self, item: Item) -> bool:
-        """The extender decides every race for a candidate. But devices are allocated before it sees the bind."""
+        """Whether a rival can take the item's place unnoticed.
+
+        The extender decides every race for a candidate's capacity. But the other scheduler allocates devices before the
+        extender sees the bind.
+        """
         if not has_extender(self._reader.state, item.kind):
             return True
         return self._reader.profile_of(item).may_release(item) and not item.nominated
 
     def _race(self, placed: Sequence[Placed], profile: str) -> bool:
-        """Whether the rivals that fit on these members' candidates leave too little for the members."""
+        """Whether the rivals that fit on the candidates of `placed` would leave too little for Berth's items.
+
+        The rivals are placed in a trial first, the highest priority first. Then Berth's items are checked beside them.
+        """
         reader = self._reader
         trial = Trial(self._reader.state)
         candidates = {member.candidate for member in placed}
@@ -147,6 +166,7 @@ class Rivals:
         return any(displaced(reader, trial, (member for member in placed if member.candidate in taken), profile))
 
     def _has_capacity(self, uid: str, requests: Requests) -> bool:
+        """Whether the candidate with this UID has enough free resources for `requests`. It runs no filter."""
         state = self._reader.state
         capacity = state.candidates[uid].capacity or {}
         use = state.occupancy.ledger.use(uid)
@@ -154,7 +174,7 @@ class Rivals:
 
 
 class Sharing:
-    """Finds the candidates that have items of both Berth and another scheduler."""
+    """Counts the candidates that have items of both Berth and another scheduler, where such races can happen."""
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
@@ -162,7 +182,7 @@ class Sharing:
         self._foreign = set[tuple[str, str]]()
 
     def add(self, item: Item) -> None:
-        """Note an item's candidate. An item from before routing counts as Berth's, because it is bound already."""
+        """Note an item's candidate. It counts as Berth's if its replacement would be, as when routing was turned on."""
         eligibility = self._reader.kind(item).eligibility
         if _competes(item) and not eligibility.is_exempt(item):
             is_ours = eligibility.is_replacement_ours(item)
@@ -179,26 +199,27 @@ def is_foreign(reader: Reader, item: Item) -> bool:
 
 
 def _competes(item: Item) -> bool:
-    """Daemons do not count: every Node has them, and they rarely wait for capacity."""
+    """Whether an item uses capacity and is no daemon. Every Node has daemons, and they rarely wait for capacity."""
     return item.holds_capacity and not item.is_daemon
 
 
 def place_rival(
     reader: Reader, trial: Trial, rival: Item, feared: AbstractSet[str], *, only_there: bool = True
 ) -> str | None:
-    """Place a rival in the trial on one of the `feared` candidates. Return that one's UID, or None if none fits.
+    """Place a rival in the trial on one of the `feared` candidates. Return the candidate's UID, or None if none fits.
 
-    Without `only_there`, it goes to another candidate if that clearly scores better.
+    `feared` has the UIDs of the candidates that Berth wants for its own items. Without `only_there`, the rival may go
+    to any candidate, but prefers a feared one unless another scores clearly better.
     """
     cycle = reader.new_cycle(above_holds(rival), "", trial)
     columns = cycle.view.columns
-    there = np.array(sorted(columns.row_of_uid[uid] for uid in feared if uid in columns.row_of_uid), np.intp)
+    feared_rows = np.array(sorted(columns.row_of_uid[uid] for uid in feared if uid in columns.row_of_uid), np.intp)
     try:
-        rows = there if only_there else np.arange(len(columns))
+        rows = feared_rows if only_there else np.arange(len(columns))
         ranked = cycle.score(rows[cycle.filter(rows) == 0])
         if not len(ranked.rows):
             return None
-        row = int(ranked.rows[np.argmax(ranked.total + _SCORE_MARGIN * np.isin(ranked.rows, there))])
+        row = int(ranked.rows[np.argmax(ranked.total + _SCORE_MARGIN * np.isin(ranked.rows, feared_rows))])
         trial.place(rival, columns.uids[row], cycle.reserve(row))
     except PluginError:
         return None  # nothing is known about this rival, and it must not fail the attempt of another item

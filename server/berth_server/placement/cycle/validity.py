@@ -1,8 +1,13 @@
 """Decides whether a reservation is still valid, and which one ends when two no longer fit together.
 
-Each of two such reservations fails its filters because of the other, so the order of the checks must not decide. As in
-the search for victims, all contenders are taken out of a trial, and put back one by one, the strongest first. Whichever
-then fails its filters ends.
+Binds, renewals and a new leader call `invalidity`. Usually that only runs the filters again, which `misfit` does.
+
+But suppose that two callers hold 2 cpu each on a Node of 4 cpu, and a running Pod there grows by 1 cpu. Each
+reservation now fails its filters because of the other. Ending the one that happens to be checked first could end the
+higher priority. So, as in the search for victims, all such *contenders* are taken out of a trial, and put back one by
+one, the strongest first. Whichever then fails its filters ends.
+
+A *lasting* reservation is one that is not bound at once: a caller's, or one that waits for its claims.
 """
 
 from collections.abc import Collection, Sequence
@@ -27,7 +32,10 @@ from berth_server.state.reservations import End, Reservation, Reservations, Stat
 from berth_server.state.trial import Trial
 
 _ONLY_WHEN_PLACED: Final = {("PodTopologySpread", "TopologySpread"), ("InterPodAffinity", "PodAffinity")}
-"""Any Pod that comes or goes elsewhere can cause these. They end neither a running Pod nor a caller's reservation."""
+"""(plugin, reason) of the rejections that count only when a Pod is first placed.
+
+Any Pod that comes or goes elsewhere can cause these. They end neither a running Pod nor a caller's reservation.
+"""
 
 
 class Invalidity(NamedTuple):
@@ -40,12 +48,14 @@ class Invalidity(NamedTuple):
 
 
 class Strength(NamedTuple):
-    """Of two holds that cannot both be kept, the greater stays."""
+    """Of two holds that cannot both be kept, the greater stays. The fields are compared in this order."""
 
     is_unchanged: bool
+    """Whether its items are as they were when they last fitted. An item that has grown must not push others out."""
     is_being_bound: bool
     priority: int
     seniority: int
+    """Greater for the older hold, but for the newer one of two that are inherited from the previous leader."""
 
 
 def invalidity(reader: Reader, reservations: Reservations, reservation: Reservation) -> Invalidity | None:
@@ -53,8 +63,11 @@ def invalidity(reader: Reader, reservations: Reservations, reservation: Reservat
     invalid = misfit(reader, reservation)
     if invalid is None or not (invalid.is_crowded and reservation.is_callers):
         return invalid
+    # Both tables are by `Reservation.key`, because the reservations of a tree stay or end together.
     contenders = {reservation.key: [reservation], **_contenders(reader, reservations, reservation)}
-    uids = {key: {held.item.uid for held in (*some, *reservations.of_key(key))} for key, some in contenders.items()}
+    uids = {
+        key: {held.item.uid for held in (*members, *reservations.of_key(key))} for key, members in contenders.items()
+    }
     trial = Trial(reader.state, without=set(reader.state.holds.nominees()).union(*uids.values()))
     for key in sorted(contenders, key=lambda key: strength(reader, reservations, contenders[key]), reverse=True):
         checkpoint = trial.mark()
@@ -84,19 +97,19 @@ def _contenders(reader: Reader, reservations: Reservations, own: Reservation) ->
     return found
 
 
-def may_repel(one: Item, other: Item) -> bool:
-    """Whether two items may be in each other's way although they are on different candidates."""
-    if one.kind != other.kind:
+def may_repel(item: Item, other: Item) -> bool:
+    """Whether two items may conflict although they are on different candidates: by anti-affinity, or a shared claim."""
+    if item.kind != other.kind:
         return False
-    is_neighbour = one.namespace == other.namespace
-    if one.kind != POD:
-        return is_neighbour and bool(one.terms or other.terms)
-    shares_claim = is_neighbour and not set(one.claim_names).isdisjoint(other.claim_names)
-    return shares_claim or bool(blocking_keys(one, other))
+    is_same_namespace = item.namespace == other.namespace
+    if item.kind != POD:
+        return is_same_namespace and bool(item.terms or other.terms)
+    shares_claim = is_same_namespace and not set(item.claim_names).isdisjoint(other.claim_names)
+    return shares_claim or bool(blocking_keys(item, other))
 
 
 def strength(reader: Reader, reservations: Reservations, members: Sequence[Reservation]) -> Strength:
-    """Rank a hold by some of its members."""
+    """Return the strength of the hold that these reservations belong to."""
     first = members[0]
     return Strength(
         is_unchanged=not any(has_changed(held, reader.state.items[held.item.uid]) for held in members),
@@ -118,7 +131,10 @@ def has_changed(reservation: Reservation, item: Item) -> bool:
 
 
 def misfit(reader: Reader, reservation: Reservation, trial: Trial | None = None) -> Invalidity | None:
-    """Return why a reservation is not valid beside all the others, or None. Changes nothing."""
+    """Return why a reservation is not valid beside all the others, or None. Changes nothing.
+
+    With a `trial`, the filters see that trial in place of the live state.
+    """
     item = reader.state.items.get(reservation.item.uid)
     candidate = reservation.candidate
     if item is None or item.attempt != reservation.item.attempt:
@@ -151,6 +167,7 @@ def _end_of(reader: Reader, reservation: Reservation, cycle: Cycle, row: int, co
     candidate = state.candidates[reservation.candidate.uid]
     plugin, _ = cycle.profile.reasons[code - 1]
     shortage = supply_loss(cycle.view, reservation, candidate, plugin)
+    # No other item can be to blame for a rejection that no eviction would lift, such as a taint.
     if code not in cycle.profile.resolvable:
         is_about_supply = plugin == DYNAMIC_RESOURCES or bool(cycle.lacks(row, code))
         return shortage if shortage and is_about_supply else End.REJECTED
@@ -169,8 +186,9 @@ def _end_of(reader: Reader, reservation: Reservation, cycle: Cycle, row: int, co
 def cycle_of(reader: Reader, reservation: Reservation) -> Cycle:
     """Start a cycle for a reserved item.
 
-    A lasting reservation ignores nominees, as a running item does. A preemptor that needs its place ends it. Any other
-    would be counted twice, because its victims are still there.
+    A lasting reservation ignores nominees, as a running item does. If a preemptor needs its place, the preemption ends
+    the reservation. Any other preemptor would use capacity twice in this check: through its nomination, and through its
+    victims that are still there.
     """
     state = reader.state
     cycle = reader.new_cycle(state.items[reservation.item.uid], reservation.profile)
@@ -180,6 +198,7 @@ def cycle_of(reader: Reader, reservation: Reservation) -> Cycle:
 
 
 def _waived(cycle: Cycle, reservation: Reservation) -> tuple[int, ...]:
+    """Return the codes of the rejections that do not end this reservation."""
     if not reservation.is_callers:
         return reservation.waived
     reasons = enumerate(cycle.profile.reasons, 1)

@@ -1,4 +1,7 @@
-"""Keeps the warm-ups of one namespace from holding up the queue. See `WarmsUp.warm_up`.
+"""Keeps the warm-ups of one namespace from holding up the queue.
+
+A *warm-up* is slow work that a plugin does ahead of a cycle, in short steps, so that the cycle finds the results in a
+cache. For example, it evaluates a claim's CEL selector on thousands of devices. See `WarmsUp.warm_up`.
 
 A driver plans one key after another, so a key with a long warm-up delays all keys behind it. Each namespace may use a
 share of the driver's time. Beyond that its keys go back to the queue, and are warmed up in the background. The clock
@@ -37,7 +40,7 @@ class WarmUps:
         self._queue = queue
         self._log = log
         self._repaid_at: dict[str, float] = {}
-        """For each namespace, the time at which its share will have covered what it has used."""
+        """Namespace -> when its full burst is available again. With a share of 0.2, 0.1 s of work adds 0.5 s."""
         self._deferred: dict[str, dict[str, Iterator[None]]] = {}
         """The remaining steps, by namespace and key. Each namespace in it has one task."""
         self._finished: set[str] = set()
@@ -59,6 +62,7 @@ class WarmUps:
         repaid_at = max(self._repaid_at.get(namespace, began), began)
         seconds_left = _BURST_SECONDS - (repaid_at - began) * _SHARE
         is_done = seconds_left > 0 and self._run(steps, until=began + seconds_left)
+        # Before the table grows, drop the namespaces that have their full burst again.
         if namespace not in self._repaid_at:
             self._repaid_at = {name: at for name, at in self._repaid_at.items() if at > began}
         self._repaid_at[namespace] = repaid_at + (self._reader.clock.monotonic() - began) / _SHARE
@@ -84,6 +88,7 @@ class WarmUps:
         self._tasks.cancel()
 
     async def _work_off(self, namespace: str) -> None:
+        """Run the deferred warm-ups of a namespace in turns, and activate each key when its warm-up has ended."""
         deferred = self._deferred[namespace]
         clock = self._reader.clock
         while deferred:
@@ -106,5 +111,5 @@ class WarmUps:
                 yield from plugin.warm_up(item, partial(self._reader.state.view, item))
 
     def _run(self, steps: Iterator[None], *, until: float) -> bool:
-        """Return whether the steps have ended."""
+        """Run steps until the monotonic time `until`. Return whether none is left."""
         return all(self._reader.clock.monotonic() < until for _ in steps)
