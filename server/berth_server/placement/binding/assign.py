@@ -1,4 +1,11 @@
-"""Writes an assignment, and reads back whether it landed. Neither function changes a reservation."""
+"""Writes an assignment, and reads back whether it was applied. Neither function changes a reservation.
+
+The write is conditional on the item's resourceVersion. After a conflict, a read of the item tells what has happened:
+
+- The item is on the reserved candidate. Then the bind has succeeded.
+- It has changed in a way that no filter reads, and the reservation is a caller's. Then the write is sent again.
+- Otherwise the conflict stands.
+"""
 
 from collections.abc import Callable
 from operator import attrgetter
@@ -14,8 +21,9 @@ from berth_server.placement.writes.requests import change_item, ref_of
 from berth_server.state.reservations import Reservation
 
 _RESENDS: Final = 3
-"""A controller often annotates its item just before it binds. That must not cost it the reservation."""
+"""A controller often updates its item just before it binds. That conflict must not cost it the reservation."""
 _INPUTS: Final = attrgetter("spec", "labels", "annotations", "requests", "group", "attempt")
+"""Reads the fields of an item that the filters depend on."""
 
 
 async def assign(
@@ -59,6 +67,7 @@ async def assigned_at(dispatcher: Dispatcher, kind: Kind, reservation: Reservati
 
 
 async def _read(dispatcher: Dispatcher, item: Item) -> Resource | None:
+    """Read the item from the API server. Return None if it was deleted, or recreated with another UID."""
     try:
         stored = await dispatcher.read(ref_of(item))
     except NotFoundError:

@@ -48,6 +48,7 @@ from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservations import EXTENDER, End, Reservation, Reservations, State
 
 DEFAULT_HOLD_SECONDS: Final = 30.0
+"""The lifetime of a reservation that a bind makes for itself."""
 
 
 @dataclass(eq=False)
@@ -65,11 +66,13 @@ class Binder:
     _unsettled: Callable[[Reservation], None]
     """Called with each reservation whose write has an unknown outcome."""
     _writes: dict[str, asyncio.Task[CycleResult[int]]] = field(default_factory=dict)
+    """Reservation ID -> the task of its write. The answer of each task is the item's new version."""
     _pre_binds: dict[str, asyncio.Task[CycleResult[int]]] = field(default_factory=dict)
+    """Reservation ID -> the task that waits for its claims, and then writes."""
 
     async def bind(self, request: BindRequest, *, with_group: bool = False) -> results.BindResult:
         """Recheck and write an assignment. BindGroup sets `with_group`, which allows the item to be a group member."""
-        self._attempts.of(request.attempt_id)
+        self._attempts.of(request.attempt_id)  # raises if the attempt is over
         target = await self._target(request)
         if isinstance(target, results.BindResult):
             return target
@@ -79,6 +82,7 @@ class Binder:
         attempt = self._attempts.of(request.attempt_id, target.item.uid)
         if attempt is not None:
             self._reservations.adopt(target, attempt.id)
+        # Start the bind, unless an earlier call has done so. Then wait for whichever step it is in.
         if target.state is State.HELD:
             self._check(target)
             if with_group or not self._pre_binder.is_needed(target):
@@ -87,6 +91,7 @@ class Binder:
                 self._start_pre_bind(target)
         if target.state is State.PRE_BINDING:
             if attempt is not None:
+                # Claims can take minutes, and a driver must go on with other keys.
                 raise waiting_for_claims(target.item.title)
             outcome = results.BindOutcome.BOUND
             result = await asyncio.shield(self._pre_binds[target.id])
@@ -103,6 +108,7 @@ class Binder:
     # --- the reservation ------------------------------------------------------------------------------------------
 
     async def _target(self, request: BindRequest) -> Reservation | results.BindResult:
+        """Return the reservation to bind, or the result if the item is already on the named candidate."""
         if isinstance(request.what, str):
             reservation = self._reservations.get(request.what)
             if reservation is None:
@@ -115,6 +121,7 @@ class Binder:
     def _by_item(
         self, item: Item, named: ExistingItem, candidate: CandidateRef, request: BindRequest
     ) -> Reservation | results.BindResult:
+        """Like `_target`, for a request that names an item and a candidate. Reserves the candidate if necessary."""
         if item.holds_capacity and candidate.uid == self._reader.state.occupancy.assigned_to(item):
             return results.BindResult(results.BindOutcome.ALREADY_BOUND, candidate, item.version)
         held = self._reservations.of_item(item.uid)
@@ -206,7 +213,7 @@ class Binder:
             except KubeError as error:
                 tracer.failed(error)
                 if reservation.outlasts_bind and passes(error):
-                    return self._keep(reservation, error)
+                    return self._hold_again(reservation, error)
                 end = End.ITEM_GONE if isinstance(error, NotFoundError) and reservation.is_callers else End.REFUSED
                 return self._abort(reservation, end, self._refused(reservation, error))
             except Exception as bug:
@@ -222,7 +229,7 @@ class Binder:
         self._reservations.succeeded(reservation, version)
         return result
 
-    def _keep(self, reservation: Reservation, error: KubeError) -> CycleResult[int]:
+    def _hold_again(self, reservation: Reservation, error: KubeError) -> CycleResult[int]:
         """Return a caller's reservation to HELD, unless its item or its candidate has gone during the write."""
         item = self._reader.state.items.get(reservation.item.uid)
         if item and self._reader.state.occupancy.assigned_to(item) == reservation.candidate.uid:
@@ -235,6 +242,7 @@ class Binder:
         return result
 
     def _stalled(self, reservation: Reservation) -> None:
+        """Note that a write is slow, or has an unknown outcome."""
         item = reservation.item
         is_open = self._reservations.get(reservation.id) is not None
         if is_open and self._health.stalled(item):
@@ -265,6 +273,7 @@ class Binder:
         )
 
     def _unknown(self, reservation: Reservation, error: OutcomeUnknownError) -> CycleResult[int]:
+        """Record a write that may have been applied. The capacity stays reserved until `settle` knows the outcome."""
         result = _unconfirmed(reservation)
         if status := status_of(error):
             # A webhook that fails closed gives a 500 each time. So from the second one on, back off as after a refusal.
@@ -314,6 +323,7 @@ def _internal(item: Item, bug: Exception) -> CycleResult[int]:
 
 
 def _unconfirmed(reservation: Reservation) -> CycleResult[int]:
+    """Return the result for a write whose outcome is still unknown."""
     message = f"the outcome of binding {reservation.item.title} is unknown: call Bind again to get the result."
     error = PlacementError(Reason.BIND_IN_PROGRESS, message, metadata={"state": State.UNCONFIRMED.value})
     if reservation.outlasts_bind:
@@ -322,6 +332,7 @@ def _unconfirmed(reservation: Reservation) -> CycleResult[int]:
 
 
 def _refusal(item: Item, error: KubeError) -> PlacementError:
+    """Return the caller's error for a write that has definitely failed."""
     if isinstance(error, ConflictError):
         return PlacementError(
             Reason.STALE_ITEM,
@@ -336,13 +347,13 @@ def _refusal(item: Item, error: KubeError) -> PlacementError:
             f"{item.title} was not assigned, because this replica may no longer be the leader: try again shortly.",
         )
     reason = error.reason if isinstance(error, RefusedError) else type(error).__name__.removesuffix("Error")
-    after = error.retry_after if isinstance(error, ThrottledError) else None
-    what = (
+    retry_after = error.retry_after if isinstance(error, ThrottledError) else None
+    summary = (
         f"{item.title} was not assigned" if error.is_unreachable else f"the API server refused to assign {item.title}"
     )
     return PlacementError(
         Reason.BIND_REFUSED,
-        f"{what}: {error}.",
+        f"{summary}: {error}.",
         metadata={"reason": reason},
-        retry_after=after,
+        retry_after=retry_after,
     )

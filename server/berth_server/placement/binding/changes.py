@@ -1,4 +1,7 @@
-"""Lets a task wait until one of a few objects changes, without waking it for any other change."""
+"""Lets a task wait until one of a few objects changes, without waking it for any other change.
+
+PreBind uses this to wait for a claim. With thousands of such tasks, waking all of them at each event would be slow.
+"""
 
 import asyncio
 from collections.abc import Iterable

@@ -34,6 +34,7 @@ from berth_server.queue.backoff import Jitter, backoff
 T = TypeVar("T")
 POLL_SECONDS: Final = 1.0
 _Target = tuple[str, str, str]
+"""(kind, namespace, name) of an object that is written."""
 
 
 class ItemStatusWrite(ObjectWrite):
@@ -70,6 +71,7 @@ class ClaimWriter:
         self._jitter = jitter
         self._open: dict[_Target, Batch] = {}
         self._rewinds = 0
+        """How often the store was restored from a backup. A wait for a version ends when this changes."""
         self._undoing: dict[Batch, ObjectWrite] = {}
         self._statuses: dict[_Target, str] = {}
         """How the API server has last refused each write that is being repeated."""
@@ -186,7 +188,7 @@ class ClaimWriter:
             raise OutcomeUnknownError(repr(bug)) from bug
 
     async def _request(self, request: WriteRequest[T]) -> T:
-        """A batch also waits for the view, and a shutdown must wait only for its requests."""
+        """Send one request in a task of the dispatcher. A shutdown waits for that task, but not for the batch."""
         return await self._dispatcher.tasks.run(self._dispatcher.send(request, Lane.BIND))
 
     def _shows(self, result: ObjectWrite) -> bool:
@@ -200,10 +202,11 @@ class ClaimWriter:
         view = self._ingest.views[write.kind]
         held = view.held.get((write.namespace, write.name))
         if not write.uid:
-            return held is not None
-        if held is None or held[0] != write.uid:
+            return held is not None  # the write creates the object, so it requires that none exists
+        uid, version = held or ("", 0)
+        if uid != write.uid:
             return self._shows(write)
-        return held[1] > write.version
+        return version > write.version
 
 
 def _target(write: ObjectWrite) -> _Target:

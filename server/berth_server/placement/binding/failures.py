@@ -1,7 +1,7 @@
-"""The words for binds that fail.
+"""Classifies the errors of binds, and builds the messages about them for an item's status and for the brake.
 
-They name the webhook, the policy or the right that is at fault. They omit the rest of the API server's text, which may
-name objects of other tenants.
+A message names the webhook, the policy or the right that is at fault. It omits the rest of the API server's text, which
+may name objects of other tenants. The *brake* pauses a workload whose binds keep failing: see `health`.
 """
 
 import re
@@ -16,6 +16,7 @@ from berth_server.objects.workload import Tenant, Workload
 from berth_server.queue.wait import Wait, WaitReason
 
 _MOST_NAMED: Final = 3
+"""How many namespaces or causes one message lists."""
 _CULPRITS: Final = {
     r'failed calling webhook "([\w.-]+)"': "webhook {} cannot be called",
     r'admission webhook "([\w.-]+)" denied the request': "denied by webhook {}",
@@ -57,7 +58,10 @@ def status_of(error: KubeError) -> str:
 
 
 def passes(error: KubeError) -> bool:
-    """Whether a write that has failed may succeed unchanged. An expired token is replaced, and code 0 is no answer."""
+    """Whether the failure is temporary, so that the same write may succeed later.
+
+    Of the refusals, that is true for 401, because an expired token is replaced, and for code 0, which is no answer.
+    """
     if isinstance(error, RefusedError):
         return error.code in {0, HTTPStatus.UNAUTHORIZED}
     return not isinstance(error, NotFoundError)
@@ -71,7 +75,7 @@ def refused(status: str, what: str = "the assignment") -> Wait:
 
 
 def refusing(kind: str, where: str, cause: BindFailure) -> str:
-    """Describe a brake after refusals."""
+    """Return the message of a brake after refused binds. `where` names the workload or the namespaces."""
     problem = f"the API server keeps refusing to bind {kind}s of {where} ({cause.status})"
     if cause == UNREACHABLE:
         problem = f"Berth cannot connect to bind {kind}s of {where}"
@@ -79,7 +83,7 @@ def refusing(kind: str, where: str, cause: BindFailure) -> str:
 
 
 def stalling(count: int, where: str) -> str:
-    """Describe a brake after stalled binds."""
+    """Return the message of a brake after `count` binds that hang. `where` is as for `refusing`."""
     return (
         f"{count} writes of {where} are slow or have an unknown outcome:"
         " check the admission webhooks and the connection to the API server"
@@ -93,7 +97,10 @@ def of_workload(workload: Workload) -> str:
 
 
 def of_tenants(causes: Mapping[Tenant, BindFailure], stalled: Mapping[Tenant, int]) -> str:
-    """Describe the brakes of several tenants."""
+    """Return one message for all brakes. A tenant is the items of one kind in one namespace.
+
+    `causes` has the failure of each tenant whose binds are refused. `stalled` has the number of binds that hang.
+    """
     alike: defaultdict[tuple[str, BindFailure], list[Tenant]] = defaultdict(list)
     for tenant, cause in causes.items():
         alike[tenant.kind, cause].append(tenant)

@@ -78,6 +78,7 @@ class GroupBinder:
         member = self._trees.member(request.what)
         if self._holds.is_of_other_run(held or (binding.held if binding else ()), member):
             raise taken_by_other_run(root)
+        # This is a hold that no task is binding yet. Otherwise the call is a repeat, and joins the task.
         if held and (binding is None or held[0] not in binding.held):
             binding = self._begin(root, self._holds.own(root, request.owner), request.attempt_id)
         if binding is None:
@@ -99,6 +100,7 @@ class GroupBinder:
         return BindGroupResult([*result.members, *(_member(held.item, failure) for held in others)])
 
     def _begin(self, root: Group, held: Sequence[Reservation], attempt_id: str) -> _Binding:
+        """Start the task that binds a hold."""
         name = f"bind {root.title}"
         if any(map(self._pre_binder.is_needed, held)):
             task = self._pre_binder.start(held, self._pre_bound(root, held), attempt_id, name)
@@ -106,7 +108,7 @@ class GroupBinder:
         elif held[0].checked_generation == self._reader.state.generation and not self._must_store(root, held):
             # Nothing has changed since the decision, so commit without a recheck. By the time a task starts, the state
             # may have changed, and the hold would need a costly recheck.
-            binding = _Binding(held, asyncio.create_task(self._all(self._commit(root)), name=name))
+            binding = _Binding(held, asyncio.create_task(self._bind_all(self._commit(root)), name=name))
         else:
             binding = _Binding(held, asyncio.create_task(self._checked(root, held), name=name))
         if not binding.in_background:
@@ -116,12 +118,16 @@ class GroupBinder:
         return binding
 
     def _must_store(self, root: Group, held: Sequence[Reservation]) -> bool:
-        """Whether a crash between two binds would split a gang that no driver completes."""
+        """Whether the hold must be stored for the next leader before its first bind.
+
+        That is so for a gang that is left to its caller. After a crash between two binds, no driver would complete it.
+        """
         if not held[0].is_callers:
             return False
         return caller_wait(self._reader, [*self._trees.below(root), *(member.item for member in held)]) is not None
 
     def _commit(self, root: Group) -> list[Reservation]:
+        """Return the tree's reservations for binding. From here on, the end of one no longer ends the others."""
         return self._reservations.commit(root.uid, self._reader.clock.monotonic() + TURN_SECONDS)
 
     async def _pre_bound(self, root: Group, held: Sequence[Reservation]) -> BindGroupResult | PlacementError:
@@ -163,6 +169,7 @@ class GroupBinder:
                 self._reservations.drop_group(root.uid, End.PRE_BIND_FAILED)
 
     async def _checked(self, root: Group, held: Sequence[Reservation]) -> BindGroupResult | PlacementError:
+        """Store the hold if necessary, run the filters again, and bind all members."""
         if self._must_store(root, held):
             for member in self._reservations.of_group(root.uid):
                 self._reservations.renew(member, self._reader.clock.monotonic() + TURN_SECONDS)
@@ -171,24 +178,26 @@ class GroupBinder:
             await self._holds.confirm(root, held, "bind")
         except PlacementError as error:
             return error
-        return await self._all(self._commit(root))
+        return await self._bind_all(self._commit(root))
 
-    async def _all(self, held: Sequence[Reservation]) -> BindGroupResult:
+    async def _bind_all(self, held: Sequence[Reservation]) -> BindGroupResult:
+        """Bind the members, up to AT_ONCE at a time, and return their results in the order of `held`."""
         results: dict[str, MemberBound] = {}
         left = iter(held)
         pause = self._attempts.steps(held[0].attempt_id)
-        await asyncio.gather(*(self._some(left, results, pause) for _ in range(min(AT_ONCE, len(held)))))
+        await asyncio.gather(*(self._bind_remaining(left, results, pause) for _ in range(min(AT_ONCE, len(held)))))
         return BindGroupResult([results[reservation.id] for reservation in held])
 
-    async def _some(self, left: Iterator[Reservation], results: dict[str, MemberBound], pause: Pause) -> None:
+    async def _bind_remaining(self, left: Iterator[Reservation], results: dict[str, MemberBound], pause: Pause) -> None:
+        """Take members from `left`, which all workers share, and put their results into `results` by reservation ID."""
         # Each bind filters its member again. Pause before taking a member, so that they keep their order.
         await pause()
         for reservation in left:
-            results[reservation.id] = await self._one(reservation, reservation.attempt_id)
+            results[reservation.id] = await self._bind_member(reservation, reservation.attempt_id)
             self._attempts.extend(reservation.attempt_id, self._reader.clock.monotonic())
             await pause()
 
-    async def _one(self, held: Reservation, attempt_id: str = "") -> MemberBound:
+    async def _bind_member(self, held: Reservation, attempt_id: str = "") -> MemberBound:
         try:
             bound = await self._binder.bind(BindRequest(held.id, held.owner, attempt_id), with_group=True)
         except PlacementError as error:
@@ -198,18 +207,18 @@ class GroupBinder:
     async def _already_bound(self, root: Group, request: BindGroupRequest) -> BindGroupResult:
         """Answer a repeated call after the hold was bound. Raises PlacementError if the tree is below its minimum."""
         state = self._reader.state
-        self._holds.own(root, request.owner)
+        self._holds.own(root, request.owner)  # only for its errors
         if fault_of(state, root) or not headcount(state, root).may_bind:
             raise nothing_held(request)
         other_runs = self._trees.other_runs(self._trees.member(request.what))
         of_run = [item for item in self._holds.members(root) if item.uid not in other_runs]
         members = []
-        for item, written in [(item, self._reservations.of_item(item.uid)) for item in of_run]:
+        for item, reservation in [(item, self._reservations.of_item(item.uid)) for item in of_run]:
             if item.holds_capacity:
-                on = CandidateRef(item.assigned_name, state.occupancy.assigned_to(item) or "")
-                members.append(_member(item, BindResult(BindOutcome.ALREADY_BOUND, on, item.version)))
-            elif written is not None:
-                members.append(await self._one(written))
+                candidate = CandidateRef(item.assigned_name, state.occupancy.assigned_to(item) or "")
+                members.append(_member(item, BindResult(BindOutcome.ALREADY_BOUND, candidate, item.version)))
+            elif reservation is not None:
+                members.append(await self._bind_member(reservation))
         if other_runs and not members:
             raise nothing_held(request)  # the minimum is that of another run
         return BindGroupResult(members)

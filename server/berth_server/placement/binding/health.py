@@ -1,12 +1,23 @@
-"""One record of how the binds of each workload go, and the brake that follows from it.
+"""Records how binds go, and pauses the workloads whose binds keep failing. This pause is the *brake*.
 
-Further attempts of a workload whose binds fail would only add load. But the API server does not say what else it would
-refuse, so only what has failed is held back. A tenant has the same record, for its many Jobs of one Pod, and so does a
-kind, for a lost right. Together they give a key's *window*, which is how many keys like it may be tried:
+For example, a webhook denies every bind of a Deployment with 1,000 Pods. Trying them all again and again would only add
+load. But the API server does not say what else it would refuse, so only what has failed is held back.
+
+A bind is *refused* if the API server answers with an error that is likely to repeat. It has *stalled* if it takes long,
+or its outcome is unknown. Both are recorded in three *scopes*:
+
+- the item's workload, such as the Pods of one ReplicaSet;
+- its *tenant*, which is all items of its kind in its namespace. This catches many Jobs of one Pod each;
+- its kind. This catches a lost right.
+
+Together they give a workload's *window*, which is how many of its keys may be tried:
 
     none    while too many binds have stalled: each holds capacity, and maybe a connection
-    one     every few seconds, as a probe, while binds keep being refused
+    one     every few seconds, as a *probe*, while binds keep being refused
     all     otherwise. A narrower window would let lower priorities take the capacity
+
+`brake` puts a key that may not be tried into its workload's *line*. While any line has keys, a timer runs *rounds*,
+which activate as many keys as the windows allow. A probe that is bound opens the window.
 """
 
 from itertools import chain, islice
@@ -31,16 +42,25 @@ from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservations import Reservation
 
 HELD_RETRIES: Final = 6
-"""With the usual backoff, these take 35 s. An item that still fails then must let others have its place."""
+"""For how many retries an item keeps its place after a failed bind.
+
+With the usual backoff, these take 35 s. An item that still fails then must let others have its place.
+"""
 MOST_FAILURES: Final = 20
 DIFFERENT_ITEMS: Final = 5
 """A brake engages when this many items were refused since the last success, and have MOST_FAILURES together."""
 PROBE_SECONDS: Final = 5.0
 """The time between the probes of one tenant. All tenants together get one in each round."""
 MOST_STALLED: Final = (32, 128, 256)
-"""Of a workload, a tenant and a kind. The last limit holds back only the tenants that have a stalled bind."""
+"""How many stalled binds close the window: of (a workload, a tenant, a kind).
+
+The last limit holds back only the tenants that have a stalled bind.
+"""
 _KEYS_A_ROUND: Final = 512
-"""After stalls, because a whole backlog might only be put back again. An API server binds fewer in a round."""
+"""The most keys that one round activates after stalls.
+
+A whole backlog might only be put back again, and an API server binds fewer than this in a round.
+"""
 _Scope = Workload | Tenant | str
 """A string names a kind."""
 
@@ -51,10 +71,15 @@ class _Record(Mutable):
     stalled: set[str] = msgspec.field(default_factory=set)
     """The binds that take long, or whose outcome is unknown."""
     refused: set[str] = msgspec.field(default_factory=set)
-    """Since the last success. A workload has only first refusals: an item that fails beside others says nothing."""
+    """The items that were refused since the last success.
+
+    A workload's record gets an item only at its first refusal. If one Pod keeps failing while others of its workload
+    are bound, it says nothing about them.
+    """
     cause: BindFailure | None = None
-    """Set once the refusals are too many."""
+    """The failure that has engaged the brake, or None. A workload's record never has one."""
     probe_at: float = -inf
+    """For a tenant: the monotonic time from which it may have its next probe."""
 
 
 class Failures(Mutable):
@@ -62,12 +87,15 @@ class Failures(Mutable):
 
     count: int = 0
     in_pre_bind: bool = False
-    """Whether the last one failed before the assignment was sent."""
+    """Whether the last bind failed before the assignment was sent."""
     at: float = -inf
+    """The monotonic time of the last failure."""
     reservation_id: str = ""
+    """The reservation of the last failure, so that no failure is counted twice."""
     refused_as: Workload | None = None
+    """The workload under which its refusal is recorded, or None if it was never refused."""
     status: str = ""
-    """How the API server has refused the last one, if it has."""
+    """How the API server has refused the last bind, if it has."""
 
     @property
     def is_persistent(self) -> bool:
@@ -81,10 +109,11 @@ class _Line(Mutable):
     untried: dict[str, None] = msgspec.field(default_factory=dict)
     refused: dict[str, None] = msgspec.field(default_factory=dict)
     has_stalled: bool = False
+    """Whether the keys wait because of stalls. Then a round activates only a limited number."""
 
 
 class BindHealth:
-    """Decides what waits after failed binds. Only those of drivers count, because callers retry by themselves."""
+    """Decides what waits after failed binds. Refusals count only for drivers, because callers retry by themselves."""
 
     def __init__(self, reader: Reader, ingest: Ingest, queue: PendingQueue, timers: Timers) -> None:
         self._clock = reader.clock
@@ -93,12 +122,13 @@ class BindHealth:
         self._records: dict[_Scope, _Record] = {}
         self._failures: dict[str, Failures] = {}
         self._lines: dict[Workload, _Line] = {}
-        """In the order in which they get probes."""
+        """The keys that are held back, by workload. The workloads are in the order in which they get probes."""
         self._probes: dict[Workload, str] = {}
-        """The key that may pass, until its attempt has ended."""
+        """Workload -> the UID of the key that may pass as its probe, until that key's attempt has ended."""
         self._probe_at = -inf
+        """The monotonic time from which any tenant may have the next probe."""
         self._cured: BindFailure | None = None
-        """The cause of a brake that has just opened. The probes of others with that cause need not take turns."""
+        """The cause of a brake that has just opened. Other tenants with that cause then ignore `_probe_at`."""
         self._rounds: Deadlines[str] = timers.deadlines(lambda _: self._round())
 
     # --- outcomes -------------------------------------------------------------------------------------------------
@@ -196,6 +226,7 @@ class BindHealth:
             self._tidy(scope)
 
     def _tidy(self, scope: _Scope) -> None:
+        """Open a scope's brake if it has no refused item left, and drop its record if that is empty."""
         record = self._record(scope)
         if record.cause and not record.refused:
             record.cause = None
@@ -216,7 +247,10 @@ class BindHealth:
         return failures if failures and self._clock.monotonic() < failures.at + MEMORY_SECONDS else Failures()
 
     def refusal_for(self, item: Item) -> BindFailure | None:
-        """Return the refusal because of which the item is tried only as a probe, if it is."""
+        """Return the failure that limits the item to probes, or None if it is not limited.
+
+        In a tenant whose brake is engaged, a workload that was never refused still gets its try.
+        """
         workload = workload_of(item)
         is_suspect = self._record(workload).refused or self._was_refused(item.uid)
         return self._cause(workload) if is_suspect else None
@@ -247,6 +281,7 @@ class BindHealth:
         return self._record(workload.tenant).cause
 
     def _is_closed(self, workload: Workload) -> bool:
+        """Whether so many binds have stalled that no key of the workload may be tried."""
         if not self._record(workload.tenant).stalled:
             return False
         limits = zip(_scopes(workload), MOST_STALLED, strict=True)
@@ -255,7 +290,10 @@ class BindHealth:
     # --- the brake ------------------------------------------------------------------------------------------------
 
     def brake(self, uid: str, item: Item) -> Wait | None:
-        """Return the wait of a key whose window is full. `item` is the key's item, or a member of its tree."""
+        """Return the wait of a key that may not be tried now, and put the key in line. Return None if it may be tried.
+
+        `item` is the key's item, or a member of its tree.
+        """
         workload = workload_of(item)
         is_probe = self._probes.get(workload) == uid
         if not self._is_closed(workload) and (is_probe or self.refusal_for(item) is None):
@@ -264,7 +302,7 @@ class BindHealth:
         line.has_stalled = self._is_closed(workload)
         (line.refused if self._was_refused(item.uid) else line.untried)[uid] = None
         self._round_in(STALL_SECONDS)
-        # A round activates the key. The time only renews its message.
+        # A round activates the key. This deadline only serves to refresh its status message.
         until = self._clock.monotonic() + NOTE_PAUSE_SECONDS
         return Wait(WaitReason.BRAKE, f"scheduling is paused: {self.reason_for(item)}", until)
 
@@ -288,7 +326,10 @@ class BindHealth:
         self._round_in(STALL_SECONDS)
 
     def _end_unused_probes(self) -> None:
-        """A probe that found no capacity has cost the API server nothing, so the next one need not wait."""
+        """End the probes whose attempt is over without a refusal, and let their tenants probe again at once.
+
+        A probe that found no capacity has cost the API server nothing.
+        """
         for workload, uid in list(self._probes.items()):
             if self._queue.state_of(uid) not in (KeyState.ACTIVE, KeyState.IN_FLIGHT):
                 del self._probes[workload]
@@ -303,6 +344,7 @@ class BindHealth:
         if tenant.cause is None:
             keys = list(islice(chain(line.refused, line.untried), limit))
         elif line.untried and not self._record(workload).refused:
+            # The tenant's brake is engaged, but this workload has had no refusal since its last success.
             keys = list(islice(line.untried, limit))
         elif is_due and (probe := self._next_probe(line)):
             keys = [probe]

@@ -1,4 +1,4 @@
-"""Builds the binding cycle."""
+"""Builds the objects of the binding cycle, and tells them when a reservation ends."""
 
 from collections.abc import Awaitable, Callable
 
@@ -20,7 +20,10 @@ from berth_server.state.reservations import End, Reservation, State
 
 
 class BindingParts:
-    """From a reservation to its assignment. `done` ends an attempt whose bind has outlasted its driver's call."""
+    """The objects that take a reservation to its assignment.
+
+    `done` ends an attempt, as the RPC Done does. It is needed when a bind has waited for claims in the background.
+    """
 
     def __init__(
         self,
@@ -76,6 +79,7 @@ class BindingParts:
 
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
         """Clean up after a bind, however it has ended."""
+        # The watch has shown that a write with an unknown outcome was applied.
         if end is End.HANDED_OVER and reservation.state is State.UNCONFIRMED:
             self._landed(reservation)
         self.health.answered(reservation.item)
@@ -83,4 +87,5 @@ class BindingParts:
         keep_place(self._context.reader, self._context.ingest, self.health, reservation, end)
 
     def _landed(self, reservation: Reservation) -> None:
+        """Count a bind that has turned out to be a success after its outcome was unknown."""
         self.binder.count_scheduled(reservation)

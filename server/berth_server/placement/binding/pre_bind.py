@@ -1,8 +1,12 @@
 """PreBind: has the claims of a reserved item written, and waits until they are ready.
 
-The plugins are asked for their next step until none has one left. Each reservation waits in its own task, so it delays
-neither the driver nor other binds. Nothing is persisted: after a failover, the new leader finds what was written in the
-claims and volumes, and that constrains its decision.
+For example, a Pod needs a new volume. Berth writes the chosen Node to its PersistentVolumeClaim, and binds the Pod only
+after a provisioner has made the volume. The plugins do no I/O. Each is asked for its next step, until none has one
+left: `Send` these writes, `Await` a change of these objects, or `Fail`. An item's *assumptions* are the volumes and
+devices that the plugins chose when it was reserved.
+
+Each reservation waits in its own task, so it delays neither the driver nor other binds. Nothing is persisted: after a
+failover, the new leader finds what was written in the claims and volumes, and that constrains its decision.
 """
 
 import asyncio
@@ -65,7 +69,7 @@ class PreBinder:
     def start(
         self, held: Sequence[Reservation], work: Coroutine[Any, Any, T], attempt_id: str, name: str
     ) -> asyncio.Task[T]:
-        """Move reservations to PRE_BINDING, and run their bind in its own task.
+        """Move reservations to PRE_BINDING, and run `work`, which binds them, in its own task called `name`.
 
         The attempt lasts until the task ends, even if its driver calls Done earlier.
         """
@@ -148,7 +152,8 @@ class PreBinder:
             self._show_wait(reservation)
 
     def _show_wait(self, reservation: Reservation) -> None:
-        if self._is_open(reservation) and not reservation.is_callers:  # see `placement.callers.records`
+        # The status of a caller's item stores its reservation, and must stay. See `placement.callers.records`.
+        if self._is_open(reservation) and not reservation.is_callers:
             message = f"waiting for {reservation.waiting_for or 'the claims of its group'}"
             self._reporter.reserved(reservation.item.uid, reservation.candidate.name, message, WAITING_FOR_CLAIMS)
 
@@ -156,7 +161,7 @@ class PreBinder:
         """Return None when all plugins are done or the reservation has ended, otherwise the failure."""
         clock = self._reader.clock
         began = reservation.held_until - TIMEOUT_SECONDS
-        last = None
+        last_writes = None
         while self._is_open(reservation):
             steps = [step for step in self._steps(reservation, reservation.pre_bound) if step is not None]
             if not steps:
@@ -173,13 +178,14 @@ class PreBinder:
             if clock.monotonic() >= reservation.held_until:
                 return _timed_out(reservation, reservation.held_until - began, waits, is_refusal=not writes)
             # If the same writes come twice in a row, they had no effect on the view, so pause before the next try.
-            if writes and writes != last:
-                last = writes
+            if writes and writes != last_writes:
+                last_writes = writes
                 refusal = await self._send(reservation, writes)
+                # A caller's reservation survives a temporary failure, so the loop then tries again.
                 if refusal and not (reservation.outlasts_bind and passes(refusal.error)):
                     return Fail(self._refused(refusal))
             else:
-                last = None
+                last_writes = None
                 await self._changes.wait([reservation.id, *_awaited_uids(waits)], POLL_SECONDS)
         return None
 
@@ -200,6 +206,7 @@ class PreBinder:
         return batch.result()
 
     def _steps(self, reservation: Reservation, assumed: Assumptions) -> Iterator[PreBindStep]:
+        """Yield the next step of each plugin, or None for a plugin that is done."""
         item = self._item(reservation)
         view = self._reader.state.view(item)
         wall = self._reader.clock.wall()
@@ -213,6 +220,7 @@ class PreBinder:
                 yield Fail(f"plugin {error.plugin} failed with an internal error")
 
     def _plugins(self, reservation: Reservation, assumed: Assumptions) -> Iterator[tuple[Reserve, Assumptions]]:
+        """Yield each plugin that has made one of the assumptions, with its own assumptions."""
         for plugin in self._reader.profile_of(reservation.item, reservation.profile).reservers:
             if own := tuple(assumption for assumption in assumed if assumption.plugin == plugin.NAME):
                 yield plugin, own
@@ -225,6 +233,7 @@ class PreBinder:
         ]
 
     def _refused(self, refusal: WriteRefusal) -> str:
+        """Describe a refused write. After a 403, name the right that Berth needs."""
         write = refusal.write
         error = refusal.error
         if isinstance(error, RefusedError) and error.code == _FORBIDDEN and not isinstance(write, ItemStatusWrite):
@@ -237,6 +246,7 @@ class PreBinder:
         return self._reader.state.items.get(reservation.item.uid, reservation.item)
 
     def _is_open(self, reservation: Reservation) -> bool:
+        """Whether the reservation still exists and waits for its claims."""
         return self._reservations.get(reservation.id) is not None and reservation.state is State.PRE_BINDING
 
 

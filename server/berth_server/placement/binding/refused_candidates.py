@@ -1,7 +1,15 @@
-"""Remembers for a while which candidates have refused which items, and tells the state. See `state.refusals`.
+"""Remembers for a while on which candidates an item could not be bound, so that similar items try others first.
 
-A provisioner, a device driver and a kubelet speak of one place, so their first refusal counts. Admission may refuse a
-bind for any reason, so only several refusals in a row suggest a policy that guards the candidate.
+For example, a Pod's volume cannot be provisioned on node-1. That Node stays empty and keeps the best score, so every
+retry would choose it again. `state.refusals` has the records that move it to the end of the ranking, and this module
+decides when to *publish* one there:
+
+- `unusable`: a provisioner, a device driver or a kubelet has failed. That concerns one place, so it counts at once.
+- `refused`: the API server has refused a bind. That can have any reason, so only several refusals in a row suggest a
+  policy that guards the candidate.
+
+A *tenant* is the items of one kind in one namespace. A *revision* is the items of one direct owner, such as a
+ReplicaSet.
 """
 
 from collections import OrderedDict
@@ -31,12 +39,13 @@ MOST_OF_A_TENANT: Final = 256
 
 
 class _Record(Mutable):
-    """The refusals of one tenant's binds on one candidate, or else those of one revision there."""
+    """The failures on one candidate: all refused binds of a tenant, or else the `unusable` ones of one revision."""
 
     place: RefusedPlace
     binds: int = 0
     """The refused binds since the last successful one."""
     is_retested: bool = False
+    """Whether the record was withdrawn once, because a similar item was bound on another candidate."""
 
 
 class RefusedCandidates:
@@ -45,6 +54,10 @@ class RefusedCandidates:
     def __init__(self, reader: Reader, ingest: Ingest, timers: Timers) -> None:
         self._reader = reader
         self._tenants: OrderedDict[Tenant, OrderedDict[str, _Record]] = OrderedDict()
+        """Tenant -> a record's name -> the record. Both levels have the least recently used first.
+
+        The name is the candidate's UID. For `unusable`, the revision follows it.
+        """
         self._expiry = timers.deadlines(self._forget)
         self._serial = count(1)
         ingest.subscribe(self._updated)
@@ -61,7 +74,7 @@ class RefusedCandidates:
             self._publish(tenant_of(item), candidate_uid, record)
 
     def bound(self, item: Item, candidate_uid: str) -> None:
-        """Record a successful bind."""
+        """Record a successful bind. It ends the tenant's refusals there, and gives other candidates a second chance."""
         records = self._tenants.get(tenant_of(item)) if self._tenants else None
         if not records:
             return
@@ -70,7 +83,8 @@ class RefusedCandidates:
             if name == candidate_uid:
                 self._forget((tenant, name))
             elif record.binds and not record.is_retested and record.place.concerns(item, {revision_name(item)}):
-                # The cause may have been one that has ended on all candidates. One more refusal shows that it was not.
+                # The refusals there may have had a general cause that is now fixed. So withdraw the record, but let one
+                # more refusal publish it again.
                 record.binds = min(record.binds, IN_A_ROW - 1)
                 record.is_retested = True
                 self._withdraw(tenant, name)
@@ -85,6 +99,7 @@ class RefusedCandidates:
         self._publish(tenant_of(item), name, record)
 
     def _updated(self, change: Update) -> None:
+        """Record each Pod that its kubelet has rejected."""
         before = change.before
         after = change.after
         if before is None or after is None or before.stage is after.stage:
@@ -95,7 +110,7 @@ class RefusedCandidates:
                 self.unusable(after, candidate.uid)
 
     def _renewed(self, tenant: Tenant, name: str, candidate_uid: str) -> _Record:
-        """Return a record, which is now the newest. Forget the oldest ones beyond the limits."""
+        """Return the record with this name, which is created if needed and is now the newest. Enforce the limits."""
         records = self._tenants.setdefault(tenant, OrderedDict())
         record = records.setdefault(name, _Record(RefusedPlace(candidate_uid)))
         records.move_to_end(name)

@@ -1,4 +1,8 @@
-"""After a failed attempt, frees the claims that keep an item or its group from fitting."""
+"""After a failed attempt, frees the claims that keep an item or its group from fitting.
+
+For example, a claim's devices were allocated on node-1, but the bind failed, and the Pod no longer fits there. The
+claim ties the Pod to node-1 until its allocation is removed. This runs before preemption, because it evicts nobody.
+"""
 
 from collections.abc import Hashable, Iterable
 from dataclasses import dataclass
@@ -31,7 +35,7 @@ class ClaimReleaser(PostFilter):
 
     @override
     async def run(self, request: PostFilterRequest) -> PostFilterResult:
-        """The writes are not awaited, because their watch events wake the key."""
+        """Free at most one claim for each waiting item. The writes are not awaited: their watch events wake the key."""
         subject = request.preemptor
         suffix = ""
         items: Iterable[Item] = (
@@ -53,6 +57,7 @@ class ClaimReleaser(PostFilter):
         return None if self._next is None else self._next.class_key(uid)
 
     def _release(self, item: Item, profile: str) -> str:
+        """Start to free one claim of an item. Return the text to add to its message, or "" if there is none to free."""
         state = self._reader.state
         if item.uid not in state.items or state.occupancy.where(item.uid):
             return ""
@@ -67,5 +72,6 @@ class ClaimReleaser(PostFilter):
 
 
 def _reached(cycle: Cycle, offset: int) -> Rows:
+    """Return the rows that pass all filters before a plugin. Those filters have the rejection codes up to `offset`."""
     codes = cycle.filter()
     return np.flatnonzero((codes == 0) | (codes > offset))

@@ -25,8 +25,8 @@ def keep_place(reader: Reader, ingest: Ingest, health: BindHealth, reservation: 
     if not reader.kind(item).eligibility.is_queued(item):
         return
     failures = health.failed(reservation, in_pre_bind=end is End.PRE_BIND_FAILED)
-    # A braked workload sends another item as each probe, so its holds would never end. Keep only those whose loss
-    # could be for good.
+    # Under the brake (see `health`), another item is the probe each time, so the workload's holds would never end. Then
+    # keep a place only for a member of a gang or an item with claims, which may find no other.
     is_tied = item.group or reservation.pre_bound or item.claim_names
     hold = Hold(reservation.candidate.name).related(item)
     if failures.is_persistent or (health.refusal_for(item) and not is_tied):
@@ -34,5 +34,6 @@ def keep_place(reader: Reader, ingest: Ingest, health: BindHealth, reservation: 
     else:
         ingest.put_own(hold, HOLD_SECONDS)
         if reservation.pre_bound and reader.state.holds.is_preempting(item.uid):
-            # A nomination goes before a retry. But the claims may now tie the item to this candidate.
+            # A preemptor's nomination overrides a retry hold. But the claims may now tie the item to this candidate, so
+            # move the nomination here.
             ingest.put_own(Hold(reservation.candidate.name, HoldCause.PREEMPTION).related(item))

@@ -51,6 +51,7 @@ class Settler:
         self._landed = landed
         self._sleep = sleep
         self._taken: asyncio.Queue[tuple[Reservation, int]] = asyncio.Queue()
+        """(reservation, the resourceVersion that its bind was sent with)."""
 
     def take(self, reservation: Reservation) -> None:
         """Queue a reservation whose write has an unknown outcome."""
@@ -89,6 +90,7 @@ class Settler:
     async def _try(self, reservation: Reservation, sent: int) -> None:
         """Try once to settle the reservation. Raises KubeError if the outcome is still unknown."""
         item = self._reader.state.items[reservation.item.uid]
+        # The message of a caller's item stores its reservation for the next leader, so keep it.
         kept_message = item.message if reservation.outlasts_bind else ""
         # This write replaces the item's message at each retry, so it must name the cause too.
         write = self._reader.kind(item).writes.invalidate(sent, kept_message, self._status_of(item.uid))
@@ -97,7 +99,7 @@ class Settler:
         except (ConflictError, NotFoundError):
             version = await assigned_at(self._dispatcher, self._reader.kind(reservation.item), reservation)
         else:
-            version = 0
+            version = 0  # the invalidation has succeeded, so the bind was not applied
         if not self._open(reservation, sent):
             # A watch event has settled it meanwhile.
             return
