@@ -1,1 +1,31 @@
-"""What a caller needs, and a driver does not, to rely on a reservation."""
+"""Serves *callers*: controllers that reserve through the API, prepare something, and only then bind.
+
+A driver binds at once, and the queue retries for it. A caller relies on its reservation for seconds or hours. So the
+reservation must be renewable, must survive a change of leader, and must report truthfully why it has ended. Here a
+*hold* is the reservation of one item, or the reservations of one tree, and a *term* is the time until it expires.
+
+Getting a reservation:
+
+- `line`: WaitForReservation, which waits in the queue.
+- `turns`: keeps a caller's place in the queue between two such calls.
+- `new_claims`: waits for the claims of a Pod that was just created.
+- `answers`: what Plan, ReserveGroup and BindGroup do in addition for a caller.
+
+Keeping it:
+
+- `renewal`: extends holds, and ends those that no longer fit.
+- `suspects`: marks the holds that a renewal must check.
+- `losses`: remembers why a hold has ended.
+
+Passing it to another item:
+
+- `transfer`: TransferReservation.
+- `lending`: refuses a transfer to a priority that could not have won the place.
+
+Through a change of leader:
+
+- `records`: stores a hold in the status of its Pods.
+- `inheritance`: restores the stored holds.
+
+`parts` builds all of these.
+"""

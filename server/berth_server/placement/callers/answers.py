@@ -1,4 +1,8 @@
-"""Completes the calls that callers share with the driver: adds the causes of losses, and writes their items' status."""
+"""The additional steps of Plan, ReserveGroup and BindGroup when a caller makes the call, and not a driver.
+
+`PlacementService` passes the results of those calls through this class. If a caller's item does not fit, its status
+must say so, or no autoscaler would add a Node. If a caller's hold has ended, the error must name the cause.
+"""
 
 from berth_server.api import results
 from berth_server.api.errors import KEPT, PlacementError
@@ -36,7 +40,11 @@ class CallerAnswers:
         self._trees = Trees(context.reader)
 
     def unless_lost(self, request: BindGroupRequest, result: BindGroupResult) -> BindGroupResult:
-        """A group that runs at its minimum looks bound, although the hold of its further members may have ended."""
+        """Return the result of a BindGroup, or raise UNKNOWN_RESERVATION if it would hide the loss of the hold.
+
+        For example, a gang runs at its minimum of 4, and the hold for 2 more members has expired. BindGroup then finds
+        only members that are already bound, which looks like a success.
+        """
         root = "" if request.attempt_id else self._root_of(request.what)
         state = self._reader.state
         outcomes = (getattr(member.result, "outcome", None) for member in result.members)
@@ -49,14 +57,18 @@ class CallerAnswers:
         return result
 
     def only_written(self, result: BindGroupResult) -> BindGroupResult:
-        """Return what a deposed leader may say: which members are bound. For the others, the caller must ask again."""
+        """Return the result of a BindGroup during which this replica has lost its Lease.
+
+        Only the successful binds are reported. The next leader may have the reservations of the other members, so their
+        failures tell the caller to repeat the call.
+        """
         refusal = self._reader.replica.not_leader()
         if all(isinstance(member.result, results.Failure) for member in result.members):
             raise refusal
-        again = results.Failure(refusal.reason, refusal.message, {KEPT: "true"})
+        ask_again = results.Failure(refusal.reason, refusal.message, {KEPT: "true"})
         return BindGroupResult(
             [
-                MemberBound(member.item, again) if isinstance(member.result, results.Failure) else member
+                MemberBound(member.item, ask_again) if isinstance(member.result, results.Failure) else member
                 for member in result.members
             ]
         )
@@ -66,7 +78,7 @@ class CallerAnswers:
         return self._losses.explained(error, self._root_of(request.what), request.owner)
 
     def planned(self, request: PlanRequest, plan: results.PlanResult) -> None:
-        """Tell autoscalers that a caller's Plan has found no place. A driver's attempt does so at Done."""
+        """If a caller's Plan has found no place, write that to the item's status, where autoscalers see it."""
         if request.attempt_id or request.dry_run or not isinstance(plan.result, results.Unschedulable):
             return
         if item := self._reader.state.items.get(existing(request.item).uid):

@@ -1,7 +1,13 @@
-"""Restores the reservations that the previous leader has recorded.
+"""Restores the callers' reservations that the previous leader has stored in the status of their Pods.
 
-Any user who can update a Pod's status can forge a record. So Berth checks each record like any other
-reservation, with the priority and the group of its own Pod.
+`records` writes them, one for each Pod. A new leader reads them once, before it decides anything:
+
+1. Collect the records into holds: that of one Pod, or those of one tree.
+2. Reserve each hold whose records are complete, and whose Nodes still exist.
+3. Run the filters on each reservation, and choose its volumes and devices again.
+
+Any user who can update a Pod's status can forge a record. So Berth checks each record like any other reservation, with
+the priority and the group of its own Pod.
 """
 
 from collections import defaultdict
@@ -28,6 +34,7 @@ RETURN_SECONDS: Final = 10.0
 """How long a caller may take to find a new leader, or to repeat its wait."""
 _MOST_CLOCK_SKEW: Final = 3600 * SECOND
 _Members = Sequence[tuple[Item, StoredReservation]]
+"""The Pods of one hold, each with its record."""
 
 
 class Inheritance:
@@ -55,9 +62,14 @@ class Inheritance:
         self._ingest.flush_events()
 
     def _recorded(self) -> list[tuple[str, _Members]]:
-        """Return each hold with the UID of its root, or "". Of two with one ID or tree, only the first is restored."""
+        """Return (the UID of the tree's root or "", members) for each stored hold.
+
+        The highest priority comes first, and then the newest. If two have the same ID or tree, only the first is
+        restored.
+        """
         state = self._reader.state
         trees = Trees(self._reader)
+        # By (UID of the root, UID of the queue key, owner, creation time), which the records of one hold share.
         holds: defaultdict[tuple[str, str, str, int], list[tuple[Item, StoredReservation]]] = defaultdict(list)
         for item in [state.items[uid] for uid in sorted(state.holds.nominees())]:
             if record := self._record_of(item):
@@ -67,12 +79,14 @@ class Inheritance:
                 holds[root_uid, root_uid or item.uid, record.owner, record.created_at].append((item, record))
 
         def precedence(hold: tuple[str, _Members]) -> tuple[int, int]:
-            item, record = hold[1][0]
+            _, members = hold
+            item, record = members[0]
             return state.groups.priority_of(item), record.created_at
 
         return sorted(((root, members) for (root, *_), members in holds.items()), key=precedence, reverse=True)
 
     def _record_of(self, item: Item) -> StoredReservation | None:
+        """Return the record in an item's status, or None. A malformed record is removed."""
         if RECORD_PREFIX not in item.message or not self._reader.kind(item).eligibility.is_ours(item):
             return None
         try:
@@ -88,6 +102,7 @@ class Inheritance:
         return None
 
     def _inherit(self, root: str, members: _Members) -> list[Reservation]:
+        """Reserve all members of a stored hold, without running the filters. If one fails, remove all its records."""
         if not self._is_whole(root, [record for _, record in members]):
             for item, _ in members:
                 self._records.withdraw(item, NEW_LEADER)
@@ -102,7 +117,11 @@ class Inheritance:
         return held
 
     def _is_whole(self, root: str, records: Sequence[StoredReservation]) -> bool:
-        """Whether these records are no copies, and each member of their hold has one or has been bound since."""
+        """Whether a stored hold is complete, and does not repeat the ID or the tree of one that is restored already.
+
+        It is complete if each member has a record, or has been bound since. The previous leader may have crashed after
+        it had stored only a part of a gang.
+        """
         ids = {record.id for record in records}
         if len(ids) < len(records) or any(map(self._reservations.get, ids)) or self._reservations.of_group(root):
             return False
@@ -111,7 +130,7 @@ class Inheritance:
         return len(records) == size or len(records) + placed_members(self._reader.state, root) >= placed_then
 
     def _reservation(self, item: Item, record: StoredReservation, root: str) -> Reservation | None:
-        """Return None if the Node is gone, or was recreated under the same name."""
+        """Build the reservation of a record. Return None if the Node is gone, or was recreated under the same name."""
         candidate = self._reader.state.candidate_named(item.pool, item.nominated)
         if candidate is None or candidate.uid != record.node_uid:
             return None
@@ -133,6 +152,7 @@ class Inheritance:
         )
 
     def _check(self, reservation: Reservation) -> None:
+        """End an inherited reservation unless it still fits, with the same devices."""
         try:
             invalid = invalidity(self._reader, self._reservations, reservation)
             end = invalid.end if invalid else self._assume_claims(reservation)
@@ -144,7 +164,10 @@ class Inheritance:
             self._reservations.drop(reservation, end)
 
     def _assume_claims(self, reservation: Reservation) -> End | None:
-        """Choose the volumes and devices again. The caller may have prepared its devices, so no others will do."""
+        """Choose the volumes and devices again. Return how the reservation must end, or None if it stays.
+
+        The caller may have prepared the recorded devices, so no others will do.
+        """
         cycle = cycle_of(self._reader, reservation)
         row = cycle.view.columns.row_of_uid[reservation.candidate.uid]
         assumed = reserve_preferring(cycle, row, reservation.devices)
@@ -157,6 +180,7 @@ class Inheritance:
 
 
 def _fault_of(record: StoredReservation, wall: int) -> str:
+    """Return why a decoded record cannot be genuine, or ""."""
     if record.created_at > wall + _MOST_CLOCK_SKEW:
         return "createdAt is in the future"
     return "its owner is no caller" if record.owner == EXTENDER else ""

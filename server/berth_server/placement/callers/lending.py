@@ -1,8 +1,17 @@
-"""Keeps a stand-in from lending its priority to the item that takes over its place.
+"""Keeps a transfer from lending the priority of one item to another.
 
-Kubernetes limits the use of a PriorityClass with a ResourceQuota, and a deleted stand-in uses none. Without this check,
-one permitted stand-in could win places for any number of Pods of low priority. A place that was simply free may pass to
-any priority, also if a higher one has arrived since.
+A *stand-in* is a Pod that a caller reserves for and never binds. The caller later transfers the reservation to the real
+Pod, and deletes the stand-in. Kubernetes limits the use of a PriorityClass with a ResourceQuota, and a deleted stand-in
+uses none. So without this check, one permitted stand-in could win places for any number of Pods of low priority.
+
+A transfer to a lower priority is refused if that priority could not have won the place:
+
+- The stand-in has evicted a priority that is at least as high. If it evicted 100, the place can pass to 200, but not to
+  100.
+- A higher priority was already waiting when the stand-in was reserved, and would get the place.
+
+A place that was simply free may pass to any priority, also if a higher one has arrived since. Below, `old` is the
+reservation of the stand-in, and `item` is the real Pod.
 """
 
 from berth_server.api.errors import PlacementError, Reason
@@ -48,15 +57,19 @@ class Lending:
         )
 
     async def _overtaken(self, old: Reservation, item: Item, assumed: Assumptions) -> int | None:
-        """Return the priority of a key that was waiting when `old` was reserved, and would lose its place to `item`."""
+        """Return the priority of a key that was waiting when `old` was reserved, and would lose its place to `item`.
+
+        Each such key is evaluated twice: as if `old` were released, and as if it were transferred. The key loses if
+        fewer of its items are placed after the transfer. Return None if no key loses.
+        """
         state = self._reader.state
         pause = ShortSteps(self._reader.clock)
         keys = (row.key for row in self._queue.rows())
-        rivals = [key for key in keys if key.priority > item.priority and key.arrival <= old.created_at]
+        higher_keys = [key for key in keys if key.priority > item.priority and key.arrival <= old.created_at]
         released = Trial(state, without=[old.item.uid])
         transferred = Trial(state, without=[old.item.uid])
         transferred.place(item, old.candidate.uid, assumed)
-        for key in rivals:
+        for key in higher_keys:
             await pause()
             tree = None if key.uid == old.item.uid else await self._to_place(key.uid, pause)
             placed = 0 if tree is None else await self._count_placed(tree, released, pause)

@@ -1,8 +1,14 @@
-"""Lets a caller wait in the ordinary queue, and give up.
+"""Implements WaitForReservation, with which a caller waits in the ordinary queue, and the ways to give up.
 
-Its item or tree has a key there already, which the driver leaves alone. While the caller has a turn, the driver's
-attempts treat that key like any other, and reserve for the caller: see `cycle.left_to_callers`. This module checks and
-answers the calls. `turns` keeps the turn between them.
+On a busy cluster, the driver fills a freed place before a caller's next Plan arrives. So the caller takes a *turn*
+instead. Its item or tree has a key in the queue already, which the driver leaves alone. While the caller has a turn,
+the driver's attempts treat that key like any other, and reserve for the caller: see `cycle.left_to_callers`.
+
+This module checks a call, sleeps until an attempt has reserved or the time is up, and builds the answer. `turns` keeps
+the turn between two calls.
+
+The *subject* of a call is the item, or the root group of the tree. A caller may name a tree by one of its members. If
+several gang runs overlap in one PodGroup, such as two Jobs of a CronJob, that member also selects the run.
 """
 
 from collections.abc import Sequence
@@ -34,6 +40,7 @@ from berth_server.queue.wait import WaitReason
 from berth_server.state.reservations import Reservation
 
 _PASSING: Final = frozenset({IneligibleReason.SCHEDULING_GATED, IneligibleReason.RETRY_DELAY})
+"""The reasons for which an item cannot be placed yet, but is worth waiting for."""
 
 
 class Line:
@@ -110,6 +117,7 @@ class Line:
         return self._holds.release(root, None if request.of_others else request.owner, member)
 
     def _give_up(self, uid: str, owner: str) -> None:
+        """End the turn of a key, if it is this owner's or its owner is not known."""
         waiter = self._waiters.get(uid)
         if waiter is not None and waiter.owner in {owner, ""}:
             self._turns.end(uid)
@@ -118,7 +126,10 @@ class Line:
     # --- the call -------------------------------------------------------------------------------------------------
 
     async def _find(self, request: WaitRequest) -> Item | Group | IncompleteTree:
-        """Return what the queue has a key for. Raises PlacementError if that is outside the scope of the request."""
+        """Return the subject of the call, or why its tree does not exist yet.
+
+        Raises PlacementError if the request asks for a single item and names a member, or if the tree is invalid.
+        """
         what = request.what
         if isinstance(what, ExistingItem) and request.scope is not WaitScope.GROUP:
             item = await self._locate(what, request)
@@ -141,6 +152,7 @@ class Line:
         return await self._reader.locate(what, request.read)
 
     def _join(self, subject: Item | Group, waiter: Waiter) -> None:
+        """Give the caller a turn, which replaces its earlier one. Raises PlacementError if it may not wait."""
         if not self._work.has_driver:
             message = "no driver takes work from this server's queue: start one, or repeat Plan or ReserveGroup."
             raise PlacementError(Reason.NOT_ELIGIBLE, message, metadata={"why": "NoDriver"})
@@ -169,13 +181,15 @@ class Line:
             held = self._own(subject, waiter)
             if held or waiter.is_timed_out:
                 return held
-            # A controller with a watch begins to wait as soon as the first member of a gang exists.
+            # The gang may have grown beyond the caller's quota. A controller with a watch begins to wait as soon as the
+            # first member exists.
             admitted = len(waiter.items)
             waiter.items = self._waiting_items(subject, waiter.member)
             if len(waiter.items) > admitted:
                 self._quota.admit(waiter, subject.uid)
 
     def _leave(self, uid: str, waiter: Waiter, *, is_served: bool) -> None:
+        """Update the turn when its call ends. Without reservations or an error, the caller is expected back."""
         if self._waiters.present.get(uid) is not waiter:
             return  # another call has replaced this one, or the caller has given up
         if is_served:
@@ -199,6 +213,7 @@ class Line:
         return ()
 
     def _own_of_tree(self, root: Group, waiter: Waiter) -> Sequence[Reservation]:
+        """Like `_own`, for a tree."""
         waiting = self._waiting_items(root, waiter.member)
         if not waiting and self._is_placed(root, waiter.member):
             message = f"{root.title} is already placed."
@@ -221,6 +236,7 @@ class Line:
         return count.enough or (count.may_bind and not count.coming)
 
     def _granted(self, held: Sequence[Reservation], term: float) -> results.WaitResult:
+        """Start the term of the reservations, and return them as the result of the call."""
         clock = self._reader.clock
         for reservation in held:
             if reservation.state.is_unsent:
@@ -228,7 +244,7 @@ class Line:
         return results.WaitResult([reservation_info(clock, reservation) for reservation in held])
 
     def _why_not(self, subject: Item | Group, waiter: Waiter) -> results.WaitResult:
-        """Name what has kept the caller from its reservations."""
+        """Return the result of a call whose time is up, with what has kept the caller from its reservations."""
         current = self._current(subject)
         # The queue does not try a gated item or an incomplete tree, so it may know nothing about them.
         if isinstance(current, Item):
@@ -253,6 +269,7 @@ class Line:
     # --- keys -----------------------------------------------------------------------------------------------------
 
     def _current(self, subject: Item | Group) -> Item | Group:
+        """Return the newest version of the subject. Raises PlacementError UNKNOWN_ITEM if it was deleted."""
         state = self._reader.state
         current = state.items.get(subject.uid) or state.groups.get(subject.uid)
         if current is None:
@@ -261,6 +278,7 @@ class Line:
         return current
 
     def _waiting_items(self, subject: Item | Group, member: Item | None) -> list[Item]:
+        """Return the item, or the waiting members of the tree except those of other runs than that of `member`."""
         if isinstance(subject, Item):
             return [subject]
         other_runs = self._trees.other_runs(member)

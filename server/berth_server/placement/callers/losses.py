@@ -1,4 +1,12 @@
-"""Remembers why the callers' reservations have ended, and adds that cause to their errors."""
+"""Remembers why the callers' reservations have ended, and adds that cause to their errors.
+
+A caller learns of an end only at its next call, when the reservation no longer exists. "Unknown reservation" would not
+tell it whether the hold has expired, was revoked or was bound. So the error gets the metadata `cause`.
+
+For a reservation of an earlier leader, this process has no memory. The ID then leads to the item (see
+`state.reservation_ids`). The item is either bound as the ID says, or has the cause in its status. If neither is so, the
+cause is `NewLeader`.
+"""
 
 from collections import OrderedDict
 from collections.abc import Mapping
@@ -16,10 +24,11 @@ from berth_server.state.reservation_ids import ID_PATTERN, ITEM_DIGITS, is_id_of
 from berth_server.state.reservations import End, Reservation, Reservations
 
 _REMEMBERED: Final = 16_384
+"""The most ends to remember. The oldest are forgotten."""
 
 
 class Loss(NamedTuple):
-    """The public word for a cause, and a clause that explains it."""
+    """The value of the metadata `cause`, and a clause that explains it in a message."""
 
     cause: str
     clause: str
@@ -59,6 +68,7 @@ LOSSES: Final[Mapping[End, Loss]] = {
 class _Ending(NamedTuple):
     loss: Loss
     root: str = ""
+    """The UID of the root of the reservation's tree, or ""."""
     heir: str = ""
     """After a transfer: the ID of the reservation that has taken the place."""
 
@@ -73,14 +83,17 @@ class Losses:
         self._reader = reader
         self._reservations = reservations
         self._ends: OrderedDict[tuple[str, str], _Ending] = OrderedDict()
-        """By key and owner, the oldest first."""
+        """By (key, owner), the oldest first."""
 
     def began(self, reservation: Reservation) -> None:
         """Forget how the previous hold of a tree ended."""
         self._ends.pop((reservation.group, reservation.owner), None)
 
     def ended(self, reservation_id: str, root: str, owner: str, end: End) -> None:
-        """Remember an end. The bind of one member does not hide the loss of the others."""
+        """Remember the end of a reservation under its ID, and under the root of its tree.
+
+        The tree keeps an earlier cause if this member was bound, so that one bind does not hide the loss of the others.
+        """
         ending = _Ending(LOSSES[end], root)
         earlier = self._ends.get((root, owner))
         if earlier and earlier.loss is not _BOUND and end is End.ITEM_CHANGED:
@@ -96,12 +109,12 @@ class Losses:
         self._ends[old.id, old.owner] = _Ending(LOSSES[End.TRANSFERRED], heir=heir.id)
 
     def heir_of(self, reservation_id: str, owner: str) -> str:
-        """Return the ID of the reservation to which this leader has transferred another, or else ""."""
+        """Return the ID of the new reservation if this leader has transferred the given one, or else ""."""
         ending = self._ends.get((reservation_id, owner))
         return "" if ending is None else ending.heir
 
     def was_lost(self, key: str, owner: str) -> bool:
-        """Whether the reservation is known to have ended before its bind."""
+        """Whether the reservation is known to have ended for another cause than a bind or a failed bind."""
         ending = self._ends.get((key, owner))
         return ending is not None and ending.loss not in (_BOUND, _BIND_FAILED)
 
@@ -111,7 +124,10 @@ class Losses:
         return ending.root if ending is not None and ending.loss is _BOUND else ""
 
     def unknown(self, reservation_id: str, owner: str) -> PlacementError:
-        """Return the error for an ID that no reservation has. That of a bound member stands for the rest."""
+        """Return the error for an ID that no reservation has, with the cause.
+
+        The ID of a bound member stands for the rest of its tree, so the cause is then why the rest has ended.
+        """
         root = self.root_of_bound(reservation_id, owner)
         error = unknown_reservation(reservation_id)
         if ending := self._ends.get((root, owner)):
@@ -127,6 +143,7 @@ class Losses:
         return error if ending is None else _with_cause(error, ending.loss)
 
     def _ending(self, key: str, owner: str) -> _Ending | None:
+        """Return how a reservation has ended, or None if that is unknown. For an earlier leader's ID, ask its item."""
         is_of_other_leader = ID_PATTERN.match(key) and not key.startswith(self._reservations.id_prefix)
         if (key, owner) in self._ends or not is_of_other_leader:
             return self._ends.get((key, owner))
@@ -138,7 +155,10 @@ class Losses:
 
     @cached_property
     def _item_uids(self) -> dict[str, str]:
-        """By their digits in an ID. What an earlier leader has reserved existed by then, so it needs no updates."""
+        """The digits that stand for an item in a reservation ID -> the item's UID.
+
+        It is built once. Any item that an earlier leader has reserved exists by then, or is gone for good.
+        """
         return {item_digits(uid): uid for uid in self._reader.state.items}
 
 

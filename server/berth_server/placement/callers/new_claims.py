@@ -31,7 +31,7 @@ class NewClaims:
         self._changed = asyncio.Event()
 
     def updated(self, _change: Update) -> None:
-        """Subscribe this to `Ingest`."""
+        """Wake the waiting calls, so that they look for their claims again. Subscribe this to `Ingest`."""
         self._changed.set()
 
     async def wait_for_item(self, ref: ItemRef, read: ReadOptions) -> None:
@@ -46,7 +46,7 @@ class NewClaims:
 
     @contextmanager
     def passing_without_claims(self, ref: ExistingItem) -> Iterator[None]:
-        """Tell the caller to repeat a call that fails because the item's claims are slower than the wait for them."""
+        """Mark a filter's rejection as temporary if the item still lacks a claim. The SDK then repeats the call."""
         try:
             yield
         except PlacementError as error:
@@ -67,6 +67,7 @@ class NewClaims:
                         await self._changed.wait()
 
     def _lacks_claim(self, uid: str) -> bool:
+        """Whether a waiting item lacks a claim that Kubernetes has yet to make, of a kind that Berth watches."""
         state = self._reader.state
         item = state.items.get(uid)
         if item is None or not is_waiting(item) or uid in state.reserved:

@@ -1,4 +1,4 @@
-"""Builds what callers rely on, and passes the beginning and the end of each of their reservations to it."""
+"""Builds the objects that serve callers, and tells them when a caller's reservation begins and ends."""
 
 from berth_server.kinds.pod.devices.reserved import devices_in
 from berth_server.placement.binding.parts import BindingParts
@@ -60,7 +60,10 @@ class CallerParts:
         binding.group_binder.store = records.store_now
 
     def take_over(self) -> None:
-        """Continue what the previous leader has promised, once, before this replica decides anything."""
+        """Restore the reservations and the turns of the previous leader. Call it before this replica decides anything.
+
+        It runs once, and does nothing until this replica leads and has read the cluster.
+        """
         if self._has_taken_over or not (self._context.reader.replica.leader and self._context.ingest.synced):
             return
         self._has_taken_over = True
@@ -68,7 +71,9 @@ class CallerParts:
         self.turns.expect_callers()
 
     def _began(self, reservation: Reservation) -> None:
+        """Handle the start of any reservation. For a caller's, note what later checks and the next leader need."""
         if reservation.owner == EXTENDER:
+            # A Pod of another scheduler is being bound, and may be in the way of a caller's reservation.
             self._suspects.arrived(reservation.item, End.TAKEN)
         if not reservation.is_callers:
             return
@@ -87,13 +92,15 @@ class CallerParts:
         return evicted_priority(self._context.state, reservation.item, reservation.candidate.uid, plan)
 
     def _held_again(self, reservation: Reservation) -> None:
+        """Start a new term for a reservation that stays after its bind has failed for a temporary reason."""
         self._context.reservations.renew(reservation, self._context.reader.clock.monotonic() + reservation.term)
         self._health.answered(reservation.item)
         self.records.store_soon(reservation)
 
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
         """Follow the end of any reservation."""
-        self._suspects.ended(reservation)  # an attempt may have adopted it
+        # This comes before the test, because a caller's reservation is no longer one after an attempt has adopted it.
+        self._suspects.ended(reservation)
         if reservation.is_callers:
             self.losses.ended(reservation.id, reservation.group, reservation.owner, end)
             self.records.ended(reservation, end)

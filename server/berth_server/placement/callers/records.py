@@ -1,7 +1,10 @@
 """Records a caller's reservation in the status of its Pod, from which the next leader takes it over.
 
-`nominatedNodeName` has the Node, as for any slow bind (KEP-5278), and the message of PodScheduled has the rest. The
-binding overwrites both. The term is written, but renewals are not. A Run has no such field.
+`nominatedNodeName` has the Node, as for any slow bind (KEP-5278). The message of the condition PodScheduled has the
+rest, as the JSON of a `StoredReservation`. The bind overwrites both. `inheritance` reads them.
+
+The record has the *term*, the seconds that each renewal grants, but not the expiry. So a renewal costs no write. A Run
+has no such field, and its reservation is not recorded.
 """
 
 import asyncio
@@ -28,11 +31,15 @@ from berth_server.state.reservation_ids import ID_PATTERN
 from berth_server.state.reservations import End, Reservation
 
 _HAND_OVER_SECONDS: Final = 3.0
+"""How long a shutdown waits for the records that are not written yet."""
 _AGAIN_SECONDS: Final = 0.1
 
 
 class StoredReservation(Struct, frozen=True, omit_defaults=True, rename="camel"):
-    """Replicas of other versions read this during an upgrade, so add only fields that have a default."""
+    """The record of one Pod's reservation. Most fields are those of `Reservation`.
+
+    Replicas of other versions read this during an upgrade, so add only fields that have a default.
+    """
 
     id: Annotated[str, Meta(pattern=ID_PATTERN.pattern)]
     owner: Annotated[str, Meta(min_length=1, max_length=4096)]
@@ -41,9 +48,9 @@ class StoredReservation(Struct, frozen=True, omit_defaults=True, rename="camel")
     profile: str = ""
     group_uid: str = ""
     members: Annotated[int, Meta(ge=1)] = 1
-    """The size of the hold."""
+    """The number of reservations in its hold: 1, or those of its tree."""
     placed: Annotated[int, Meta(ge=0)] = 0
-    """The `placed_members` of its tree. Binds do not change that number."""
+    """The `placed_members` of its tree. Binds do not change that number, so it shows whether records are missing."""
     term: Annotated[int, Meta(ge=1, le=MAX_HOLD)] = MAX_HOLD
     fingerprint: int | None = None
     devices: tuple[ReservedDevice, ...] = ()
@@ -59,21 +66,21 @@ class ReservationRecords:
         self._log = context.telemetry.log
         self._reporter = reporter
         self._due = context.timers.deadlines(self._record)
-        """By `Reservation.key`."""
+        """When to record each hold, by `Reservation.key`."""
 
     def store_soon(self, reservation: Reservation) -> None:
-        """Record a new or changed reservation if it lasts."""
+        """Record a new or changed reservation in a second, unless it has been bound or has ended by then."""
         if reservation.item.kind == POD:
             self._due.set_earliest(reservation.key, self._reader.clock.monotonic() + NOMINATE_SECONDS)
 
     async def store_now(self, held: Sequence[Reservation]) -> None:
-        """Write what the status of these reservations' items lacks, and wait. A failed write is retried later."""
+        """Write the pending records and removals for these reservations now, and wait. A failure is retried later."""
         for key in dict.fromkeys(reservation.key for reservation in held):
             if key in self._due:
                 self._due.cancel(key)
                 self._record(key)
         owed = set(self._reporter.owed())
-        await for_each([one.item.uid for one in held if one.item.uid in owed], self._reporter.confirm)
+        await for_each([member.item.uid for member in held if member.item.uid in owed], self._reporter.confirm)
 
     def ended(self, reservation: Reservation, end: End) -> None:
         """Remove the record, and with it the nomination, which would keep the capacity."""
@@ -86,32 +93,33 @@ class ReservationRecords:
         self._reporter.withdraw(item.uid, loss.status_message(reservation_id), "ReservationEnded")
 
     def _record(self, key: str) -> None:
+        """Have the records of the hold with this `Reservation.key` written, unless a bind has been sent."""
         state = self._reader.state
         held = self._reservations.of_key(key)
-        if not all(one.item.kind == POD and one.is_callers and one.state.is_unsent for one in held):
+        if not all(member.item.kind == POD and member.is_callers and member.state.is_unsent for member in held):
             return
         placed = placed_members(state, key)
-        for one in held:
+        for member in held:
             record = StoredReservation(
-                id=one.id,
-                owner=one.owner,
-                node_uid=one.candidate.uid,
-                created_at=one.created_at,
-                profile=one.profile,
-                group_uid=one.group,
+                id=member.id,
+                owner=member.owner,
+                node_uid=member.candidate.uid,
+                created_at=member.created_at,
+                profile=member.profile,
+                group_uid=member.group,
                 members=len(held),
                 placed=placed,
-                term=ceil(one.term) or MAX_HOLD,
-                fingerprint=one.fingerprint,
-                devices=one.devices,
-                evicted_priority=one.evicted_priority,
+                term=ceil(member.term) or MAX_HOLD,
+                fingerprint=member.fingerprint,
+                devices=member.devices,
+                evicted_priority=member.evicted_priority,
             )
             message = RECORD_PREFIX + msgspec.json.encode(record).decode()
-            if not state.items[one.item.uid].message.endswith(message):
-                self._reporter.reserved(one.item.uid, one.candidate.name, message, RESERVED_BY_CALLER)
+            if not state.items[member.item.uid].message.endswith(message):
+                self._reporter.reserved(member.item.uid, member.candidate.name, message, RESERVED_BY_CALLER)
 
     async def hand_over(self) -> None:
-        """Write what is still owed, because this process ends."""
+        """Write all pending records and removals, because this process ends. Give up after a few seconds."""
         self._due.pass_time(inf)
         try:
             async with asyncio.timeout(_HAND_OVER_SECONDS):

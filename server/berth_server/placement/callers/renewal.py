@@ -1,4 +1,11 @@
-"""Renews callers' reservations by their IDs, and ends those that are no longer valid."""
+"""Renews callers' reservations by their IDs, and ends those that are no longer valid.
+
+A renewal extends a *hold*, which is the reservation of one item or the reservations of one tree. It also tells the
+caller if the place no longer fits. A single renewal always runs the filters for that.
+
+The SDK renews thousands of holds each second in batches, which is too many to filter. A batch therefore checks only the
+*suspects*, which `suspects` has marked after a change of the cluster, and one other hold in turn.
+"""
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -19,7 +26,7 @@ from berth_server.placement.groups.holds import GroupHolds
 from berth_server.state.reservations import UNCHECKED, End, Reservation, State
 
 _TURN_SHARE: Final = 0.02
-"""The share of the time that checks without a suspicion may take. Each costs more than a hundred renewals."""
+"""The share of the time for checking holds that are no suspects. One check costs more than a hundred renewals."""
 _LAST_CHECK: Final = attrgetter("checked_generation")
 
 
@@ -35,6 +42,7 @@ class Renewer:
         self._holds = holds
         self._losses = losses
         self._next_turn = -inf
+        """The monotonic time from which the next hold that is no suspect may be checked."""
 
     async def renew(self, request: RenewRequest) -> results.ReservationInfo:
         """Extend one hold, and run its filters."""
@@ -47,7 +55,7 @@ class Renewer:
         return reservation_info(self._reader.clock, self._own(request.reservation_id, request.owner))
 
     async def renew_batch(self, request: RenewBatchRequest) -> Mapping[str, results.Failure]:
-        """Extend all holds. Then check those that `Suspects` has marked, and the least recently checked other."""
+        """Extend all holds, check some, and return the failure of each ID that has one."""
         errors: dict[str, PlacementError] = {}
         pause = ShortSteps(self._reader.clock)
         renewed = await self._extend_all(request, errors, pause)
@@ -79,17 +87,17 @@ class Renewer:
     async def _extend_all(
         self, request: RenewBatchRequest, errors: dict[str, PlacementError], pause: ShortSteps
     ) -> list[Reservation]:
-        """Return the least recently checked member of each hold."""
+        """Extend the holds, and return the least recently checked member of each. Put failures into `errors` by ID."""
         renewed = []
-        allowed = set[str]()
+        allowed_namespaces = set[str]()
         clock = self._reader.clock
         for renewal in request.renewals:
             for reservation_id in renewal.reservation_ids:
                 try:
                     held = self._own(reservation_id, renewal.owner)
-                    if request.authorize and held.item.namespace not in allowed:
+                    if request.authorize and held.item.namespace not in allowed_namespaces:
                         await request.authorize(held.item.namespace)
-                        allowed.add(held.item.namespace)
+                        allowed_namespaces.add(held.item.namespace)
                         held = self._own(reservation_id, renewal.owner)  # it may have ended during the review
                 except PlacementError as error:
                     errors[reservation_id] = error
@@ -112,6 +120,7 @@ class Renewer:
         return next((held for held in self._holds.unbound(root) if held.owner == owner), None)
 
     def _own(self, reservation_id: str, owner: str) -> Reservation:
+        """Like `_find`, but raise PlacementError if the reservation has ended, or is another owner's."""
         held = self._find(reservation_id, owner)
         if held is None:
             raise self._losses.unknown(reservation_id, owner)
@@ -136,7 +145,8 @@ class Renewer:
         members = self._hold_of(held)
         if not members:
             return
-        # Clear the marks first, so that one which is set during the check stays. The current generation would skip it.
+        # Clear the marks of `Suspects` first, so that a mark which is set during the check stays. Do not clear them
+        # with the current generation: the check would take that as proof that nothing has changed, and run no filter.
         for member in members:
             member.checked_generation = max(member.checked_generation, state.generation - 1)
         if root := state.groups.get(held.group):

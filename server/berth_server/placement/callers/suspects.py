@@ -1,8 +1,15 @@
-"""Marks the callers' reservations that a change of the cluster may have made invalid.
+"""Marks the callers' reservations that a change of the cluster may have made invalid. `renewal` checks them.
 
-Running the filters for thousands of reservations each second would take a core, so a batch of renewals checks only the
+Running the filters for thousands of reservations each second would take a core. So a batch of renewals checks only the
 marked ones, and one other in turn. That turn finds what no rule here foresees, such as the verdict of a custom plugin.
 A missing mark only delays the news: every bind runs all filters.
+
+The mark is `checked_generation = UNCHECKED`. A reservation gets it when one of these changes:
+
+- its own item, or the groups and other members of its tree;
+- its candidate, for example by a taint;
+- a related object that its filters read, such as its claim or a ResourceSlice;
+- another item that is on its candidate, shares its claim, or may conflict with it by anti-affinity.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -27,7 +34,10 @@ _OF_CANDIDATE: Final = frozenset(
     {ChangeKind.CANDIDATE_UNAVAILABLE, ChangeKind.CANDIDATE_CAPACITY, ChangeKind.CANDIDATE_CHANGED}
 )
 _Source = tuple[str, str]
-"""Related objects that filters read: a namespace, with one `Kind/name`, a whole kind, or all of a kind of item."""
+"""(namespace, selector) of related objects that filters read.
+
+The selector is one `Kind/name`, a whole kind such as `ResourceSlice`, or `Run` for all objects that affect Runs.
+"""
 
 
 class Suspects:
@@ -44,7 +54,9 @@ class Suspects:
         self._trees = Trees(context.reader)
         self._item_changed = item_changed
         self._all: dict[Reservation, set[_Source]] = {}
+        """Each caller's reservation, with the sources that its filters read. `_readers` is the reverse."""
         self._repelling: set[Reservation] = set()
+        """The reservations whose items may keep others away from further candidates. See `_repels`."""
         self._readers: dict[_Source, set[Reservation]] = {}
 
     def began(self, reservation: Reservation) -> None:
@@ -81,22 +93,22 @@ class Suspects:
             if event.change in _OF_CANDIDATE:
                 _mark(self._on(event.subject))
 
-    def arrived(self, item: Item, how: End) -> None:
+    def arrived(self, item: Item, end_if_blamed: End) -> None:
         """Mark the reservations that an item may be in the way of, now that it is placed, resized or relabelled.
 
-        `how` is the end to report for a reservation that this item turns out to displace.
+        `end_if_blamed` is the end to report for a reservation that this item turns out to displace.
         """
         others = self._all if _repels(item) else self._repelling
-        near = {held for held in others if may_repel(item, self._state.items.get(held.item.uid, held.item))}
+        affected = {held for held in others if may_repel(item, self._state.items.get(held.item.uid, held.item))}
         for candidate_uid in self._state.occupancy.where(item.uid):
-            near |= self._on(candidate_uid)
-        near |= self._reading(item.namespace, item.claim_names)
+            affected |= self._on(candidate_uid)
+        affected |= self._reading(item.namespace, item.claim_names)
         newcomers = self._reader.newcomers
-        for held in near:
+        for held in affected:
             if held.checked_generation != UNCHECKED:
                 newcomers.pop(held.id, None)  # a check has found the earlier ones harmless
-            newcomers.setdefault(held.id, {}).setdefault(item.uid, how)
-        _mark(near)
+            newcomers.setdefault(held.id, {}).setdefault(item.uid, end_if_blamed)
+        _mark(affected)
 
     def _item_updated(self, item: Item, change: Update) -> None:
         held = self._reservations.of_item(item.uid)
@@ -113,7 +125,10 @@ class Suspects:
             self.arrived(item, End.TAKEN if is_newly_placed else End.CROWDED)
 
     def _accept_if_harmless(self, held: Reservation, item: Item) -> None:
-        """Check at once, so that a later conflict is not blamed on this change."""
+        """Check a reservation whose own item has changed. If it still fits, take the new fingerprint.
+
+        A changed item loses any conflict. Checking at once keeps a later conflict from being blamed on this change.
+        """
         held.checked_generation = UNCHECKED
         with suppress(PluginError):  # its next renewal reports that
             if misfit(self._reader, held) is None:
@@ -121,13 +136,16 @@ class Suspects:
                 self._item_changed(held)
 
     def _reading(self, namespace: str, names: Iterable[str]) -> set[Reservation]:
+        """Return the reservations that depend on one of these sources in the namespace."""
         return {held for name in names for held in self._readers.get((namespace, name), ())}
 
     def _on(self, candidate_uid: str) -> set[Reservation]:
-        there = map(self._reservations.of_item, self._state.occupancy.ledger.items_on(candidate_uid))
-        return self._all.keys() & there
+        """Return the callers' reservations on a candidate."""
+        on_candidate = map(self._reservations.of_item, self._state.occupancy.ledger.items_on(candidate_uid))
+        return self._all.keys() & on_candidate
 
     def _mark_tree(self, root: Group | None) -> None:
+        """Mark the hold of a tree. One member is enough, because a renewal checks them all."""
         if root is not None:
             _mark(self._all.keys() & self._reservations.of_group(root.uid)[:1])
 
@@ -151,4 +169,5 @@ def _mark(reservations: Iterable[Reservation]) -> None:
 
 
 def _repels(item: Item) -> bool:
+    """Whether a Pod has required anti-affinity, or a Run has any term."""
     return bool(needs_of(item).affinities.repelled if item.kind == POD else item.terms)

@@ -1,4 +1,11 @@
-"""Passes a reservation to another item of its owner. No await lies between the end of one and the start of the next."""
+"""Implements TransferReservation, which passes a reservation to another item of its owner.
+
+A caller uses it to secure capacity before the real Pod exists. It reserves for a *stand-in*, a Pod that it never binds,
+and later transfers the place. Below, `old` is the stand-in's reservation, and `item` is the real Pod.
+
+The item must pass the filters without the stand-in, and its priority must have been able to win the place (see
+`lending`). No await lies between the end of `old` and the start of the new reservation, so no other item can get in.
+"""
 
 import asyncio
 from contextlib import suppress
@@ -48,7 +55,7 @@ class Transfers:
         self._lending = Lending(context)
 
     async def transfer(self, request: TransferRequest) -> results.ReservationInfo:
-        """Return the new reservation, if possible once the next leader would find it in place of the old one."""
+        """Transfer, and return the new reservation. First wait briefly until it is stored for the next leader."""
         reader = self._reader
         await self._new_claims.wait_for_item(request.item, request.read)
         with self._new_claims.passing_without_claims(request.item):
@@ -97,6 +104,7 @@ class Transfers:
         return held
 
     def _replace(self, old: Reservation, item: Item, request: TransferRequest) -> Reservation:
+        """End `old`, and reserve its candidate for the item. On PlacementError, `old` stays."""
         if existing := self._reservations.of_item(item.uid):
             return self._merge(old, existing)
         assumed = self._fit(old, item)
@@ -119,7 +127,10 @@ class Transfers:
         return new
 
     def _merge(self, old: Reservation, existing: Reservation) -> Reservation:
-        """If a leader crashes during a transfer, the next one may inherit both reservations."""
+        """Transfer to an item that is reserved already, which must be on the same candidate.
+
+        If a leader crashes during a transfer, the next one may inherit both reservations.
+        """
         check_owner(existing, old.owner)
         if existing.candidate.uid != old.candidate.uid:
             message = f"{existing.item.title} is reserved on {existing.candidate.name}: release that first."
@@ -134,7 +145,10 @@ class Transfers:
         return old.profile if is_named else self._reader.profile_of(item).name
 
     def _fit(self, old: Reservation, item: Item) -> Assumptions:
-        """Run the filters for the item without the old one, and choose its claims. Raises PlacementError."""
+        """Run the filters for the item without the stand-in, and choose its volumes and devices.
+
+        Raises PlacementError if it does not fit.
+        """
         reader = self._reader
         profile = self._profile(old, item)
         trial = Trial(reader.state, without=[old.item.uid])
@@ -143,6 +157,8 @@ class Transfers:
             raise not_eligible(item, why)
         row = row_of(cycle, old.candidate.ref, reader.kind(item))
         code = cycle.filter_one(row)
+        # The rejection may come from the hold of a waiting item. If the stand-in is in that item's way just as much,
+        # the transfer takes nothing more from it, so filter again without the holds.
         if code and self._takes_no_more(old, cycle, row, trial) and not self._lending.overrides_standing(old, item):
             cycle = Cycle(cycle.profile, item, trial.view(above_holds(item)))
             code = cycle.filter_one(row)
@@ -151,10 +167,13 @@ class Transfers:
         return reserve_preferring(cycle, row, old.devices)
 
     def _takes_no_more(self, old: Reservation, cycle: Cycle, row: int, trial: Trial) -> bool:
-        """Whether the item is in the way of waiting items only as the old one is. Their holds then do not count."""
-        before = self._reader.state.items[old.item.uid]
-        requested = dict(before.requests)
+        """Whether the item requests no more than the stand-in, and has no rejection that the stand-in lacks.
+
+        For this comparison, the stand-in gets the item's priority.
+        """
+        stand_in = self._reader.state.items[old.item.uid]
+        requested = dict(stand_in.requests)
         if any(amount > requested.get(resource, 0) for resource, amount in cycle.item.requests):
             return False
-        of_old = Cycle(cycle.profile, before, trial.view(replace(before, priority=cycle.item.priority)))
-        return set(cycle.filter_all(row)) <= set(of_old.filter_all(row))
+        of_stand_in = Cycle(cycle.profile, stand_in, trial.view(replace(stand_in, priority=cycle.item.priority)))
+        return set(cycle.filter_all(row)) <= set(of_stand_in.filter_all(row))

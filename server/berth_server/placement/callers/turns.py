@@ -1,12 +1,18 @@
-"""Keeps a caller's turn in the queue, from its first WaitForReservation until it is served or has gone.
+"""Keeps a caller's *turn* in the queue, from its first WaitForReservation until it is served or has gone.
+
+While a caller has a turn, the driver's attempts reserve for it. The caller is *present* while its call is open:
 
     present ──the call ends unserved──▶ expected ──RETURN_SECONDS pass──▶ gone
        ▲                                    │
        └────────the call is repeated────────┘
 
-While a caller is expected, its key keeps its position and all capacity that was freed or kept for it, but evicts
+While a caller is *expected*, its key keeps its position and all capacity that was freed or kept for it, but evicts
 nobody. That bridges a broken connection, a change of leader, and the gap between two short waits. A caller that gives
-up is gone at once. This module knows no requests: see `line`.
+up is gone at once.
+
+Only a key with the label `berth.dev/placed-by` waits for its caller to come back. While such a key has no turn, the
+status of its items ends with the words NO_CALLER, from which a new leader knows whom to expect. `line` handles the
+calls themselves.
 """
 
 from collections.abc import Sequence
@@ -66,8 +72,11 @@ class Turns:
         self._show_turn(uid)  # a gang may have more members than were reserved
 
     def interrupted(self, uid: str) -> None:
-        """Expect a caller back whose call has ended unserved. A key that the driver may place does not wait for it."""
-        if not self._is_labelled(uid):
+        """Handle a call that has ended unserved: expect its caller back, and keep the places that it has won.
+
+        If the key has no label, the turn ends instead, and the driver places the key.
+        """
+        if not self._is_left_to_caller(uid):
             self.end(uid)
             return
         waiter = self._waiters.present.pop(uid)
@@ -88,28 +97,36 @@ class Turns:
         waiter = self._waiters.present.pop(uid, None) or self._waiters.expected.pop(uid)
         self._returns.cancel(uid)
         self._reservations.drop_all(self._unclaimed(waiter), End.RELEASED)
-        if self._is_labelled(uid):
+        if self._is_left_to_caller(uid):
             self._free_capacity(uid, "its caller no longer waits", "cancelled")
         self._show_turn(uid)
         self._forget_name(uid)
         self._activate(uid)
 
     def expect_callers(self) -> None:
-        """Give the callers that may have waited at the previous leader time to find this one."""
+        """Give callers time to reconnect after a change of leader.
+
+        A new leader does not know who was waiting. It assumes a caller for each labelled key whose status shows a
+        rejection without the words NO_CALLER.
+        """
         waiting = filter(is_waiting, self._reader.state.items.values())
         rejected = filter(shows_rejection, waiting)
-        for uid in filter(self._is_labelled, dict.fromkeys(map(self._keys.key_of, rejected))):
+        for uid in filter(self._is_left_to_caller, dict.fromkeys(map(self._keys.key_of, rejected))):
             if uid not in self._waiters and not self._shows_no_caller(uid):
                 self._expect(uid, Waiter())
                 self._show_turn(uid)
 
     def _shows_no_caller(self, uid: str) -> bool:
-        """Whether all items of a key agree that it has no turn. A leader may have crashed halfway through a gang."""
+        """Whether the status of all rejected, labelled items of a key ends with NO_CALLER.
+
+        One item is not enough, because a leader may have crashed halfway through the writes for a gang.
+        """
         labelled = filter(self._trees.is_labelled, self._waiting_items(uid))
         marks = [item.message.endswith(NO_CALLER) for item in labelled if shows_rejection(item)]
         return bool(marks) and all(marks)
 
     def _show_turn(self, uid: str) -> None:
+        """Add or remove the words NO_CALLER in the status of the key's items."""
         for item in self._waiting_items(uid):
             self._reporter.correct_turn(item)
 
@@ -124,7 +141,10 @@ class Turns:
             self._reporter.correct_turn(change.after)
 
     def reservation_ended(self, reservation: Reservation) -> None:
-        """Follow the end of a caller's reservation. If that was brief, the item's status still shows the turn."""
+        """Handle the end of a caller's reservation.
+
+        A brief reservation is never written to the status, which then still lacks NO_CALLER from the time of the wait.
+        """
         if item := self._reader.state.items.get(reservation.item.uid):
             self._reporter.correct_turn(item)
         self._forget_name(reservation.group)
@@ -140,6 +160,10 @@ class Turns:
         return list(filter(self._reservations.is_revocable, existing))
 
     def _free_capacity(self, uid: str, why: str, result: str) -> None:
+        """End the key's preemption, its standing reservation and the places that were kept between two calls.
+
+        `why` and `result` are for the preemption's message and metric.
+        """
         state = self._reader.state
         self._preemption.end(uid, why, result)
         if standing := state.holds.standing(uid):
@@ -149,6 +173,7 @@ class Turns:
         self._context.ingest.flush_events()
 
     def _forget_name(self, uid: str) -> None:
+        """Forget the member by which a caller has named a tree, unless the caller may still need that name."""
         member = self._waiters.named_by.get(uid)
         if member is None or uid in self._waiters:
             return
@@ -168,8 +193,12 @@ class Turns:
             return list(filter(is_waiting, self._holds.members(root)))
         return [state.items[uid]] if uid in state.items else []
 
-    def _is_labelled(self, uid: str) -> bool:
-        """Whether the driver leaves the key alone while no caller waits for it."""
+    def _is_left_to_caller(self, uid: str) -> bool:
+        """Whether the driver leaves the key alone while no caller waits for it.
+
+        For a tree, a label on any group or waiting member is enough. `Trees.is_labelled` asks only about one item and
+        the groups above it.
+        """
         root = self._reader.state.groups.get(uid)
         groups = list(self._trees.below(root)) if root else []
         return bool(placers_of([*groups, *self._waiting_items(uid)]))
