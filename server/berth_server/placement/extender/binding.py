@@ -1,6 +1,9 @@
 """The extender's bind: checks the candidate, reserves it and sends the Binding, with no await in between.
 
-The other scheduler has written the item's claims, so no Reserve or PreBind plugin runs. Its view may be ahead of
+Berth may have given the Node to one of its own Pods since kube-scheduler filtered it. Because Berth sends the binds of
+both schedulers, it sees that here, and refuses the later one.
+
+kube-scheduler has already written the item's claims, so no Reserve or PreBind plugin runs. Its view may be ahead of
 Berth's, so a bind waits briefly for the item, for the candidate, and for the item's newest version.
 """
 
@@ -44,11 +47,11 @@ class ExtenderBinder:
         """Check, reserve and bind in one step. Repeating a call is safe."""
         clock = self._reader.clock
         deadline = clock.monotonic() + WAIT_SECONDS
-        stale = -1
+        stale_version = -1
         while True:
             self._begin()
-            is_last = clock.monotonic() >= deadline
-            if not is_last and not self._is_in_view(named, node, stale):
+            is_last_try = clock.monotonic() >= deadline
+            if not is_last_try and not self._is_in_view(named, node, stale_version):
                 await sleep(clock, POLL_SECONDS)
                 continue
             item = self._reader.find(named)
@@ -56,14 +59,15 @@ class ExtenderBinder:
                 return await self._bind(item, node)
             except PlacementError as error:
                 # The Binding is conditional on the item's version, and the other scheduler often updates its status.
-                if error.reason is not Reason.STALE_ITEM or is_last:
+                if error.reason is not Reason.STALE_ITEM or is_last_try:
                     raise
-                stale = item.version
+                stale_version = item.version
 
-    def _is_in_view(self, named: ExistingItem, node: str, stale: int) -> bool:
+    def _is_in_view(self, named: ExistingItem, node: str, stale_version: int) -> bool:
+        """Whether the view has the Node, and has the item at another version than the one that has just conflicted."""
         state = self._reader.state
         item = state.items.get(named.uid)
-        return item is not None and item.version != stale and state.candidate_named(item.pool, node) is not None
+        return item is not None and item.version != stale_version and state.candidate_named(item.pool, node) is not None
 
     async def _bind(self, item: Item, node: str) -> BindOutcome:
         held = self._reservations.of_item(item.uid)
@@ -90,20 +94,22 @@ class ExtenderBinder:
         )
 
     def _checked(self, item: Item, node: str) -> Candidate:
+        """Return the candidate with this name. Raises PlacementError if it is unknown, or the item does not fit."""
         state = self._reader.state
         candidate = state.candidate_named(item.pool, node)
         if candidate is None:
-            where = self._reader.kind(item).messages.describe(item.pool, node)
-            raise PlacementError(Reason.UNKNOWN_CANDIDATE, f"there is no {where}.")
-        why = self._checks.rejections(item, [node]).get(node) or self._taken_since(item, candidate)
-        if why is not None:
-            raise PlacementError(Reason.RESERVATION_CONFLICT, f"{item.title} cannot be bound to {node}: {why}.")
+            description = self._reader.kind(item).messages.describe(item.pool, node)
+            raise PlacementError(Reason.UNKNOWN_CANDIDATE, f"there is no {description}.")
+        rejection = self._checks.rejections(item, [node]).get(node) or self._taken_since(item, candidate)
+        if rejection is not None:
+            raise PlacementError(Reason.RESERVATION_CONFLICT, f"{item.title} cannot be bound to {node}: {rejection}.")
         return candidate
 
     def _taken_since(self, item: Item, candidate: Candidate) -> str | None:
         """Return why the item no longer fits. Berth may have bound an item there since the other scheduler's filter."""
         # A resource that the candidate does not advertise is skipped: devices or another extender may provide it.
-        advertised = tuple(request for request in item.requests if (candidate.capacity or {}).get(request[0]))
+        capacity = candidate.capacity or {}
+        advertised = tuple((resource, amount) for resource, amount in item.requests if capacity.get(resource))
         checked = replace(above_holds(item), requests=advertised)
         view = self._reader.state.view(checked)
         for filters in (self._filters.capacity, self._filters.conflicts):

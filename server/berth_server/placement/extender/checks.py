@@ -1,4 +1,11 @@
-"""The extender's filter and score: the custom plugins of a profile, and the guard of holds."""
+"""The extender's filter and score, for a Pod that kube-scheduler places.
+
+kube-scheduler has run the built-in plugins itself, and offers the names of the Nodes that are left. Berth rejects a
+Node if the Pod would take what Berth holds there (see `guard`), or if a custom filter plugin rejects it. Only the
+custom plugins score.
+
+A row is the index of a candidate in the pool. A code is the number of a rejection reason, or 0 for none.
+"""
 
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
@@ -32,9 +39,10 @@ class Checks(Frozen):
     _custom: Profile
 
     def rejections(self, item: Item, names: Sequence[str], gone: Collection[str] = ()) -> dict[str, str]:
-        """Return the reason for each candidate that is rejected once the items with the UIDs `gone` are gone.
+        """Return the reason for each rejected candidate among `names`, by its name.
 
-        Raises PlacementError INTERNAL if a plugin fails.
+        The items with the UIDs `gone`, which are the victims of a preemption, count as deleted. Raises PlacementError
+        INTERNAL if a plugin fails.
         """
         state = self._reader.state
         custom = self._custom
@@ -45,18 +53,19 @@ class Checks(Frozen):
         if not (custom.filters or holds):
             return {}  # the state has only the other scheduler's own binds and nominations
         rows = _rows(view, names)
-        known = view.columns.names
+        name_of_row = view.columns.names
         rejected: dict[str, str] = {}
         with _naming_plugin(item):
             for reason, guarded in self._guard.rejections(item, view, rows, holds, gone):
-                rejected.update((known[row], reason) for row in guarded.tolist())
+                rejected.update((name_of_row[row], reason) for row in guarded.tolist())
             if custom.filters:
                 # A plugin's reason replaces the guard's, because it will outlast the hold.
                 codes = Evaluation(self._reader, Cycle(custom, item, view)).codes_of(rows)
                 if len(failed := np.flatnonzero(codes)):
                     reasons = ["", *(_rejected_by(*pair) for pair in custom.reasons)]
                     pairs = zip(rows[failed].tolist(), codes[failed].tolist(), strict=True)
-                    rejected.update((known[row], reasons[code]) for row, code in pairs)
+                    rejected.update((name_of_row[row], reasons[code]) for row, code in pairs)
+                # The custom plugins cannot approve a Node that Berth's view does not have yet.
                 if len(rows) < len(names):
                     rejected.update((name, UNKNOWN) for name in names if name not in view.columns.row_of_name)
         return rejected
@@ -83,13 +92,14 @@ def _rejected_by(plugin: str, reason: str) -> str:
 def _rows(view: View, names: Sequence[str]) -> Rows:
     """Return the rows of the known names, ascending and without duplicates, as plugins expect them."""
     row_of = view.columns.row_of_name.get
-    offered = np.zeros(len(view.columns) + 1, np.bool_)
+    offered = np.zeros(len(view.columns) + 1, np.bool_)  # the last entry is for unknown names
     offered[[row_of(name, -1) for name in names]] = True
     return np.flatnonzero(offered[:-1])
 
 
 @contextmanager
 def _naming_plugin(item: Item) -> Iterator[None]:
+    """Turn the failure of a custom plugin into PlacementError INTERNAL."""
     try:
         yield
     except CustomPluginError as error:

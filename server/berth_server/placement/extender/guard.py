@@ -1,7 +1,12 @@
-"""Finds the candidates on which another scheduler's item would take what Berth holds. See `state.holds`.
+"""Finds the candidates on which another scheduler's item would take what Berth holds.
+
+For example, a caller has reserved 6 of the 8 cpu of a Node. kube-scheduler sees 8 cpu free, and offers that Node for a
+Pod of 4 cpu. The guard rejects it. A hold is a reservation, or one of the records of `state.holds`.
 
 The other scheduler has run its own filters, and remains the authority on them. It only lacks Berth's holds. So the
 guard runs the filters through which a hold can reject, and keeps only the rejections that a hold explains.
+
+A row is the index of a candidate in the pool. A code is the number of a rejection reason, or 0 for none.
 """
 
 from collections.abc import Collection, Iterator
@@ -28,7 +33,10 @@ CONFLICTS: Final = "node(s) had a host port or affinity conflict with a Pod rese
 
 
 class GuardFilters(Frozen):
-    """The built-in filters through which a hold rejects, by what they compare."""
+    """The built-in filters through which a hold can reject.
+
+    `capacity` compares resources, `claims` devices and volumes, and `conflicts` host ports and affinity.
+    """
 
     capacity: Profile
     claims: Profile
@@ -44,7 +52,7 @@ class HoldGuard:
         self._kind = kind
         self._filters = filters
         self._without: tuple[set[str], Trial] | None = None
-        """The last cluster without holds, and the UIDs that it lacks. A large gang makes it slow to build."""
+        """A cache for `_only_by_holds`: (the UIDs left out, the trial without them). A large gang makes it slow."""
 
     def rejections(
         self, item: Item, view: View, rows: Rows, holds: list[HeldRow], gone: Collection[str]
@@ -64,13 +72,16 @@ class HoldGuard:
         yield CLAIMED, held_rows[is_short]
         yield CLAIMED, self._only_by_holds(filters.claims, item, view, rows, holds, gone)
 
-        # The other scheduler may be configured to ignore a resource, so only those count that something is held of.
+        # The other scheduler may be configured to ignore a resource. So compare only the resources that a hold needs.
         resources = {name for requests in {owner.requests for _, owner in holds} for name, _ in requests}
-        competing = replace(item, requests=tuple(request for request in item.requests if request[0] in resources))
+        competing = replace(item, requests=tuple((name, amount) for name, amount in item.requests if name in resources))
         yield RESERVED, held_rows[self._codes(filters.capacity, competing, view, held_rows) != 0]
 
     def holds(self, view: View) -> list[HeldRow]:
-        """Return the holds that count against the view's item. The other scheduler knows those of its own items."""
+        """Return (row, the item that it is held for) for each hold that counts against the view's item.
+
+        The holds of the other scheduler's own items are left out, because it knows them.
+        """
         reader = self._reader
         row_of = view.columns.row_of_uid
         holds = [(row, owner) for row, owner in view.holds if reader.kind(owner).eligibility.is_ours(owner)]

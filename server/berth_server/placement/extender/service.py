@@ -1,4 +1,8 @@
-"""Implements `ports.Extender` on top of the scheduler."""
+"""Implements the port `Extender`: the verbs that kube-scheduler calls over HTTP for its own Pods.
+
+Each verb turns the Pod's manifest into an item, and passes it to `checks` or `binding`. If a Pod is rejected on all
+offered Nodes, the `waker` remembers it. Only the leader answers, because only the leader knows the reservations.
+"""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -22,6 +26,7 @@ from berth_server.placement.service import PlacementService
 
 _FROM_LEADER: Final = ReadOptions(consistency=Consistency.LEADER)
 _CAUSES: Final = {RESERVED: "reservation", CLAIMED: "reservation", CONFLICTS: "reservation", UNKNOWN: "unknown_node"}
+"""The metric's label for each reason of a rejection. Any other reason is that of a custom plugin."""
 
 
 class ExtenderService(Extender):

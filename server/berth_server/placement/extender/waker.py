@@ -31,6 +31,7 @@ from berth_server.placement.writes.requests import WriteRequest, change_object
 ANNOTATION: Final = "berth.dev/woken-at"
 _WHAT: Final = "the wake-up of a Pod"
 MAX_WAITING: Final = 50_000
+"""The most rejected Pods to remember. Beyond that, the oldest is left to kube-scheduler's own retry."""
 MIN_SAMPLE: Final = 100
 """kube-scheduler offers every feasible Node if there are fewer than this. Otherwise it may offer only a sample."""
 
@@ -42,7 +43,7 @@ class _Waiting(Frozen):
     names: frozenset[str]
     """The candidates on which it was rejected."""
     is_held_afar: bool
-    """Whether the hold that it waits for may be on another candidate: in a topology domain, or of a shared claim."""
+    """Whether the hold in its way may be on another candidate, through anti-affinity or a shared claim."""
 
 
 class Waker:
@@ -57,12 +58,19 @@ class Waker:
         self._changed: set[str] = set()
         """The names of the candidates that changed since the last review."""
         self._has_departures = False
+        """Whether an affinity target has gone or a related object has changed since the last review.
+
+        That concerns the items with `is_held_afar`, on all their candidates.
+        """
         self._has_changed_everywhere = False
         self._has_changes = asyncio.Event()
         telemetry.metrics.extender_waiting.set_function(lambda: len(self._waiting))
 
     def retried(self, item: Item) -> None:
-        """Cancel the wake-up of an item that is being filtered. A group's cycle may have begun before the change."""
+        """Cancel the wake-up of an item that kube-scheduler is filtering again anyway.
+
+        A member of a group keeps its wake-up, because the group's cycle may have begun before the hold ended.
+        """
         if item.group is None:
             self._reconciler.forget((_WHAT, item.uid))
 
@@ -76,17 +84,18 @@ class Waker:
         if len(self._waiting) > MAX_WAITING:
             del self._waiting[next(iter(self._waiting))]
         if len(names) >= MIN_SAMPLE and len(known) > len(before.names):
-            # The next sample may be better. This ends when a sample has no new candidate.
+            # kube-scheduler may have offered only a sample. If another Node would pass, wake the Pod so that it gets
+            # the next sample. This ends when a sample has no new candidate.
             others = [name for name in self._reader.state.view(item).columns.names if name not in known]
             if self._passes(item, others):
                 self._wake(item)
 
     def updated(self, change: Update) -> None:
         """Forget items that no longer wait, and note the candidates that may now pass. Subscribed to `Ingest`."""
-        one = change.after or change.before
-        if one is not None and (change.after is None or not _is_pending(one)):
-            self._waiting.pop(one.uid, None)
-            self._reconciler.forget((_WHAT, one.uid))
+        item = change.after or change.before
+        if item is not None and (change.after is None or not _is_pending(item)):
+            self._waiting.pop(item.uid, None)
+            self._reconciler.forget((_WHAT, item.uid))
         if not self._waiting:
             return
         candidates = self._reader.state.candidates
@@ -102,6 +111,7 @@ class Waker:
                 self._has_changes.set()
 
     def _is_theirs(self, item: Item) -> bool:
+        """Whether the item waits for another scheduler."""
         return _is_pending(item) and not self._reader.kind(item).eligibility.is_ours(item)
 
     async def run(self) -> None:
@@ -116,6 +126,7 @@ class Waker:
             await self._review()
 
     async def _review(self) -> None:
+        """Wake each rejected item that would now pass on a candidate that has changed."""
         pause = ShortSteps(self._reader.clock)
         for waiting, names in self._affected():
             await pause()
@@ -125,6 +136,7 @@ class Waker:
                 self._wake(item)
 
     def _affected(self) -> Iterator[tuple[_Waiting, frozenset[str]]]:
+        """Yield each rejected item that the noted changes concern, with the candidates to check. Reset the notes."""
         changed = self._changed
         departures = self._has_departures
         everywhere = self._has_changed_everywhere
@@ -137,13 +149,14 @@ class Waker:
                 yield waiting, names
 
     def _passes(self, item: Item, names: Sequence[str]) -> bool:
+        """Whether at least one of the named candidates would now accept the item."""
         try:
             return len(self._checks.rejections(item, names)) < len(names)
         except PlacementError:
             return True  # the next filter call reports the plugin's error
 
     def _wake(self, item: Item) -> None:
-        # Most are never sent: the first Pod that is bound makes kube-scheduler retry the others.
+        # Most wake-ups are never sent: the first Pod that is bound makes kube-scheduler retry the others.
         self._reconciler.reconcile((_WHAT, item.uid), partial(self._annotation, item), Lane.URGENT)
 
     def _annotation(self, item: Item) -> WriteRequest[Identity]:
