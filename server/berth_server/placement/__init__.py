@@ -1,1 +1,30 @@
-"""The scheduler. It takes cluster events and requests as plain values, without protobuf or Kubernetes JSON."""
+"""The scheduler. It takes cluster events and requests as plain values, without protobuf or Kubernetes JSON.
+
+Start with `service`, which builds the packages below and passes each call to one of them. A package builds its own
+objects in its `parts.py`, and imports only from packages that are listed before it.
+
+Shared by all:
+
+- `context`: feeds the watches into the state, and has the timers, the attempts and the past decisions.
+- `writes`: sends every write to the API server.
+
+The way of an item from the queue to its candidate:
+
+- `cycle`: chooses and reserves a candidate for one item.
+- `groups`: does the same for a tree of groups.
+- `status`: decides what the status of a waiting item or group says.
+- `binding`: writes the assignment of a reserved item.
+- `queueing`: turns cluster events into operations on the queue, hands out attempts, and requeues them.
+
+Getting capacity for an item that does not fit:
+
+- `preemption`: evicts items of lower priority.
+- `standing`: keeps capacity as it is freed, for an item or group that has waited long.
+
+On top of these:
+
+- `callers`: serves controllers that reserve through the API, and renew a reservation until they bind it.
+- `recovery`: checks periodically for lost wake-ups, lost assignments and partly bound groups.
+- `service`: implements the API with all of the above.
+- `extender`: keeps kube-scheduler's Pods away from the capacity that Berth holds.
+"""

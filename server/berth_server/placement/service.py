@@ -1,4 +1,12 @@
-"""Joins the packages of the scheduler, and implements `ports.Service` with them."""
+"""The front door of the scheduler: builds its packages, and implements the port `Service` with them.
+
+The gRPC listener and the driver call these methods. A method decides nothing itself. It checks that this replica leads,
+if the call needs that, and passes the request to the package that does the work. `api.ports.Service` documents each
+call.
+
+A request with an `attempt_id` comes from a driver, which has popped the item from the queue. A request without one
+comes from a *caller*, such as a controller, and gets the additional steps of the package `callers`.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -82,7 +90,8 @@ class PlacementService(Service):
         self.queueing = QueueingParts(context, writes.dispatcher, status.reporter, binding.health)
         self.preemption = PreemptionParts(context, writes, status.reporter, binding.health, cycle.rivals)
 
-        # After a failed cycle, claims are freed first. Only if there are none to free is anybody evicted.
+        # After a failed cycle, claims whose allocation is in the way are freed first. Preemption runs only if there is
+        # no such claim.
         self._post_filter = ClaimReleaser(self.reader, binding.claim_writer, given.log, self.preemption.post_filter)
         self._planner = Planner(context, cycle, self._post_filter)
         keys = self.queueing.keys
@@ -100,6 +109,7 @@ class PlacementService(Service):
     # --- the five calls from a package to one that is built after it ------------------------------------------------
 
     def _signature(self, uid: str) -> Signature:
+        """Return what two queue keys must have in common to wait as one class, or None if the key waits alone."""
         signature = self.queueing.signature(uid)
         return None if signature is None else (*signature, self._post_filter.class_key(uid))
 
@@ -112,6 +122,7 @@ class PlacementService(Service):
         self.queueing.requeuer.lose(attempt)
 
     def _members(self, uid: str) -> list[Item]:
+        """Return the waiting members of the tree whose root has this UID."""
         return self.queueing.keys.waiting(uid)
 
     async def _done(self, attempt_id: str) -> None:
@@ -130,7 +141,10 @@ class PlacementService(Service):
         self.callers.take_over()
 
     async def derive_standing_reservations(self) -> None:
-        """Call this once the replica leads. Meanwhile it refuses calls, which could take the kept capacity."""
+        """Compute the standing reservations that the previous leader had. Call this once the replica leads.
+
+        Until it returns, calls get NO_LEADER, because they could take the capacity that is to be kept.
+        """
         self.reader.replica.is_taking_over = True
         try:
             self.queueing.keys.flush()
@@ -187,6 +201,7 @@ class PlacementService(Service):
 
     @override
     async def reserve_group(self, request: ReserveGroupRequest) -> ReserveGroupResult:
+        # Both waits can take seconds. So the due timers run after them, in the second block.
         with self._as_leader(writes=False):
             await self.groups.placer.wait_for_members(request)
             if not request.attempt_id:
@@ -276,8 +291,9 @@ class PlacementService(Service):
 
     @contextmanager
     def _as_leader(self, *, writes: bool = True) -> Iterator[None]:
-        """Require leadership at both ends of a call. After a freeze, only the successor can grant or end a hold.
+        """Require leadership at the start and at the end of a call.
 
+        The process may be frozen in between, and lose the Lease. Only the next leader can then grant or end a hold.
         Bind and BindGroup do not use this: they report a successful write even after leadership is lost.
         """
         self._begin(writes=writes)
@@ -289,7 +305,7 @@ class PlacementService(Service):
         self.reader.require_leader()
 
     def _begin(self, *, writes: bool = True) -> None:
-        """Require leadership. If the call may write, run due timers first, so that it relies on nothing expired."""
+        """Require leadership. If the call may write, run the due timers first, so that no expired hold counts."""
         self.reader.require_leader()
         if writes:
             self.run_due_timers()
