@@ -1,1 +1,27 @@
-"""The scheduling cycle of a tree of groups."""
+"""The scheduling cycle of a tree of groups: the calls PlanGroup, ReserveGroup and ReleaseGroup.
+
+`berth_server.groups` has the algorithm that places a tree, and changes nothing. This package runs that algorithm on the
+current state, reserves the result, and builds the response. `placement.binding.group_binder` binds the members.
+
+The calls:
+
+- `placer`: ReserveGroup. Start here: it has the numbered phases of the cycle.
+- `planner`: PlanGroup, the dry run.
+- `holds`: checks and releases the reservations of a tree.
+- `parts`: builds these three.
+
+The steps of the cycle:
+
+- `trees`: finds the group that a request names, and assembles its tree.
+- `inline_group`: builds a tree from manifests that are not in the cluster.
+- `turns`: tries each of the gang runs that overlap in one PodGroup.
+- `commit`: reserves all placed members, or none.
+- `rejections`: collects the filters' reasons, which decide what wakes a rejected tree.
+- `blocked_member`: recognizes a gang that no new Node could start.
+
+The response:
+
+- `verdict`: whether the tree would be placed.
+- `describer`: the result of each group, domain and member.
+- `nearest_miss`: what a group lacks in each domain.
+"""

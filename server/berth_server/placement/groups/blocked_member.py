@@ -45,6 +45,7 @@ async def blocking_refusals(reader: Reader, tree: Tree, profile: str, pause: Pau
 
 
 def _refusal(reader: Reader, item: Item, profile: str) -> Refusal | None:
+    """Return why a filter refuses the item whatever the Node is, or None if no filter does."""
     filters = reader.profile_of(item, profile).refusing
     if not filters:
         return None
@@ -56,6 +57,7 @@ def _refusal(reader: Reader, item: Item, profile: str) -> Refusal | None:
 
 
 def _can_start_without(tree: Tree, uids: Container[str]) -> bool:
+    """Whether the tree has enough members to reach its minimum without those with these UIDs."""
     if isinstance(tree, Leaf):
         others = [item for item in tree.pending if item.uid not in uids]
         return len(others) >= tree.needed and not any(uid in uids for uid in tree.required)

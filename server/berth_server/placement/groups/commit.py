@@ -1,7 +1,13 @@
-"""Turns the decision for a group tree into reservations, either for all placed members or for none.
+"""Turns the decision for a tree of groups into reservations, either for all placed members or for none.
 
-Thousands of reservations would block the event loop, so they are checked and created in chunks. If a chunk no longer
-fits, the earlier ones are released. No member may be bound until the commit has finished.
+`GroupPlacer` calls this after an evaluation, during which the cluster may have changed. Thousands of reservations would
+block the event loop, so the members are handled in chunks:
+
+1. If the state has changed since the evaluation began, check that the members of the chunk still fit.
+2. Reserve the chunk, and yield to the event loop.
+3. Before the last chunk is reserved, check the tree itself and the earlier reservations too.
+
+If a check fails, the earlier chunks are released. No member may be bound until the commit has finished.
 """
 
 import asyncio
@@ -28,10 +34,11 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import End, MemberAssignment, Reservation, Reservations, Terms
 
 _Member = tuple[Region, Placed]
+"""A placed member, with the topology domains to which its PodGroup is confined."""
 
 
 class GroupDecision(Frozen):
-    """An evaluated tree."""
+    """An evaluated tree, with the request that led to it."""
 
     request: ReserveGroupRequest
     ready: ReadyTree
@@ -74,6 +81,8 @@ class GroupCommitter:
         request = decision.request
         held: list[Reservation] = []
         async with self._lock:
+            # The quota limits what a caller holds. A driver is exempt, because the lease of its attempt bounds its
+            # hold.
             if not request.attempt_id:
                 members = [member.item for member in decision.outcome.placed]
                 self._quota.check(members, request.owner, replaced=decision.ready.tree.uid)
@@ -88,8 +97,8 @@ class GroupCommitter:
                         reservation.decision_id = decision_id
                     return held
                 pause = ShortSteps(self._reader.clock)
-                for some in chunks(held):
-                    self._reservations.drop_all(some, End.REJECTED)
+                for chunk in chunks(held):
+                    self._reservations.drop_all(chunk, End.REJECTED)
                     await pause()
             except BaseException:
                 self._reservations.drop_all(held, End.REJECTED)
@@ -97,6 +106,10 @@ class GroupCommitter:
         return None
 
     async def _take(self, decision: GroupDecision, held: list[Reservation]) -> bool:
+        """Reserve the members chunk by chunk, and add the reservations to `held`.
+
+        Return False as soon as a check fails. The caller must then release what is in `held`.
+        """
         ready = decision.ready
         outcome = decision.outcome
         request = decision.request
@@ -113,38 +126,40 @@ class GroupCommitter:
         )
         # Keep the order of the decision, in which a member follows its affinity target even across PodGroups.
         regions = {member.item.uid: leaf.region for leaf in placed_leaves(outcome) for member in leaf.placed}
-        left = deque(chunks([(regions[member.item.uid], member) for member in outcome.placed]))
+        remaining = deque(chunks([(regions[member.item.uid], member) for member in outcome.placed]))
 
-        def moved() -> bool:
+        def has_changed() -> bool:
             """Whether the state has changed since the evaluation started, apart from these reservations."""
             return state.generation != decision.generation + len(held)
 
         while True:
-            some = left.popleft()
-            fitting = self._fitting(some, profile, pause) if moved() else len(some)
+            chunk = remaining.popleft()
+            fitting = self._fitting(chunk, profile, pause) if has_changed() else len(chunk)
             if not fitting:
                 return False
-            if fitting < len(some):
-                left.appendleft(some[fitting:])
-            if not left:
+            if fitting < len(chunk):
+                remaining.appendleft(chunk[fitting:])  # the time was up before these members were checked
+            if not remaining:
                 break
-            held += self._reservations.hold_some(self._assignments(some[:fitting], request.attempt_id), terms)
+            held += self._reservations.hold_some(self._assignments(chunk[:fitting], request.attempt_id), terms)
             await pause()
-        if moved() and not (
+        # The last chunk completes the hold. An earlier reservation may have ended during a pause, or a group may have
+        # changed.
+        if has_changed() and not (
             all(self._reservations.get(reservation.id) for reservation in held)
             and tree_holds(state, ready.objects, outcome)
         ):
             return False
-        held[:] = self._reservations.hold_all(self._assignments(some, request.attempt_id), terms, held)
+        held[:] = self._reservations.hold_all(self._assignments(chunk, request.attempt_id), terms, held)
         return True
 
     def _fitting(self, members: Sequence[_Member], profile: str, step: ShortSteps) -> int:
-        """Return how many of the members were checked in this step, or 0 if one no longer fits."""
+        """Check the members in order until the time of `step` is up. Return how many passed, or 0 if one failed."""
         for _, member in members:
-            now = self._reader.state.items.get(member.item.uid)
-            if now is None or now.uid in self._reader.state.reserved or not is_same(now, member.item):
+            current = self._reader.state.items.get(member.item.uid)
+            if current is None or current.uid in self._reader.state.reserved or not is_same(current, member.item):
                 return 0
-            if self._reader.member_ineligibility(now):
+            if self._reader.member_ineligibility(current):
                 return 0
         try:
             return still_fit(self._trees.context(profile), members, step.is_used_up)
@@ -152,6 +167,7 @@ class GroupCommitter:
             return 0  # the next evaluation reports it
 
     def _assignments(self, members: Sequence[_Member], attempt_id: str) -> list[MemberAssignment]:
+        """Return what to reserve for each member. In a driver's attempt, each member gets a child attempt too."""
         attempt = self._attempts.of(attempt_id)
         assignments = []
         for _, member in members:

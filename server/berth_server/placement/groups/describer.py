@@ -1,4 +1,8 @@
-"""Converts the evaluation of a group tree to API results for each group, domain and member."""
+"""Converts the evaluation of a tree of groups to the API's results for each group, domain and member.
+
+`GroupPlanner` calls this for PlanGroup, and for a ReserveGroup that asks for details. Every member gets either its
+candidate or a message: why it was refused, why it was not tried, or why it was set aside.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -46,7 +50,7 @@ _WOULD_FIT: Final = "it would fit, but not its whole group"
 
 
 def outcome_of(outcome: Outcome) -> tuple[GroupOutcome, str]:
-    """Return the API outcome and message for one group."""
+    """Return the API's outcome and message for one group. A group without pending members is SCHEDULED."""
     if outcome.message == NOBODY and not any(leaf.pending for leaf in leaves(outcome.group)):
         return GroupOutcome.SCHEDULED, ""
     return _OUTCOME[outcome.verdict], "; ".join(filter(None, (outcome.message, outcome.search.value)))
@@ -66,6 +70,7 @@ class GroupDescriber:
         self._ready = ready
         self._profile = profile
         self._listed = 0
+        """The number of domains in the response so far. See MAX_DOMAINS."""
 
     def describe(self, outcome: Outcome) -> GroupResult:
         """Describe the tree from the root."""
@@ -74,11 +79,11 @@ class GroupDescriber:
     def _group(self, tree: Tree, outcome: Outcome | None) -> GroupResult:
         """Describe one group. `outcome` is None if the evaluation did not reach it."""
         group = self._ready.objects[tree.uid]
-        below = list(leaves(tree))
+        pod_groups = list(leaves(tree))
         counts = Counts(
             minimum=tree.minimum,
-            scheduled=sum(len(leaf.seats) for leaf in below),
-            pending=sum(len(leaf.pending) for leaf in below),
+            scheduled=sum(len(leaf.seats) for leaf in pod_groups),
+            pending=sum(len(leaf.pending) for leaf in pod_groups),
             placed=0 if outcome is None else len(outcome.placed),
         )
         ref = GroupName(group.kind, group.namespace, group.name, shown_uid(group.uid))
@@ -88,16 +93,16 @@ class GroupDescriber:
             return GroupResult(
                 ref, GroupOutcome.NOT_TRIED, counts, topology_key=tree.key, members=members, children=children
             )
-        came, message = outcome_of(outcome)
+        api_outcome, message = outcome_of(outcome)
         tried = outcome.tried if self._listed < MAX_DOMAINS else ()
         self._listed += len(tried)
         return GroupResult(
             ref,
-            came,
+            api_outcome,
             counts,
             message=message,
             topology_key=tree.key,
-            domain=dict(outcome.region).get(tree.key, "") if came.is_success else "",
+            domain=dict(outcome.region).get(tree.key, "") if api_outcome.is_success else "",
             domains=[_domain(domain, self._misses.of_domain(tree, domain)) for domain in tried],
             nearest_miss=self._misses.of_group(outcome),
             search=outcome.search.value,
@@ -116,16 +121,17 @@ class GroupDescriber:
     def _members(self, leaf: Leaf, outcome: Outcome | None) -> list[MemberResult]:
         """Describe the members: first the scheduled ones, then pending ones in evaluation order, then the rest."""
         group = self._state.groups.get(leaf.uid)
-        here = [] if group is None else self._state.groups.members(group)
+        uids = [] if group is None else self._state.groups.members(group)
         aside = {item.uid: item for item in self._ready.aside}
         # A member that was scheduled during the evaluation is still reported with its evaluated placement.
         pending = {item.uid for item in leaf.pending}
-        scheduled = [member for uid in here if uid not in pending and (member := self._scheduled(uid)) is not None]
-        scheduled += self._pending(leaf, outcome)
-        scheduled += [_member(aside[uid], message=self._why_aside(aside[uid])) for uid in here if uid in aside]
-        return scheduled
+        results = [member for uid in uids if uid not in pending and (member := self._scheduled(uid)) is not None]
+        results += self._pending(leaf, outcome)
+        results += [_member(aside[uid], message=self._why_aside(aside[uid])) for uid in uids if uid in aside]
+        return results
 
     def _pending(self, leaf: Leaf, outcome: Outcome | None) -> Iterator[MemberResult]:
+        """Describe each pending member: its candidate, or why it has none."""
         placed = {} if outcome is None else {member.item.uid: member.candidate for member in outcome.placed}
         refused = {} if outcome is None else {refused.item.uid: refused.why for refused in outcome.refused}
         tried = 0 if outcome is None else outcome.found + len(outcome.refused)
@@ -136,8 +142,8 @@ class GroupDescriber:
                 if item.pool not in views:
                     views[item.pool] = self._reader.state.view(item)
                 profile = self._reader.profile_of(item, self._profile)
-                own = self._reader.kind(item).eligibility.caveats(item, views[item.pool], profile)
-                caveats = (*own, *self._caveats)
+                own_caveats = self._reader.kind(item).eligibility.caveats(item, views[item.pool], profile)
+                caveats = (*own_caveats, *self._caveats)
                 member = _member(item, candidate=self._candidate(placed[item.uid]))
                 yield replace(member, caveats=caveats) if caveats else member
             elif item.uid in refused:
@@ -146,9 +152,11 @@ class GroupDescriber:
             elif fits:
                 yield _member(item, message=_SURPLUS)
             else:
+                # A group that fails keeps no placements. A member that was tried and not refused had found a place.
                 yield _member(item, message=_WOULD_FIT if number < tried else _NOT_TRIED)
 
     def _why_aside(self, item: Item) -> str:
+        """Return why a member was left out of the evaluation."""
         if item.holds_capacity and is_leaving(self._state, item):
             why_not = (
                 "is terminating"
@@ -162,9 +170,14 @@ class GroupDescriber:
         return "it belongs to another run of its workload" if item.owners else "its retry delay has just ended"
 
     def _scheduled(self, uid: str) -> MemberResult | None:
+        """Describe a member that is assigned or reserved and counts toward the minimum. Return None for any other."""
         item = self._reader.state.items.get(uid)
-        seat = None if item is None else counted_seat(self._reader.state, item)
-        return None if item is None or seat is None else _member(item, candidate=self._candidate(seat), scheduled=True)
+        candidate_uid = None if item is None else counted_seat(self._reader.state, item)
+        return (
+            None
+            if item is None or candidate_uid is None
+            else _member(item, candidate=self._candidate(candidate_uid), scheduled=True)
+        )
 
     def _candidate(self, uid: str) -> CandidateRef:
         candidate = self._reader.state.candidates.get(uid)

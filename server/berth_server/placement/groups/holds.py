@@ -1,6 +1,10 @@
-"""Checks and releases the hold of a group tree: its reservations between ReserveGroup and BindGroup.
+"""Checks and releases the *hold* of a tree of groups: its reservations between ReserveGroup and BindGroup.
 
-A hold is kept or released as a whole. This module must not create reservations or write to the cluster.
+A hold is kept or released as a whole. For example, if the Node of one member is deleted, `confirm` releases the
+reservations of all members. This module must not create reservations or write to the cluster.
+
+A tree has at most one hold. If several *runs* overlap in one PodGroup, such as two Jobs of a CronJob, the hold is for
+one of them. A caller says which run it means by naming a member.
 """
 
 from collections.abc import Iterable, Sequence
@@ -46,17 +50,23 @@ class GroupHolds:
         return [state.items[uid] for group in self._trees.below(root) for uid in state.groups.members(group)]
 
     def unbound(self, root: Group) -> list[Reservation]:
-        """Return the members' reservations whose write is not sent, or may have to be sent again."""
+        """Return the members' reservations whose write is not sent, or may have to be sent again.
+
+        Unlike `Reservations.of_group`, this also finds the reservations of a hold that BindGroup has committed.
+        """
         reserved = filter(None, map(self._reservations.of_item, members_below(self._reader.state, root)))
         return [
             held for held in reserved if held.state.is_unsent or (held.outlasts_bind and held.state is not State.BOUND)
         ]
 
     def own(self, root: Group, owner: str | None, member: Item | None = None) -> list[Reservation]:
-        """Return the tree's reservations, if any. They must be those of `owner` and of the run of `member`, if given.
+        """Return the tree's hold, or an empty list, after checking that the caller may use it.
 
-        Raises PlacementError: RESERVED_BY_OTHER if they are not, or BIND_IN_PROGRESS while members are waiting to be
-        bound.
+        Raises PlacementError:
+
+        - RESERVED_BY_OTHER if the reservations are not those of `owner`, or not for the run of `member`. None accepts
+          any owner or run.
+        - BIND_IN_PROGRESS if binding has begun, and a member's write has not been sent yet.
         """
         hold = self._reservations.of_group(root.uid)
         unbound = hold or self.unbound(root)
@@ -64,17 +74,19 @@ class GroupHolds:
             raise reserved_by_other(root)
         if self.is_of_other_run(unbound, member):
             raise taken_by_other_run(root)
-        first = next((reservation for reservation in unbound if reservation.state.is_unsent), None)
-        if first is not None and (not hold or first.state is State.PRE_BINDING):
+        unsent = next((reservation for reservation in unbound if reservation.state.is_unsent), None)
+        if unsent is not None and (not hold or unsent.state is State.PRE_BINDING):
             message = f"{root.title} is being bound: call BindGroup to wait for the result."
             raise PlacementError(Reason.BIND_IN_PROGRESS, message, metadata=about(root))
         return hold
 
     def is_of_other_run(self, held: Sequence[Reservation], member: Item | None) -> bool:
         """Whether a hold is for another run than the one that `member` belongs to."""
-        if member is None or not held or any(one.item.owner_uid == member.owner_uid for one in held):
+        if member is None or not held:
             return False
-        return not self._trees.other_runs(member).isdisjoint(one.item.uid for one in held)
+        if any(reservation.item.owner_uid == member.owner_uid for reservation in held):
+            return False  # a reserved member has the same Job
+        return not self._trees.other_runs(member).isdisjoint(reservation.item.uid for reservation in held)
 
     def release(self, root: Group, owner: str | None, member: Item | None) -> int:
         """Release the reservations of a tree, unless they are another run's. Return how many were released."""
@@ -106,12 +118,14 @@ class GroupHolds:
             raise PlacementError(Reason.RESERVATION_CONFLICT, message, metadata=about(root), retry_after=0.0) from None
 
     def _check_member(self, held: Reservation) -> None:
+        """Raise _OutdatedError if a member can no longer be bound where it is reserved."""
         if self._reservations.get(held.id) is None or not held.state.is_unsent:
-            return  # `_check_tree` finds out whether the others have ended, or are being bound, with it
+            return  # it has ended or is being bound. `_check_tree` finds out whether the whole hold has, too.
         if (invalid := invalidity(self._reader, self._reservations, held)) is not None:
             raise _OutdatedError(_why_invalid(held, invalid.end, invalid.error), invalid.end)
 
     def _check_tree(self, ready: ReadyTree | IncompleteTree | InvalidTree, held: Sequence[Reservation]) -> None:
+        """Raise _OutdatedError if the hold has ended, or no longer satisfies the rules of the tree's groups."""
         if not self._is_whole(held):
             raise _OutdatedError("it ended during the check")
         if not isinstance(ready, ReadyTree):
@@ -142,11 +156,15 @@ class GroupHolds:
         return count
 
     def _is_whole(self, held: Sequence[Reservation]) -> bool:
-        """Whether the hold has neither ended nor been committed. A member that was bound late has only left it."""
+        """Whether the hold still exists: it has not ended, and BindGroup has not committed it to be written.
+
+        One remaining reservation is enough, because a member that was bound late leaves the hold without ending it.
+        """
         return not set(held).isdisjoint(self._reservations.of_group(held[0].group))
 
 
 def _why_invalid(held: Reservation, end: End, error: PlacementError) -> str:
+    """Return the words for why one member's reservation is no longer valid."""
     if end is End.CANDIDATE_GONE:
         return f"{held.candidate.name} is gone"
     if error.reason is Reason.RESERVATION_CONFLICT:

@@ -1,7 +1,16 @@
-"""Builds the group tree that would exist if some manifests were applied. It must not change the real state.
+"""Builds the tree of groups that would exist if some manifests were applied. It must not change the real state.
 
-The manifests are overlaid on the cluster. They can form a new tree, add members to an existing one, or replace a group
-or pending member of the same name. A member that is already assigned or reserved is not replaced.
+PlanGroup uses this to say whether a gang would fit before it is created. The manifests are *inline* in the request, and
+the state with them laid over it is a *draft*. They can form a new tree, add members to an existing one, or replace a
+group or pending member of the same name. A member that is already assigned or reserved is not replaced.
+
+`draft_of` has three steps:
+
+1. Decode each manifest, simulate its admission, and make the requested copies of each member.
+2. Derive the groups that members declare without a PodGroup of the Workload API, for example by a label.
+3. Merge all that with the rest of the tree from the cluster, and find the root.
+
+An argument `field` is the place of a manifest in the request. Errors name it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -36,7 +45,10 @@ if TYPE_CHECKING:
 MAX_TRIES: Final = 100_000
 """The limit on (group, topology domain) pairs, because an evaluation keeps a record of each pair."""
 _MAX_CAVEATS: Final = 16
-"""A response repeats them for every member, and each manifest can name a missing class of its own."""
+"""The limit on a draft's caveats.
+
+A response repeats the caveats for every member, and each manifest can add one by naming a missing class of its own.
+"""
 _MADE_UP: Final = "inline:"
 """The prefix of the synthetic UIDs that identify inline objects during an evaluation."""
 _Name = tuple[str, str]
@@ -51,6 +63,7 @@ class Draft(Frozen):
     """A read-only state with only this tree's groups and items. Everything else is shared with the real state."""
     root: Group | IncompleteTree | InvalidTree
     new_groups: Sequence[Admitted] = ()
+    """The results of the simulated admission of the groups that come from the manifests."""
     new_members: Sequence[Item] = ()
     """The members that come from the manifests."""
 
@@ -100,6 +113,7 @@ class _DraftObjects:
         self.new_groups += admissions
         self._created_bytes = _counted(self._created_bytes, admissions, given.field)
         if pods:
+            # The Job exists, so use the generated name of its real PodGroup.
             self._generated[given.job] = pods[0].group or ""
             group = replace(group, name=self._generated[given.job])
         _add(self.groups, group, group.name, self._now, given.field)
@@ -107,7 +121,8 @@ class _DraftObjects:
 
     async def _add_members(self, given: InlineObject, pods: Sequence[Item]) -> None:
         item = _member(self._reader, given)
-        # Copies share their manifest, but the terms, ports and claims of each are indexed, and undone in one step.
+        # Copies share their manifest, so it counts once. But the terms, ports and claims of each copy are indexed, and
+        # undone in one step, so those count for each copy.
         self._created_bytes += (given.copies or 1) * len(item.terms) * SMALLEST_OBJECT
         self._created_bytes = _counted(self._created_bytes, [item.admitted], given.field)
         item = replace(item, group=self._generated.get(given.job, item.group))
@@ -151,30 +166,34 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
 
 async def check_size(context: PlacementContext, root: Tree, field: str) -> None:
     """Raise PlacementError INVALID_FIELD if an inline tree has more than MAX_TRIES (group, domain) pairs."""
-    left: list[tuple[Tree, list[Region]]] = [(root, [()])]
+    to_visit: list[tuple[Tree, list[Region]]] = [(root, [()])]
     tries = 0
-    while left:
-        tree, regions = left.pop()
-        places: list[Region] = []
+    while to_visit:
+        tree, regions = to_visit.pop()
+        subregions: list[Region] = []
         for region in regions:
             await context.pause()
             with suppress(PinnedError):  # the evaluation reports it
-                places += context.placements(tree, region)
-        tries += max(len(places), len(regions))
+                subregions += context.placements(tree, region)
+        tries += max(len(subregions), len(regions))
         if tries > MAX_TRIES:
             fault = f"its groups would be tried in more than {MAX_TRIES} topology domains in total: send fewer groups"
             raise invalid_field(field, fault)
-        left += [] if isinstance(tree, Leaf) else [(child, places) for child in tree.children]
+        to_visit += [] if isinstance(tree, Leaf) else [(child, subregions) for child in tree.children]
 
 
 def _counted(created: int, admissions: Sequence[Admitted | None], field: str) -> int:
-    """Add objects to the bytes of a draft. They can be far larger than the request, by copies and by defaults."""
+    """Return `created` plus the bytes of the admitted objects. Raises PlacementError if that is too many.
+
+    The objects of a draft can be far larger than the request, because of copies and defaults.
+    """
     created += sum(admitted.size for admitted in admissions if admitted is not None)
     check_created(created, field)
     return created
 
 
 def _group(reader: Reader, given: InlineObject) -> tuple[Group, list[Admitted]]:
+    """Return the group of a manifest of the Workload API, and the result of its admission by each kind of item."""
     kind = given.what.kind
     if kind not in reader.kinds.followed:
         raise not_watched(given.field, kind, f"this server does not watch {kind}s: see `groups` in its configuration")
@@ -190,6 +209,7 @@ def _group(reader: Reader, given: InlineObject) -> tuple[Group, list[Admitted]]:
 
 
 def _foreign_group(reader: Reader, given: InlineObject) -> Declaration:
+    """Return what the PodGroup of another project, such as Volcano, declares."""
     reader.check_kind("Pod", given.field)
     resource = reader.decode(given.what, given.field)
     assert isinstance(resource, ForeignGroup)
@@ -199,16 +219,20 @@ def _foreign_group(reader: Reader, given: InlineObject) -> Declaration:
 def _derived(
     real: ClusterState, namespace: str, name: str, given: Mapping[_Name, Item], pod_group: Declaration | None
 ) -> Group | None:
-    """Return the group that its new and stored members declare, as `DeclaredGroups` would derive it, if any."""
-    there = real.groups.named(POD_GROUP, namespace, name)
-    if there is not None and not there.source:
-        return None
+    """Return the group that its new and stored members declare, as `DeclaredGroups` would derive it, if any.
+
+    `pod_group` is what a manifest of another project's PodGroup with that name declares, if the request has one.
+    """
+    existing = real.groups.named(POD_GROUP, namespace, name)
+    if existing is not None and not existing.source:
+        return None  # a PodGroup of the Workload API has that name
     new = [item for item in given.values() if item.group == name]
-    stored = [real.items[uid] for uid in real.groups.linked(there)] if there else []
+    stored = [real.items[uid] for uid in real.groups.linked(existing)] if existing else []
     return drafted_group(real, namespace, name, new, stored, pod_group)
 
 
 def _member(reader: Reader, given: InlineObject) -> Item:
+    """Return the item of a member's manifest. Raises PlacementError if it names no group, or is already assigned."""
     reader.check_kind(given.what.kind, given.field)
     item = reader.hypothetical(given.what, given.field, is_copy=given.copies is not None)
     if not item.group and item.declaration is not None:
@@ -224,7 +248,7 @@ def _member(reader: Reader, given: InlineObject) -> Item:
 
 
 def _in_its_job(item: Item, pods: Sequence[Item]) -> Item:
-    """Put the template of a Job that exists into the run of that Job's Pods."""
+    """Give the Pod template of an existing Job the group and owners of that Job's `pods`, so it joins their run."""
     for pod in pods[:1]:
         if item.group == (pod.declaration.name if pod.declaration else pod.group):
             return replace(item, group=pod.group, owners=pod.owners, owner_uid=pod.owner_uid)
@@ -232,7 +256,10 @@ def _in_its_job(item: Item, pods: Sequence[Item]) -> Item:
 
 
 def _with_retained_claims(reader: Reader, given: InlineObject, index: int) -> Item | None:
-    """Return one replica of a StatefulSet if all its claims exist and it does not run. Else it gets new claims."""
+    """Return replica number `index` of a StatefulSet, if all its claims exist and its Pod does not run.
+
+    That replica would use those claims again. Otherwise return None: the replica is then a plain copy, with new claims.
+    """
     if given.what.numbered is None or not given.what.has_claims:
         return None
     state = reader.state
@@ -248,6 +275,7 @@ def _with_retained_claims(reader: Reader, given: InlineObject, index: int) -> It
 
 
 def _add(into: dict[_Name, T], thing: T, name: str, now: int, field: str) -> None:
+    """Add a group or member under `name`, with a synthetic UID. Raises PlacementError if the name is taken."""
     if (thing.kind, name) in into:
         raise invalid_field(f"{field}.metadata.name", f"{thing.kind} {name} is given twice: rename one of them")
     uid = f"{_MADE_UP}{thing.kind}/{thing.namespace}/{name}"
@@ -255,47 +283,49 @@ def _add(into: dict[_Name, T], thing: T, name: str, now: int, field: str) -> Non
 
 
 def _groups(real: Groups, namespace: str, given: Mapping[_Name, Group], names: list[_Name]) -> Groups:
-    """Collect the named groups and the rest of their trees, from the manifests and from the cluster."""
+    """Collect the named groups and the rest of their trees, from the manifests and from the cluster.
+
+    A manifest replaces the stored group of the same name, but keeps its UID and age. This empties `names`.
+    """
     groups = Groups()
     priority = 0
     while names:
         kind, name = names.pop()
-        there = real.named(kind, namespace, name)
-        group = given.get((kind, name), there)
+        existing = real.named(kind, namespace, name)
+        group = given.get((kind, name), existing)
         if group is None or groups.named(kind, namespace, name) is not None:
             continue
-        if there is not None:
-            group = replace(group, uid=there.uid, arrival=there.arrival)
-            priority = there.priority
+        if existing is not None:
+            group = replace(group, uid=existing.uid, arrival=existing.arrival)
+            priority = existing.priority
         groups.put(group)
         names += [(COMPOSITE_POD_GROUP, group.parent), *((child.kind, child.name) for child in real.children(group))]
     # Admission fills in spec.priority on real groups. If a manifest omits it, use the priority of the existing tree, so
     # that the priorities match.
-    for group in [
-        candidate_group
-        for candidate_group in groups
-        if (candidate_group.kind, candidate_group.name) in given
-        and not (candidate_group.priority or candidate_group.source)
-    ]:
-        groups.put(replace(group, priority=priority))
+    from_manifests = [group for group in groups if (group.kind, group.name) in given]
+    for group in from_manifests:
+        if not (group.priority or group.source):
+            groups.put(replace(group, priority=priority))
     return groups
 
 
 def _items(real: ClusterState, groups: Groups, given: Mapping[_Name, Item]) -> dict[str, Item]:
+    """Return the members of `groups` by UID: those from the manifests, merged with the stored ones."""
     by_key = dict(given)
     for group in groups:
         for uid in real.groups.members(group):
-            there = real.items[uid]
-            if revision_name(there) in group.past_runs:
-                continue
-            new = given.get((there.kind, there.name))
-            if new is None or seat_of(real, there) is not None:
-                by_key[there.kind, there.name] = there
+            stored = real.items[uid]
+            if revision_name(stored) in group.past_runs:
+                continue  # it belongs to another run of the gang
+            new = given.get((stored.kind, stored.name))
+            if new is None or seat_of(real, stored) is not None:
+                by_key[stored.kind, stored.name] = stored
             else:
-                # Its quotas count the stored member already.
+                # The manifest replaces a pending member. The quotas count that member already, so charge nothing.
                 admitted = new.admitted and replace(new.admitted, charges=())
-                by_key[there.kind, there.name] = replace(new, uid=uid, arrival=there.arrival, admitted=admitted)
-    if any(other.claims for other in groups):
+                by_key[stored.kind, stored.name] = replace(new, uid=uid, arrival=stored.arrival, admitted=admitted)
+    # Members can share the claims of their PodGroup. The real state may lack that group, so each member carries it.
+    if any(tree_group.claims for tree_group in groups):
         for name, item in by_key.items():
             by_key[name] = replace(item, draft_group=groups.named(POD_GROUP, item.namespace, item.group or ""))
     if real.holds:
@@ -306,6 +336,7 @@ def _items(real: ClusterState, groups: Groups, given: Mapping[_Name, Item]) -> d
 
 
 def _root(state: ClusterState, namespace: str, fields: Mapping[_Name, str]) -> Group | IncompleteTree | InvalidTree:
+    """Return the common root of the groups in `fields`. Raises PlacementError if they belong to different trees."""
     roots: list[Group] = []
     for (kind, name), field in fields.items():
         group = state.groups.named(kind, namespace, name)

@@ -1,6 +1,8 @@
 """Computes how close a group came to fitting in a domain: `rack r7 lacks 2 members: needs 16 gpu, has 14 free`.
 
-It uses only what the evaluation recorded, because a second evaluation could reach a different verdict.
+It works in two steps. During the evaluation, `refusal_of` records what was free when a member fitted nowhere.
+Afterwards, `NearestMisses` adds back what the earlier members had taken, and compares that with what the group needs.
+It uses only those records, because a second evaluation could reach a different verdict.
 """
 
 from collections.abc import Mapping, Sequence
@@ -39,17 +41,18 @@ def refusal_of(kind: Kind, cycle: Cycle, rows: Rows, codes: Codes, *, first: boo
     diagnosis = (
         diagnose_rows(cycle, rows, codes, kind) if first else summarize(cycle, np.bincount(codes).tolist(), kind)
     )
-    short = [reason for reason in diagnosis.reasons if reason.lacks]
-    if not short:
+    shortages = [reason for reason in diagnosis.reasons if reason.lacks]
+    if not shortages:
         return MemberRefusal(diagnosis, {})
     # Count only candidates that were too full. The group cannot use free capacity on cordoned or tainted ones.
-    full = rows[np.isin(codes, [cycle.profile.reasons.index((reason.plugin, reason.reason)) + 1 for reason in short])]
+    shortage_codes = [cycle.profile.reasons.index((reason.plugin, reason.reason)) + 1 for reason in shortages]
+    full = rows[np.isin(codes, shortage_codes)]
     view = cycle.view
     left = {}
-    room = view.free()[:, full]
-    for resource in {lack.resource for reason in short for lack in reason.lacks}:
+    free_by_resource = view.free()[:, full]
+    for resource in {lack.resource for reason in shortages for lack in reason.lacks}:
         index = view.columns.resources.get(resource)
-        free = [] if index is None else room[index].tolist()
+        free = [] if index is None else free_by_resource[index].tolist()
         left[resource] = sum(amount for amount in free if amount > 0)
     return MemberRefusal(diagnosis, left)
 
@@ -60,7 +63,9 @@ class NearestMisses:
     def __init__(self, kinds: Kinds) -> None:
         self._kinds = kinds
         self._sums: dict[tuple[str, str], list[int]] = {}
+        """The cache of `_total_request`, by (PodGroup UID, resource). Entry n is the total of the first n members."""
         self._alike_from: dict[str, int] = {}
+        """The cache of `_last_shape`, by PodGroup UID."""
 
     def of_group(self, outcome: Outcome) -> NearestMiss | None:
         """Return the miss of the domain that lacks the fewest members, or None if capacity is not the problem."""
@@ -73,6 +78,7 @@ class NearestMisses:
             return next(filter(None, (self.of_domain(outcome.group, domain) for domain in fullest_first)), None)
         if outcome.tried:
             return _nearest([self.of_domain(outcome.group, domain) for domain in outcome.tried])
+        # The group has no topology key, so no domains were tried.
         if isinstance(outcome.group, Leaf):
             return self._of_leaf(outcome.group, outcome.found, next(iter(outcome.refused), None))
         return self._of_children(outcome.children)
@@ -82,6 +88,7 @@ class NearestMisses:
         if tried.verdict is not OutcomeCode.UNSCHEDULABLE:
             return None
         key, value = tried.region[-1]
+        # The key "example.com/rack" and the value "r7" give "rack r7". The value "rack-7" stands alone.
         level = key.rpartition("/")[2]
         where = value if value.startswith(level) else f"{level} {value}"
         if isinstance(group, Leaf):
@@ -92,10 +99,15 @@ class NearestMisses:
         return miss and replace(miss, domain=value, message=f"{where} {miss.message}")
 
     def _of_children(self, children: Sequence[Outcome]) -> NearestMiss | None:
+        """Return the miss of the child that lacks the fewest members, with the child's name before its message."""
         misses = [(child.group.name, self.of_group(child)) for child in children]
         return _nearest([miss and replace(miss, domain="", message=f"{name}: {miss.message}") for name, miss in misses])
 
     def _of_leaf(self, leaf: Leaf, placed: int, first: Refused | None) -> NearestMiss | None:
+        """Return what a PodGroup lacks, or None if it reached its minimum or no member was refused.
+
+        `placed` is the number of members that fitted, and `first` is the first member that did not.
+        """
         needed = leaf.needed
         if first is None or placed >= needed:
             return None
@@ -104,18 +116,25 @@ class NearestMisses:
         # All members before the first refusal were placed. Add their requests back to get what was free initially.
         before = next(number for number in range(placed, -1, -1) if leaf.pending[number].uid == first.item.uid)
         amounts = [
-            Lack(name, self._asked(leaf, name, needed), min(left + self._asked(leaf, name, before), MAX_UNITS))
+            Lack(
+                name,
+                self._total_request(leaf, name, needed),
+                min(left + self._total_request(leaf, name, before), MAX_UNITS),
+            )
             for name, left in sorted(refusal.left.items())
         ]
+        # Each amount is paired with the request of the one refused member.
         totals = [(lack, dict(first.item.requests).get(lack.resource, 0)) for lack in amounts]
-        others = [reason for reason in refusal.diagnosis.reasons if not reason.lacks]
-        members = needed - placed
+        other_reasons = [reason for reason in refusal.diagnosis.reasons if not reason.lacks]
+        missing_members = needed - placed
         # The evaluation stops once the minimum is unreachable. Untried members with a different spec might have fitted,
         # and the count is then only an upper bound.
-        message = group_miss_text(kind, members, totals, others, exact=before >= self._last_shape(leaf))
-        return NearestMiss(leaf.name, members, message, lacks=[lack for lack in amounts if lack.free < lack.needs])
+        message = group_miss_text(kind, missing_members, totals, other_reasons, exact=before >= self._last_shape(leaf))
+        return NearestMiss(
+            leaf.name, missing_members, message, lacks=[lack for lack in amounts if lack.free < lack.needs]
+        )
 
-    def _asked(self, leaf: Leaf, resource: str, count: int) -> int:
+    def _total_request(self, leaf: Leaf, resource: str, count: int) -> int:
         """Return the total request of the first `count` pending members."""
         sums = self._sums.setdefault((leaf.uid, resource), [0])
         for item in leaf.pending[len(sums) - 1 : count]:

@@ -1,4 +1,4 @@
-"""Builds the scheduling cycle of trees."""
+"""Builds the objects that plan, reserve and release trees of groups. `PlacementService` calls them."""
 
 from collections.abc import Callable
 
@@ -12,7 +12,10 @@ from berth_server.placement.groups.trees import Trees
 
 
 class GroupParts:
-    """PlanGroup, ReserveGroup and ReleaseGroup. `GroupPlacer` describes the callbacks."""
+    """`planner` serves PlanGroup, `placer` serves ReserveGroup, and `holds` checks and releases what was reserved.
+
+    `GroupPlacer` describes the callbacks `decided` and `report`.
+    """
 
     def __init__(
         self,

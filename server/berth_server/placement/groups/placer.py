@@ -1,8 +1,14 @@
-"""The scheduling cycle of a group tree: places the members tentatively, then reserves all placed members or none.
+"""ReserveGroup: the scheduling cycle of a tree of groups, which reserves all placed members or none.
 
-The tentative placements are called a trial, and the reservations of a tree are called its hold. A large evaluation
-yields to the event loop, so the cluster can change meanwhile, and the decision is checked again when it is reserved. If
-the decision is no longer valid, the tree is evaluated again, up to TRIES times in total.
+`GroupPlacer._cycle` has the numbered phases. The members are first placed on a *trial*, an overlay that leaves the real
+state unchanged. If the tree fits, its members are reserved. Those reservations together are the tree's *hold*.
+
+A large evaluation yields to the event loop, so the cluster can change meanwhile, and the decision is checked again when
+it is reserved. If the decision is no longer valid, the tree is evaluated again, up to TRIES times in total.
+
+A request with an `attempt_id` comes from a driver, which has popped the tree from the queue. Only such a request can
+preempt. Any other request comes from a *caller*, a program that places the tree itself. A *run* is a gang run, such as
+one Job of a CronJob. Several runs can overlap in one PodGroup, and a cycle places only one of them.
 """
 
 import asyncio
@@ -77,7 +83,10 @@ class GroupPlacer:
     _holds: GroupHolds
     _decided: OutcomeListener
     _report: Callable[[str, str, str], None]
-    """Called with a tree's UID and a reason and message if it could not be evaluated, else empty strings."""
+    """Called with (root UID, reason, message) after a driver's cycle, to update the status of the members.
+
+    The reason and the message say why the tree could not be evaluated. Both are empty if there is nothing to report.
+    """
     _post_filter: PostFilter
     _locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
     """One lock per root UID, so that a second call on a tree sees either the first call's whole hold or none."""
@@ -98,6 +107,7 @@ class GroupPlacer:
 
     async def reserve(self, request: ReserveGroupRequest) -> ReserveGroupResult:
         """Evaluate a group tree, and reserve all placed members or none."""
+        # These two calls only validate. They raise an error if the profile is unknown, or if the attempt is over.
         self._reader.engines_of(request.read.profile)
         self._attempts.of(request.attempt_id)
         top = await self._trees.find(request.what, request.read)
@@ -118,12 +128,17 @@ class GroupPlacer:
                 return self._attempts.record(request.attempt_id, result).unwrap()
 
     def _run_asked_for(self, root: Group | None, request: ReserveGroupRequest) -> str:
-        """Return the UID of a member of the run to place, or "" for any. An attempt places the run of its waiter."""
+        """Return the UID of a member of the run to place, or "" if any run will do.
+
+        A caller selects a run by naming one of its members. A driver names only the tree, so it places the run for
+        which a caller waits in line, if there is one.
+        """
         if not request.attempt_id:
             return self._trees.member_uid(request.what) or self._trees.live_member(self._trees.member(request.what))
         return "" if root is None else self._run_waited_for(root)
 
     def _run_waited_for(self, root: Group) -> str:
+        """Return the UID of a member of the run for which a caller waits in line, or "" if any run will do."""
         waiter = self._reader.waiters.get(root.uid)
         return "" if waiter is None else self._trees.live_member(waiter.member)
 
@@ -154,7 +169,10 @@ class GroupPlacer:
         return outcome.fits and not await if_unjudged(self._reader, outcome.placed, "", pause)
 
     async def _cycle(self, top: Group | IncompleteTree, request: ReserveGroupRequest, member: str) -> _Result:
-        """Place the run of the `member` with this UID, or else any run of the tree."""
+        """Evaluate the tree once, and reserve it if it fits.
+
+        `top` is the group that the request names. `member` is the UID of a member of the run to place, or "" for any.
+        """
         reader = self._reader
         pause = self._attempts.steps(request.attempt_id)
         began = (reader.clock.wall(), reader.clock.monotonic())
@@ -174,8 +192,8 @@ class GroupPlacer:
             return CycleResult(wait, ReserveGroupResult(plan))
         if ready.runs and not member:
             return await try_each_run(ready.runs, partial(self._cycle, top, request))
-        if left := self._not_ours_to_place(ready, attempt):
-            return left
+        if not_ours := self._not_ours_to_place(ready, attempt):
+            return not_ours
 
         # 3. Filter and Score the members, on a trial.
         profile = request.read.profile
@@ -188,7 +206,7 @@ class GroupPlacer:
         outcome = await evaluate(context, ready.tree, rejections, skip=not request.explained)
         if refused := await self._unsupported(ready, members, outcome, rejections, profile, pause, attempt):
             return refused
-        self._attempts.of(request.attempt_id)
+        self._attempts.of(request.attempt_id)  # raises an error if the attempt has ended during the evaluation
         plan = self._described(ready, outcome, request)
         decision = GroupDecision(request, ready, outcome, generation, began)
 
@@ -200,6 +218,7 @@ class GroupPlacer:
         return await self._reserve(decision, plan, pause, attempt)
 
     def _postponed_for_warm_up(self, members: Sequence[Item], attempt: Attempt | None) -> _Result | None:
+        """Return a result that requeues the key if its device selectors are being evaluated in the background."""
         if attempt is None or not members:
             return None
         return self._warm_ups.postponed(attempt.uid, members[0].namespace, members)
@@ -224,6 +243,7 @@ class GroupPlacer:
         return None
 
     def _described(self, ready: ReadyTree, outcome: Outcome, request: ReserveGroupRequest) -> PlanGroupResult:
+        """Return the plan for the response. It lists the groups and members only if the request asks for that."""
         if request.explained:
             return self._planner.evaluated(ready, outcome, request.read.profile)
         return self._planner.briefly(ready, outcome)
@@ -237,15 +257,15 @@ class GroupPlacer:
             # Another scheduler may be binding to the same capacity.
             if postponed := self._rivals.postponed(attempt.uid, decision.outcome.placed, request.read.profile):
                 return postponed
-            # A caller waits in line for this tree, so the reservations are the caller's.
+            # If a caller waits in line for this tree, the reservations are made for that caller.
             if for_caller := await self._for_caller(decision, plan, pause):
                 return for_caller
         held = await self._commit(decision, pause)
         if held is None:
             return CycleResult(Wait(WaitReason.CONFLICT, size=_size(decision.ready)), ReserveGroupResult(plan))
         self._decided(decision.ready, decision.outcome)
-        answer = self._held_by(plan, held, request)
-        return CycleResult(Done.RESERVED, answer, decision_id=held[0].decision_id)
+        response = self._held_by(plan, held, request)
+        return CycleResult(Done.RESERVED, response, decision_id=held[0].decision_id)
 
     def _not_ours_to_place(self, ready: ReadyTree, attempt: Attempt | None) -> _Result | None:
         """Return the result if another scheduler or a caller must place the tree, or else None."""
@@ -254,7 +274,7 @@ class GroupPlacer:
         return (self._left_alone(ready) or self._not_waited_for(ready)) if attempt else None
 
     def _not_waited_for(self, ready: ReadyTree) -> _Result | None:
-        """Return the result if a caller waits in line for the tree, but not for the run that `ready` has."""
+        """Return a refusal if a caller waits in line for another run than the one in `ready`, or else None."""
         waiter = self._reader.waiters.get(ready.tree.uid)
         member = None if waiter is None else waiter.member
         if member is None or self._trees.other_runs(member).isdisjoint(item.uid for item in _pending(ready)):
@@ -264,25 +284,32 @@ class GroupPlacer:
         return left_alone(ready.objects[ready.tree.uid].title, wait)
 
     def _left_alone(self, ready: ReadyTree) -> _Result | None:
+        """Return a refusal if a label leaves the tree to a caller, and no caller waits in line for it. Else None."""
         wait = caller_wait(self._reader, [*ready.objects.values(), *_pending(ready)])
         return None if wait is None else left_alone(ready.objects[ready.tree.uid].title, wait)
 
     async def _for_caller(self, decision: GroupDecision, plan: PlanGroupResult, pause: Pause) -> _Result | None:
-        """End an attempt whose tree fits, unless the tree is the driver's. A caller can come or go at every pause."""
+        """Finish a driver's attempt on a tree that fits but is a caller's. Return None if the driver may reserve it.
+
+        If the caller waits in line, the tree is reserved in its name. If the caller is between two calls, the places
+        are kept until it is back. A caller can come or go at every pause, so this is checked again after the
+        evaluation.
+        """
         ready = decision.ready
         request = decision.request
         root = ready.objects[ready.tree.uid]
         present = self._reader.waiters.present
         waiter = present.get(root.uid)
-        if left := self._left_alone(ready) or self._not_waited_for(ready):
-            return left
+        if refusal := self._left_alone(ready) or self._not_waited_for(ready):
+            return refusal
         if waiter is None:
             return kept_for_expected(self._context, self._quota, root, decision.outcome.placed)
-        own = replace(request, owner=waiter.owner, hold=waiter.hold, attempt_id="")
+        callers_request = replace(request, owner=waiter.owner, hold=waiter.hold, attempt_id="")
         try:
-            held = await self._commit(replace(decision, request=own), pause)
+            held = await self._commit(replace(decision, request=callers_request), pause)
         except PlacementError as error:
             return over_quota(self._context, error, root)
+        # The commit pauses, so the caller may have left meanwhile.
         if held is None or present.get(root.uid) is not waiter:
             self._reservations.drop_all(held or (), End.RELEASED)
             return CycleResult(Wait(WaitReason.CONFLICT, size=_size(ready)), ReserveGroupResult(plan))
@@ -290,9 +317,10 @@ class GroupPlacer:
         return handed_to(self._context, waiter, request.attempt_id, root)
 
     async def _commit(self, decision: GroupDecision, pause: Pause) -> list[Reservation] | None:
-        """Commit the decision, and record on each reservation which rejections the check before its bind must ignore.
+        """Reserve the placed members, and return the reservations. Return None if the decision is no longer valid.
 
-        Those are the rejections that are caused only by members placed later in the same decision.
+        Each reservation records the rejections that the check before its bind must ignore: those that are caused only
+        by members placed later in the same decision. Affinity and spread need to hold only at each member's turn.
         """
         context = self._trees.context(decision.request.read.profile, pause)
         try:
@@ -325,7 +353,11 @@ class GroupPlacer:
         return CycleResult(Done.NOTHING, replace(self._held_by(plan, held, request), renewed=True))
 
     def _not_judged(self, ready: ReadyTree, message: str, rejected_for: Sequence[str] = ()) -> _Result:
-        """Events that may lift one of `rejected_for` wake the tree too: it may then fit without that member."""
+        """Return the result for a tree in which a member has a constraint that Berth cannot evaluate.
+
+        `rejected_for` has the filters' reasons, if the tree did not fit either. An event that may end one of them wakes
+        the tree too, because the tree may then fit without that member.
+        """
         self._decided(ready, Outcome(ready.tree, OutcomeCode.UNSCHEDULABLE, message=message))
         why = IneligibleReason.NOT_JUDGED.value
         error = PlacementError(Reason.NOT_ELIGIBLE, f"{message}. Its group is not placed.", metadata={"why": why})
@@ -334,8 +366,10 @@ class GroupPlacer:
     async def _failed(
         self, decision: GroupDecision, plan: PlanGroupResult, rejections: Rejections, attempt: Attempt | None
     ) -> _Result:
+        """Return the result for a tree that got no placement. In a driver's attempt, PostFilter may preempt for it."""
         ready = decision.ready
         outcome = decision.outcome
+        # The outcome SCHEDULED means that the tree had no pending member. That is no failure to record or report.
         decision_id = ""
         if plan.outcome is not GroupOutcome.SCHEDULED:
             decision_id = self._committer.record(decision)
@@ -359,12 +393,14 @@ class GroupPlacer:
     def _held_by(
         self, plan: PlanGroupResult, held: Sequence[Reservation], request: ReserveGroupRequest
     ) -> ReserveGroupResult:
+        """Return the response for a reserved tree. Its `reservation_id` is that of the first member."""
         listed = held if request.explained else ()
         shown = [reservation_info(self._reader.clock, reservation) for reservation in listed]
         return ReserveGroupResult(plan, len(held), shown, reservation_id=held[0].id)
 
 
 def _wait_after(ready: ReadyTree, outcome: Outcome, rejections: Rejections) -> Wait:
+    """Return why the key of a tree waits after an evaluation without a placement."""
     if outcome.verdict is OutcomeCode.UNSCHEDULABLE:
         reasons = rejections.reasons(ready, outcome)
         message = rejections.with_first_rejection(outcome.message, ready)
@@ -376,6 +412,7 @@ def _wait_after(ready: ReadyTree, outcome: Outcome, rejections: Rejections) -> W
 
 
 def _why_not_evaluated(outcome: Done | Wait) -> tuple[str, str]:
+    """Return (reason, message) if the cycle reached no verdict on the tree's fit, or else two empty strings."""
     match outcome:
         case Wait(reason=WaitReason.PLUGIN_FAILED):
             return GroupOutcome.SCHEDULER_ERROR.value, outcome.message
@@ -392,11 +429,15 @@ def _pending(ready: ReadyTree) -> list[Item]:
 
 
 def _size(ready: ReadyTree) -> int:
+    """Return the number of pending members. The backoff of a tree grows with it."""
     return sum(len(leaf.pending) for leaf in leaves(ready.tree))
 
 
 def _kept_changing(root: Group | IncompleteTree, size: int, *, is_from_driver: bool) -> _Result:
-    """A caller repeats its call after this error. A driver calls Done, and the queue hands the tree out again."""
+    """Return the result after TRIES decisions have all become invalid before they could be reserved.
+
+    A caller repeats its call after this error. A driver calls Done, and the queue hands the tree out again.
+    """
     title = root.title if isinstance(root, Group) else "the group"
     message = f"{title} was evaluated {TRIES} times, and each time the cluster changed before it could be reserved."
     error = PlacementError(

@@ -1,6 +1,7 @@
-"""PlanGroup: a dry run that reports where each member of a group tree would go, or why it does not fit.
+"""PlanGroup: a dry run that reports where each member of a tree of groups would go, or why the tree does not fit.
 
-If the members belong to another scheduler, the result shows what Berth would do with them.
+The tree may exist in the cluster, or be given as manifests. If its members belong to another scheduler, the result
+shows what Berth would do with them. `GroupPlacer` builds the plans in its responses with this module too.
 """
 
 from collections.abc import Sequence
@@ -38,10 +39,12 @@ class GroupPlanner:
     async def plan(self, request: PlanGroupRequest) -> PlanGroupResult:
         """Return where each member of a group tree would go, or why it does not fit."""
         read = request.read
+        # This call only validates: it raises an error if the profile is unknown.
         self._reader.engines_of(read.profile)
         what = request.what
         pause = ShortSteps(self._reader.clock)
         ready, draft = await self._trees.resolved(what, read, pause)
+        # If the API server would refuse a manifest, for example because of a quota, that is the verdict.
         refusal = Admission(self._reader).refusal(draft.new_members, draft.new_groups)
         if not isinstance(ready, ReadyTree):
             plan = self.not_evaluated(ready)
@@ -54,18 +57,19 @@ class GroupPlanner:
         outcome = await evaluate(context, ready.tree, self.explain)
         plan = self.evaluated(ready, outcome, read.profile, draft.state, draft.caveats())
         plan = replace(plan, verdict=refusal or await self.verdict(ready, outcome, read.profile, pause))
+        # A request about one member also learns whether the tree would start without that member.
         member = _named_member(what, draft)
         return plan if member is None else replace(plan, left_out=left_out(plan).get(member))
 
     async def next_run(self, ready: ReadyTree, profile: str, pause: Pause) -> ReadyTree:
-        """Return the tree with the first of its overlapping runs that fits, or else as it is."""
+        """If gang runs overlap in a PodGroup, return the tree of the first run that fits. Otherwise return `ready`."""
         async for run in self._trees.each_run(ready, pause):
             if (await evaluate(self._trees.context(profile, pause), run.tree, skip=True)).fits:
                 return run
         return ready
 
     async def verdict(self, ready: ReadyTree, outcome: Outcome, profile: str, pause: Pause) -> Verdict:
-        """Return the verdict on an evaluated tree that the API server would admit."""
+        """Return the verdict on an evaluated tree, assuming that the API server admits its objects."""
         return await if_unjudged(self._reader, outcome.placed, profile, pause) or self.briefly(ready, outcome).verdict
 
     def not_evaluated(self, why: IncompleteTree | InvalidTree) -> PlanGroupResult:
@@ -82,9 +86,9 @@ class GroupPlanner:
         state: ClusterState | None = None,
         caveats: Sequence[str] = (),
     ) -> PlanGroupResult:
-        """Return the full result of an evaluation that used `explain`. Do not await between the two.
+        """Return the full result of an evaluation that used `explain`. Do not await between the evaluation and this.
 
-        For an inline group, pass the state of its `Draft`. Each placed member also gets the `caveats`.
+        For a tree from manifests, pass the state of its `Draft`. Each placed member also gets the `caveats`.
         """
         root = GroupDescriber(self._reader, ready, profile, state or self._reader.state, caveats).describe(outcome)
         pools = sorted({item.pool for leaf in leaves(ready.tree) for item in leaf.pending})

@@ -1,6 +1,7 @@
-"""Collects the reasons why a group was rejected.
+"""Collects the filters' reasons while a tree of groups is evaluated, for the `Wait` of a tree that does not fit.
 
-Each reason has queueing hints, which define the cluster events that make the queue retry the group.
+Each reason has queueing hints, which name the cluster events after which the queue retries the tree. For example, if
+one member lacked CPU and another met a taint, both freed capacity and a changed Node wake the tree.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -39,25 +40,34 @@ HINTS: Final[QueueingHints] = {
         }
     ),
 }
+"""The queueing hints of the three extra reasons."""
 
 
 class Rejections:
-    """An `Explain` callback that collects the reasons of one evaluation. It can wrap another `Explain`."""
+    """A callback that the evaluation calls for each member that fits no candidate (`Explain`).
+
+    It collects the reasons of one evaluation, and passes each call on to `explain`, if that is given.
+    """
 
     def __init__(self, kinds: Kinds, explain: Explain | None = None) -> None:
         self._kinds = kinds
         self._explain = explain
         self._reasons: dict[str, None] = {}
+        """The reasons so far. The dict serves as an ordered set."""
         self._seen: set[tuple[str, int]] = set()
+        """The (kind of item, code of a rejection) pairs that are already in `_reasons`."""
         self._first = ""
+        """The diagnosis of the first member that did not fit. `_at_fault` is that member."""
         self._at_fault: Item | None = None
 
     def __call__(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> object:  # noqa: FBT001 -- see Explain
         """Record the reasons of one rejection, and return the explanation of `explain`, if there is one."""
+        # `codes` has one entry for each candidate: 0 if it passed, or else 1 + an index into `profile.reasons`.
         for code in sorted(set(codes.tolist())):
             if code and (cycle.item.kind, code) not in self._seen:
                 self._seen.add((cycle.item.kind, code))
-                self._reasons[cycle.profile.reasons[code - 1][1]] = None
+                _plugin, reason = cycle.profile.reasons[code - 1]
+                self._reasons[reason] = None
         if not self._first:
             self._at_fault = cycle.item
             self._first = summarize(cycle, np.bincount(codes).tolist(), self._kinds.of(cycle.item)).message

@@ -1,4 +1,12 @@
-"""Looks up the group that a request refers to, and assembles its tree from the current state."""
+"""Looks up the group that a request names, and assembles its tree from the current state.
+
+A request names a group, a member of a group, or gives manifests. To *assemble* is to collect the groups and members
+below the root, and to check them. The result is a `ReadyTree`, which can be evaluated, an `IncompleteTree`, which still
+lacks objects, or an `InvalidTree`.
+
+Several *runs* can overlap in one PodGroup, such as two Jobs of a CronJob. A tree is assembled for one run at a time.
+The argument `member` selects that run: it is the UID of any member of the run, or "" for the run that is tried first.
+"""
 
 from collections.abc import AsyncIterator, Iterator
 
@@ -47,6 +55,7 @@ class Trees:
         try:
             item = await self._reader.locate(what, read)
         except PlacementError as error:
+            # A caller's turn in line, or its hold, outlasts the deletion of the member by which it named the tree.
             is_gone = error.reason in {Reason.UNKNOWN_ITEM, Reason.STALE_ITEM}
             if is_gone and (root := self._once_named_by(what)):
                 return root
@@ -62,7 +71,10 @@ class Trees:
     async def resolved(
         self, what: GroupRef | ExistingItem | InlineGroup, read: ReadOptions, pause: Pause
     ) -> tuple[ReadyTree | IncompleteTree | InvalidTree, Draft]:
-        """Assemble the tree that a request names or gives as manifests. Raises the same PlacementErrors as `find`."""
+        """Assemble the tree that a request names or gives as manifests. Raises the same PlacementErrors as `find`.
+
+        Return the tree and its `Draft`. Without manifests, the draft is just the real state.
+        """
         if not isinstance(what, InlineGroup):
             root = await self.find(what, read)
             return await self.assembled_in_steps(root, pause, self.member_uid(what)), Draft(self._reader.state, root)
@@ -76,7 +88,10 @@ class Trees:
         return self._reader.state.item_uids.get((what.kind, what.namespace, what.name), "")
 
     def member(self, what: GroupRef | ExistingItem) -> Item | None:
-        """Return the member that a request names, also one that `find` accepts although it was deleted."""
+        """Return the member that a request names, or None.
+
+        The member may have been deleted, if a caller still waits for its tree or holds it under that member's name.
+        """
         if root := self._once_named_by(what):
             return self._reader.waiters.named_by[root.uid]
         return self._reader.state.items.get(self.member_uid(what))
@@ -111,7 +126,10 @@ class Trees:
         return {item.uid for run in others for item in run}
 
     def live_member(self, member: Item | None) -> str:
-        """Return the UID of a member that selects the run of `member`: see Roster. Return "" if any run will do."""
+        """Return the UID with which to select the run of `member`, or "" if runs cannot overlap in its PodGroup.
+
+        `member` itself may have been deleted or placed, so a waiting Pod of the same Job is preferred.
+        """
         group = self._shared_group(member)
         if member is None or group is None:
             return ""
@@ -128,7 +146,7 @@ class Trees:
         return None if group is None or group.source else group
 
     def assembled(self, found: Group | IncompleteTree, member: str = "") -> ReadyTree | IncompleteTree | InvalidTree:
-        """Assemble the current tree that a group belongs to. See Roster for `member`."""
+        """Assemble the current tree that a group belongs to. `member` selects the run."""
         return self._assembled(self._reader.state, self._root_now(found), member)
 
     async def assembled_in_steps(
@@ -136,34 +154,36 @@ class Trees:
     ) -> ReadyTree | IncompleteTree | InvalidTree:
         """Like `assembled`, but yields to the event loop at intervals.
 
-        Members that are added meanwhile are left out, and the returned members may be outdated. See Roster for
-        `member`.
+        Members that are added meanwhile are left out, and the returned members may be outdated.
         """
         state = self._reader.state
         root = self._root_now(found)
         roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated, member=member)
         if not isinstance(root, Group):
             return root
-        for some in chunks(members_below(state, root)):
-            roster.add(some)
+        for chunk in chunks(members_below(state, root)):
+            roster.add(chunk)
             await pause()
-        now = self._root_now(root)
-        if isinstance(now, Group) and now.name != root.name:
-            return await self.assembled_in_steps(now, pause, member)  # the roster has the members under the old name
-        return assemble_from(state, now, roster) if isinstance(now, Group) else now
+        current_root = self._root_now(root)
+        if isinstance(current_root, Group) and current_root.name != root.name:
+            return await self.assembled_in_steps(
+                current_root, pause, member
+            )  # the roster has the members under the old name
+        return assemble_from(state, current_root, roster) if isinstance(current_root, Group) else current_root
 
     async def each_run(self, ready: ReadyTree, pause: Pause = never) -> AsyncIterator[ReadyTree]:
-        """Yield the tree once for each of `ready.runs` that is complete."""
+        """If runs overlap, yield the tree once for each run that is ready to be evaluated. Otherwise yield nothing."""
         for members in ready.runs:
             run = await self.assembled_in_steps(ready.objects[ready.tree.uid], pause, members[0])
             if isinstance(run, ReadyTree):
                 yield run
 
     def _root_now(self, root: Group | IncompleteTree) -> Group | IncompleteTree | InvalidTree:
+        """Return the current root above a group, or why the group has none."""
         if isinstance(root, Group):
-            # Look the group up again, because `found` may be outdated.
-            now = self._reader.state.groups.get(root.uid)
-            root = now or IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, f"{root.title} is gone")
+            # Look the group up again, because it may have changed since it was found.
+            current = self._reader.state.groups.get(root.uid)
+            root = current or IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, f"{root.title} is gone")
         return root_of(self._reader.state, root) if isinstance(root, Group) else root
 
     def _assembled(
@@ -218,6 +238,8 @@ class Trees:
     # --- by name --------------------------------------------------------------------------------------------------
 
     def _named(self, ref: GroupRef) -> Group:
+        """Return the group that `ref` names. Raises PlacementError UNKNOWN_ITEM, STALE_ITEM or INVALID_FIELD."""
+        # The gang's name passes to its latest run, so an earlier run is found by its UID.
         if ref.kind == POD_GROUP and ref.uid and (run := self._reader.gang_run(ref.namespace, ref.name, ref.uid)):
             return run
         group = self._reader.state.groups.named(ref.kind, ref.namespace, ref.name)
@@ -225,8 +247,8 @@ class Trees:
         if group is None:
             if not ref.uid:  # otherwise the group has existed
                 self._check_workload_api()
-            there = f"there is no {ref.kind} {ref.name} in namespace {ref.namespace}."
-            raise PlacementError(Reason.UNKNOWN_ITEM, there, metadata=metadata)
+            message = f"there is no {ref.kind} {ref.name} in namespace {ref.namespace}."
+            raise PlacementError(Reason.UNKNOWN_ITEM, message, metadata=metadata)
         if ref.uid and ref.uid != group.uid:
             raise PlacementError(
                 Reason.STALE_ITEM,
@@ -237,6 +259,7 @@ class Trees:
         return group
 
     def _takes_part(self, item: Item) -> bool:
+        """Whether an unassigned member can be placed now. A Run in its retry delay cannot, for example."""
         kind = self._reader.kind(item)
         clock = self._reader.clock
         return kind.eligibility.settled(item) is None and not kind.eligibility.delayed(

@@ -1,4 +1,8 @@
-"""Decides whether a tree of groups would be placed. `placement.cycle.evaluation` does the same for one item."""
+"""Turns the evaluation of a tree of groups into a `Verdict`: whether the tree would be placed, and if not, why.
+
+A placement alone does not decide that. For example, a tree that fits is NOT_JUDGED if a placed member has a constraint
+that Berth cannot evaluate. `placement.cycle.evaluation` does the same for one item.
+"""
 
 from collections.abc import Iterator, Sequence
 from itertools import islice
@@ -31,25 +35,26 @@ _CODES: Final = {
 
 
 def verdict_of_tree(ready: ReadyTree | None, outcome: GroupOutcome, reason: str, message: str) -> Verdict:
-    """Return the verdict that the outcome of a tree's root amounts to. `ready` is None if it was not evaluated."""
+    """Return the verdict for the outcome of a tree's root. `ready` is None if the tree was not evaluated."""
     aside = () if ready is None else ready.aside
     fields = (field for item in aside for field in invalid_fields(item))
     invalid = list(islice(fields, _MAX_INVALID_FIELDS))
+    # Members with invalid fields were set aside. If the tree then has too few members, those fields are the cause.
     code = VerdictCode.INVALID if invalid and outcome is GroupOutcome.UNRESOLVABLE else _CODES[outcome]
     return Verdict(code, reason, message if reason else "", invalid)
 
 
 async def if_unjudged(reader: Reader, members: Sequence[Placed], profile: str, pause: Pause) -> Verdict | None:
-    """Return NOT_JUDGED if a placed member has a constraint that Berth cannot evaluate. It holds up the whole tree."""
+    """Like `if_any_unjudged`, for the members of a placement. One such member keeps the whole tree from starting."""
     return await if_any_unjudged(reader, [placed.item for placed in members], profile, pause)
 
 
 async def if_any_unjudged(reader: Reader, members: Sequence[Item], profile: str, pause: Pause) -> Verdict | None:
-    """Return NOT_JUDGED if one of the items has a constraint that Berth cannot evaluate."""
+    """Return the verdict NOT_JUDGED if one of the items has a constraint that Berth cannot evaluate, or else None."""
     views: dict[PoolKey, View] = {}
     for item in members:
         if await pause():
-            views.clear()
+            views.clear()  # other tasks have run, so the views may be outdated
         if item.pool not in views:
             views[item.pool] = reader.state.view(item)
         eligibility = reader.kind(item).eligibility
@@ -60,7 +65,10 @@ async def if_any_unjudged(reader: Reader, members: Sequence[Item], profile: str,
 
 
 def left_out(plan: PlanGroupResult) -> dict[tuple[str, str], Verdict]:
-    """Return the verdicts of the members without which the tree fits, by kind and name."""
+    """Return a verdict for each member that got no candidate although its tree fits, by (kind, name).
+
+    For example, a gang of 6 Pods has a minimum of 4, and only 5 fit.
+    """
     if plan.root is None or plan.verdict.is_negative:
         return {}
     return {
