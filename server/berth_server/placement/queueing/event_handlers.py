@@ -1,5 +1,7 @@
 """Turns changes of items, groups and the cluster state into queue operations.
 
+For example, a new Pod gets a key, a bound or deleted Pod loses its key, and a new Node wakes the keys that it may help.
+
 A key is a queue entry: one item or one tree of groups. An attempt is a driver's work on a key, from Pop to Done. The
 queue itself decides whether a key waits, and in which sub-queue.
 """
@@ -25,6 +27,7 @@ from berth_server.state.events import StateEvent
 from berth_server.state.reservations import End, Reservation, Reservations
 
 MANY_EVENTS: Final = 16
+"""An update with at least this many events has its duplicates removed first."""
 _GIVEN_BACK: Final = {End.HANDED_OVER, End.RELEASED, End.LEASE_ENDED}
 """If a reservation ends in one of these ways, its attempt does not count as a conflict."""
 
@@ -48,6 +51,7 @@ class EventHandlers:
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
         """Activate the key of an item whose reservation ended without an assignment."""
         attempt = self._attempts.find(reservation.attempt_id)
+        # The reservation was lost between Plan and Bind. As a conflict, the key is tried again at once after Done.
         if attempt is not None and attempt.result.code is Done.RESERVED and end not in _GIVEN_BACK:
             self._attempts.record(attempt.id, CycleResult(CONFLICT, None))
         item = self._reader.state.items.get(reservation.item.uid)
@@ -67,15 +71,16 @@ class EventHandlers:
         """Apply an update of the state to the reservations and the queue."""
         before = change.before
         after = change.after
-        one = after or before
-        held = None if one is None else self._reader.state.reserved.get(one.uid)
+        changed = after or before
+        # Read this first, because `item_seen` and `item_gone` can end the reservation.
+        reserved_on = None if changed is None else self._reader.state.reserved.get(changed.uid)
         if after is not None:
             self._reservations.item_seen(after)
-            self._groups.member_changed(before, after, held)
+            self._groups.member_changed(before, after, reserved_on)
             self._item_changed(before, after)
         elif before is not None:
             self._reservations.item_gone(before.uid)
-            self._groups.member_changed(before, None, held)
+            self._groups.member_changed(before, None, reserved_on)
             self._forget(before.uid)
         if change.group:
             if self._reader.state.groups.get(change.group) is None:
@@ -86,18 +91,25 @@ class EventHandlers:
             self._happened(event)
 
     def _item_changed(self, before: Item | None, after: Item) -> None:
+        """Queue an item that is new or may now get another verdict.
+
+        Remove an item that no longer belongs in the queue.
+        """
         if not self._is_ours(after):
             self._forget(after.uid)
             self._reporter.not_queued(after)
             return
+        # The last bind conflicted with a change that the watch had not shown. This update may be that change.
         if before is not None and self._queue.waits_for(self._groups.key_of(after), WaitReason.STALE_VIEW):
             self._wake(after)
+        # A new spec also clears the backoff.
         reset = before is not None and before.spec != after.spec
         if before is None or not self._is_ours(before) or reset or before.retried_by != after.retried_by:
             self._enqueue(after, reset=reset)
             self._metrics.queue_activations["run_eligible" if before is None else "run_changed"].inc()
 
     def _happened(self, event: StateEvent) -> None:
+        """Wake the keys whose queueing hints match a cluster event, and count them in the metrics."""
         if event.change is ChangeKind.CANDIDATE_REMOVED:
             self._reservations.candidate_gone(event.subject)
         woken = self._queue.happened(ClusterEvent(event.change, event.pool), self._reader.clock.monotonic())

@@ -1,8 +1,17 @@
-"""Keeps one key (queue entry) for each group tree that has pending members. The members get no keys of their own.
+"""Keeps one key (queue entry) for each tree of groups that has pending members. The members get no keys of their own.
 
-A key is identified by the UID of the tree's root. While a parent group is missing, the topmost existing group serves as
-the root. A change of any member or group activates the key. Changes are batched until the timers run next, so a
-thousand members that arrive together cause one update.
+A key has the UID of the tree's *top*: its root, or the topmost existing group while a parent is missing. A *leaf* is a
+PodGroup.
+
+1. `EventHandlers` reports each change of a member or group. If the change can affect the placement, the PodGroup is
+   marked as changed.
+2. When the timers run next, `flush` updates the key of each changed tree. So a thousand members that arrive together
+   cause one update.
+3. If a cheap check shows that the tree is incomplete, such as a gang with 3 of its 4 Pods, the key waits without an
+   attempt. Otherwise it is activated.
+
+A member is *leaving* if it is terminating or cancelled, or its candidate is gone. It does not count toward the minimum.
+An *operator* is any controller of Pods other than a Job.
 """
 
 from collections.abc import Callable, Collection, Hashable, Sequence
@@ -47,7 +56,7 @@ ARRIVAL_SECONDS: Final = 3.0
 """A wave that may be incomplete waits until its members have not changed for this long. See `Wave.may_grow`."""
 REPORT_SECONDS: Final = 3.0
 """Members learn that their tree is incomplete once it has not changed for this long. Most trees are complete sooner."""
-_CANDIDATES: Final = frozenset({ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_REMOVED})
+_CANDIDATE_CHANGES: Final = frozenset({ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_REMOVED})
 _Named = tuple[str, str]
 """(namespace, name) of a PodGroup."""
 MOST_MEMBERS: Final = 256
@@ -88,7 +97,7 @@ class GroupKeys:
         self._arriving: Deadlines[_Named] = timers.deadlines(self._arrived)
         """For each PodGroup whose operator is creating or deleting Pods, when it is taken to have finished."""
         self._flushing: Deadlines[str] = timers.deadlines(lambda _: self.flush())
-        """One deadline, so that the changes of one step update each key once."""
+        """When `flush` runs next. It has a single entry, so that the changes of one step update each key once."""
         self._reports = timers.deadlines(self._report)
         """For each tree that cannot be evaluated, when its members get the reason and message in `_messages`."""
         self._messages: dict[str, tuple[str, str]] = {}
@@ -113,37 +122,41 @@ class GroupKeys:
         leaf = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
         return self._top_of(leaf).uid if leaf is not None and self.has(item) else item.uid
 
-    def member_changed(self, before: Item | None, after: Item | None, held: str | None) -> None:
-        """Handle an added, updated or deleted item. `held` is the UID of the item's reserved candidate, if any."""
+    def member_changed(self, before: Item | None, after: Item | None, reserved_on: str | None) -> None:
+        """Handle an added, updated or deleted item. `reserved_on` is the UID of its reserved candidate, if any."""
         was_delayed = before is not None and (before.uid in self._delays or before.uid in self._latest_ends)
         for item in (before, after):
             if item is not None and item.group:
                 kind = self._reader.kind(item)
                 waits = item is after and kind.eligibility.is_queued(item) and kind.eligibility.settled(item) is None
-                self._note(item, waits=waits)
+                self._update_waiting(item, waits=waits)
                 self._time_delay(item, waits=waits)
         if before is not None and after is not None and after.group:
             self._note_release(before, after)
         self._note_arrival(before, after)
-        was = self._relevant_fields(before, held)
-        now = self._relevant_fields(after, None)
-        if was != now or was_delayed:
+        old_fields = self._relevant_fields(before, reserved_on)
+        new_fields = self._relevant_fields(after, None)
+        if old_fields != new_fields or was_delayed:
             for item in (before, after):
                 if item is not None and item.group:
-                    self._touch(self._reader.state.groups.named(POD_GROUP, item.namespace, item.group))
+                    self._mark_changed(self._reader.state.groups.named(POD_GROUP, item.namespace, item.group))
 
     def cluster_changed(self, change: Update) -> None:
         """Note that candidates were added or removed, because a member counts only while its candidate exists."""
-        if self._waiting and any(event.change in _CANDIDATES for event in change.events):
+        if self._waiting and any(event.change in _CANDIDATE_CHANGES for event in change.events):
             self._candidates_changed = True
             self._flushing.set_earliest("", self._reader.clock.monotonic())
 
     def freed(self, item: Item) -> None:
         """Update the key of a member whose retry delay ended, or whose reservation ended without an assignment."""
-        self._touch(self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or ""))
+        self._mark_changed(self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or ""))
 
     def group_changed(self, uid: str, *, by_job: bool = False) -> list[Item]:
-        """Handle an added, updated or deleted group. Return the members that now belong under a different key."""
+        """Handle an added, updated or deleted group. Return the members that now belong under a different key.
+
+        A member has a key of its own while its PodGroup does not exist. `by_job` means that not the group itself has
+        changed, but one of its Jobs or other controllers.
+        """
         groups = self._reader.state.groups
         before = self._seen.pop(uid, None)
         after = groups.get(uid)
@@ -152,19 +165,24 @@ class GroupKeys:
         else:
             # The group may still have a key, if an attempt was in flight when its PodGroups were deleted.
             self._update_key(uid, self._reader.clock.monotonic())
-        if before is not None and after is not None and _relevant(before) == _relevant(after) and not by_job:
+        if (
+            before is not None
+            and after is not None
+            and _relevant_of_group(before) == _relevant_of_group(after)
+            and not by_job
+        ):
             return []
         moved: list[Item] = []
         for group in filter(None, (before, after)):
             # A composite with no PodGroups below it can make its whole tree invalid, so update the tree's PodGroups.
             for leaf in self._leaves(group) or self._leaves(self._top_of(group)):
-                self._touch(leaf)
+                self._mark_changed(leaf)
             if group.kind == POD_GROUP and (before is None or after is None):
                 uids = self._waiting.get((group.namespace, group.name), ())
                 moved += [self._reader.state.items[uid] for uid in sorted(uids)]
         return moved
 
-    def _note(self, item: Item, *, waits: bool) -> None:
+    def _update_waiting(self, item: Item, *, waits: bool) -> None:
         """Add the item to, or remove it from, the pending members of its PodGroup."""
         name = (item.namespace, item.group or "")
         if waits:
@@ -175,13 +193,19 @@ class GroupKeys:
                 del self._waiting[name]
 
     def _note_release(self, before: Item, after: Item) -> None:
-        """Gates are removed from one Pod at a time, so wait for the others and decide them together."""
+        """If a member's gates were just removed, make its tree wait up to RELEASE_SECONDS for the other members.
+
+        Gates are removed from one Pod at a time, and the members should be decided together.
+        """
         if before.gates and not after.gates and self.has(after):
             self._releasing.set(self.key_of(after), self._reader.clock.monotonic() + RELEASE_SECONDS)
 
     def _note_arrival(self, before: Item | None, after: Item | None) -> None:
-        """An operator creates and deletes one Pod at a time, so wait for the others and decide them together."""
-        if _live_in(before) == _live_in(after):
+        """If an operator's Pod has joined or left a PodGroup, note that more may follow within ARRIVAL_SECONDS.
+
+        An operator creates and deletes one Pod at a time, and the members should be decided together.
+        """
+        if _group_if_live(before) == _group_if_live(after):
             return
         for item in (before, after):
             if item is None or not item.group or not is_operated(item):
@@ -192,23 +216,28 @@ class GroupKeys:
                 self._arriving.set(name, self._reader.clock.monotonic() + ARRIVAL_SECONDS)
 
     def _arrived(self, name: _Named) -> None:
+        """Handle the end of ARRIVAL_SECONDS for a PodGroup."""
         leaf = self._reader.state.groups.named(POD_GROUP, *name)
-        # Touch only a tree that is held, because that also ends the backoff of one that does not fit.
+        # Update only a tree that waits as incomplete. For a tree that does not fit, that would end its backoff.
         if leaf is not None and self._top_of(leaf).uid in self._incomplete:
-            self._touch(leaf)
+            self._mark_changed(leaf)
 
-    def _relevant_fields(self, item: Item | None, held: str | None) -> object:
-        """Return the properties of a member that affect its group. For a placed one, that is mainly its candidate."""
+    def _relevant_fields(self, item: Item | None, reserved_on: str | None) -> object:
+        """Return the properties of a member that affect its group, to compare them before and after a change.
+
+        For a placed member, that is mainly its candidate. So the bind of a reserved member does not count as a change.
+        """
         if item is None or not item.group:
             return None
-        seat = held or seat_of(self._reader.state, item)
-        if seat is not None:
-            return item.group, item.owner_uid, seat, item.terminating or item.cancelled
+        candidate_uid = reserved_on or seat_of(self._reader.state, item)
+        if candidate_uid is not None:
+            return item.group, item.owner_uid, candidate_uid, item.terminating or item.cancelled
         if item.stage is Stage.TERMINAL:
             return item.group, None, has_succeeded(item)
         return item.group, item.owner_uid, item.retried_by, item.spec, item.stage, item.terminating, item.cancelled
 
-    def _touch(self, leaf: Group | None) -> None:
+    def _mark_changed(self, leaf: Group | None) -> None:
+        """Have the next `flush` update the key of this PodGroup's tree."""
         if leaf is not None:
             self._changed[leaf.uid] = None
             self._flushing.set_earliest("", self._reader.clock.monotonic())
@@ -228,17 +257,18 @@ class GroupKeys:
         self.freed(item)
 
     def _released(self, uid: str) -> None:
+        """Handle the end of RELEASE_SECONDS for a tree, which no longer waits for its gated members."""
         top = self._reader.state.groups.get(uid)
         if top is None:
             return
         for leaf in self._leaves(top):
-            self._touch(leaf)
+            self._mark_changed(leaf)
 
     def _report(self, uid: str) -> None:
         self._write_report(uid, *self._messages.pop(uid))
 
     def report_later(self, uid: str, reason: str = "", message: str = "") -> None:
-        """Tell the pending members of a tree why it cannot be evaluated, unless the tree changes soon.
+        """Show in the status of a tree's pending members why it cannot be evaluated, unless the tree changes soon.
 
         Without a message, cancel the report.
         """
@@ -256,9 +286,10 @@ class GroupKeys:
         leaves = filter(None, (self._reader.state.groups.named(POD_GROUP, *name) for name in self._waiting))
         for uid, leaf in {self._top_of(leaf).uid: leaf for leaf in leaves}.items():
             if self._leaving_now(uid) != self._leaving.get(uid, frozenset()):
-                self._touch(leaf)
+                self._mark_changed(leaf)
 
     def _leaving_now(self, uid: str) -> frozenset[str]:
+        """Return the UIDs of the leaving members of the tree with this key."""
         state = self._reader.state
         top = self._reader.state.groups.get(uid)
         uids: list[str] = []
@@ -266,6 +297,7 @@ class GroupKeys:
             return frozenset()
         for leaf in self._leaves(top):
             waiting = self._waiting.get((leaf.namespace, leaf.name), ())
+            # Skip the pass over a PodGroup whose members all wait.
             if state.groups.size(leaf) > len(waiting):
                 uids += [member for member in state.groups.linked(leaf) if is_leaving(state, state.items[member])]
         return frozenset(uids)
@@ -275,6 +307,7 @@ class GroupKeys:
         self._changed = {}
         tops: dict[str, None] = {}
         for uid in changed:
+            # The PodGroup may have moved to another tree, so update its former key too.
             tops[self._top.pop(uid, "")] = None
             leaf = self._reader.state.groups.get(uid)
             if leaf is not None:
@@ -291,6 +324,7 @@ class GroupKeys:
         return [state.items[member] for member in members if member not in state.reserved]
 
     def _waiting_by_leaf(self, uid: str) -> list[Collection[str]]:
+        """Return the UIDs of the unassigned members, as one collection for each PodGroup under this key."""
         top = self._reader.state.groups.get(uid)
         leaves = [] if top is None else [leaf for leaf in self._leaves(top) if self._top.get(leaf.uid) == uid]
         return [self._waiting.get((leaf.namespace, leaf.name), ()) for leaf in leaves]
@@ -321,20 +355,21 @@ class GroupKeys:
         waiting = self.waiting(uid)
         if top is None or fault_of(self._reader.state, top) or any(item.uid in self._delays for item in waiting):
             return None
-        is_left = caller_wait(self._reader, [*below(self._reader.state, top), *waiting])
-        return None if is_left else signature(self._reader, top, waiting)
+        left_to_caller = caller_wait(self._reader, [*below(self._reader.state, top), *waiting])
+        return None if left_to_caller else signature(self._reader, top, waiting)
 
     def retry_now(self, uid: str) -> None:
         """Activate the key of a tree, and end its backoff."""
         self._queue.activate(uid, self._reader.clock.monotonic(), reset=True)
 
     def _time_delay(self, item: Item, *, waits: bool) -> None:
-        """Update the timer for the end of a member's retry delay."""
+        """Update the timers for the end of a member's retry delay."""
         clock = self._reader.clock
         self._delays.cancel(item.uid)
         self._latest_ends.cancel(item.uid)
         if not waits:
             return
+        # With a wall time of 0, only the monotonic clock can have ended the delay: see `_latest_ends`.
         for ends, wall in ((self._delays, clock.wall()), (self._latest_ends, 0)):
             delay = self._reader.kind(item).eligibility.delayed(item, wall=wall, monotonic=clock.monotonic())
             if isinstance(delay, Ineligible) and delay.retry_at is not None:
@@ -342,9 +377,10 @@ class GroupKeys:
                 return
 
     def _update_key(self, uid: str, now: float) -> None:
+        """Remove the key of a tree, activate it, or let it wait as incomplete."""
         queue = self._queue
         top = self._reader.state.groups.get(uid)
-        why = None if top is None else self._held(top)
+        why_incomplete = None if top is None else self._why_incomplete(top)
         key = self._incomplete.pop(uid, None)
         self.report_later(uid)
         self._leaving.pop(uid, None)
@@ -352,23 +388,24 @@ class GroupKeys:
             self._releasing.cancel(uid)
         elif any(self._waiting_by_leaf(uid)) and (leaving := self._leaving_now(uid)):
             self._leaving[uid] = leaving
-        if why is None or key is None or not any(self._waiting_by_leaf(uid)):
+        # A tree that is still incomplete reuses its cached key.
+        if why_incomplete is None or key is None or not any(self._waiting_by_leaf(uid)):
             key = self.key(uid)
         if key is None:
             # An attempt in flight may have reserved all members. In that case, Done removes or requeues the key.
             if queue.state_of(uid) is not KeyState.IN_FLIGHT or top is None:
                 queue.remove(uid, now)
             return
-        if why is None:
+        if why_incomplete is None:
             queue.add(key, now)
             # Only an attempt sets a tree's conditions, so try this tree even if equivalent trees are already waiting.
             queue.activate(uid, now)
         else:
             self._incomplete[uid] = key
-            queue.hold(key, *why, now)
-            self.report_later(uid, *why)
+            queue.hold(key, *why_incomplete, now)
+            self.report_later(uid, *why_incomplete)
 
-    def _held(self, top: Group) -> tuple[str, str] | None:
+    def _why_incomplete(self, top: Group) -> tuple[str, str] | None:
         """Return a reason and message if a cheap check shows that the tree is incomplete, otherwise None."""
         state = self._reader.state
         root = root_of(state, top)
@@ -380,12 +417,15 @@ class GroupKeys:
                 return IncompleteReason.GATED.value, f"{gated.title} has scheduling gates, which may be removed next"
             self._releasing.cancel(top.uid)
         if root is not top or fault_of(state, top):
-            return None
+            return None  # the tree is invalid, which its attempt reports
         message = missing(state, top, self._most_members) or self._still_arriving(top)
         return (IncompleteReason.WAITING_FOR_MEMBERS.value, message) if message else None
 
     def _most_members(self, leaf: Group) -> Count:
-        """Return an upper bound of `Wave.size`. Most groups need no pass over their members for it."""
+        """Return an upper bound on the members that count toward a PodGroup's minimum (`Wave.size`).
+
+        Most groups need no pass over their members for it.
+        """
         state = self._reader.state
         size = state.groups.size(leaf)
         most = size + most_done(state, leaf)
@@ -396,7 +436,7 @@ class GroupKeys:
         return UpperBound(most)
 
     def _still_arriving(self, top: Group) -> str:
-        """Return a message if a part of a wave could start while the rest is being created."""
+        """Return a message if a part of a wave could start while the rest is being created, or else ""."""
         for leaf in self._leaves(top):
             name = (leaf.namespace, leaf.name)
             is_changing = name in self._arriving and name in self._waiting
@@ -408,24 +448,24 @@ class GroupKeys:
 
     def _top_of(self, leaf: Group) -> Group:
         """Return the topmost existing ancestor of a leaf, or the leaf itself if its parents form a cycle."""
-        at = leaf
+        group = leaf
         for _ in range(MAX_DEPTH):
-            parent = self._reader.state.groups.parent(at)
+            parent = self._reader.state.groups.parent(group)
             if parent is None:
-                return at
-            at = parent
+                return group
+            group = parent
         return leaf
 
     def _leaves(self, group: Group) -> list[Group]:
         return [below_group for below_group in below(self._reader.state, group) if below_group.kind == POD_GROUP]
 
 
-def _live_in(item: Item | None) -> str | None:
+def _group_if_live(item: Item | None) -> str | None:
     """Return the PodGroup of a member that has not ended and is not being deleted."""
     return None if item is None or item.stage is Stage.TERMINAL or item.terminating else item.group
 
 
-def _relevant(group: Group) -> object:
+def _relevant_of_group(group: Group) -> object:
     """Return the properties of a group that affect its placement."""
     return replace(group, version=0), record_of(group), group.labels.get(PLACED_BY)
 
@@ -444,32 +484,34 @@ def signature(reader: Reader, top: Group, waiting: Sequence[Item]) -> Signature:
         return None  # equal members may differ in their task
     # An item's signature omits labels that no placed item selects. But a member may select the labels of other members,
     # and then all labels must be compared.
-    selects = any(item.terms or not reader.kind(item).eligibility.is_independent(item) for item in waiting)
+    may_select_labels = any(item.terms or not reader.kind(item).eligibility.is_independent(item) for item in waiting)
     if any(item.spec != waiting[0].spec for item in waiting):
         return None  # the tree's message names one of its members, so other trees cannot share it
-    of_tree = _of(reader, top, labelled=selects)
+    of_tree = _subtree_signature(reader, top, labelled=may_select_labels)
     return None if None in of_tree else (top.priority, *of_tree)
 
 
-def _of(reader: Reader, group: Group, *, labelled: bool) -> tuple[Hashable, ...]:
+def _subtree_signature(reader: Reader, group: Group, *, labelled: bool) -> tuple[Hashable, ...]:
     """Return the signature of a subtree. It contains None if the members of a PodGroup differ.
 
     If `labelled` is set, the signature includes the members' labels.
     """
     rules = (group.minimum, group.key)
     if group.kind != POD_GROUP:
-        parts = [_of(reader, child, labelled=labelled) for child in reader.state.groups.children(group)]
+        parts = [_subtree_signature(reader, child, labelled=labelled) for child in reader.state.groups.children(group)]
         return (None,) if any(None in part for part in parts) else (*rules, *parts)
     members = [reader.state.items[uid] for uid in reader.state.groups.members(group)]
-    others = [item for item in members if (item.spec, item.labels) != (members[0].spec, members[0].labels)]
-    by_key = {
+    # A member with the spec and labels of the first has its signature too, so that is not computed again.
+    differing = [item for item in members if (item.spec, item.labels) != (members[0].spec, members[0].labels)]
+    distinct = {
         (item.pool, reader.signature(item), labelled and frozenset(item.labels.items()))
-        for item in (*members[:1], *others)
+        for item in (*members[:1], *differing)
     }
-    return (None,) if len(by_key) > 1 else (*rules, len(members), *by_key)
+    return (None,) if len(distinct) > 1 else (*rules, len(members), *distinct)
 
 
 def _size(reader: Reader, group: Group) -> int:
+    """Return the number of members in a subtree, including an upper bound on deleted members that count as done."""
     if group.kind == POD_GROUP:
         return reader.state.groups.size(group) + most_done(reader.state, group)
     return sum(_size(reader, child) for child in reader.state.groups.children(group))

@@ -1,4 +1,4 @@
-"""Builds what feeds the queue, and what hands out its keys."""
+"""Builds the objects that fill the queue and hand out its keys, and the table of queueing hints."""
 
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.eligibility import IneligibleReason
@@ -21,7 +21,7 @@ from berth_server.queue.unschedulable import Signature
 
 
 class QueueingParts:
-    """From a watch event to Pop, and from Done back to the queue."""
+    """`handlers` and `keys` fill the queue, `work` serves Pop and Done, and `requeuer` puts a key back."""
 
     def __init__(self, context: ContextParts, dispatcher: Dispatcher, reporter: Reporter, health: BindHealth) -> None:
         self._reader = reader = context.reader
@@ -48,11 +48,14 @@ class QueueingParts:
         )
 
     def signature(self, uid: str) -> Signature:
-        """Return the values that determine whether a queued item or tree fits, or None if it must be tried alone."""
+        """Return the values that determine whether a queued item or tree fits, or None if it must be tried alone.
+
+        Keys with equal signatures wait as a class, and the queue tries one of them on behalf of all.
+        """
         item = self._reader.state.items.get(uid)
         try:
             if item is None:
-                return self.keys.signature(uid)
+                return self.keys.signature(uid)  # the key is a tree of groups
             if item.group is not None or item.nominated or self._reader.kind(item).eligibility.settled(item):
                 return None
             return None if caller_wait(self._reader, [item]) else self._reader.signature(item)
@@ -61,7 +64,8 @@ class QueueingParts:
 
 
 def queueing_hints(kinds: Kinds, engines: Engines) -> QueueingHints:
-    """Return the queueing hints for each rejection reason."""
+    """Return, for each rejection reason, the cluster events that wake a key which was rejected for it."""
+    # A key whose pool has no candidate at all waits for a new one.
     hints = {kind.messages.none: frozenset({ADDED}) for kind in kinds}
     # A caveat comes from the item itself, a related object such as an unbound claim, or another item's affinity term.
     changes = ChangeKind.RELATED_CHANGED, ChangeKind.TARGET_REMOVED

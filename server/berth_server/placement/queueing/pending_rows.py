@@ -1,4 +1,7 @@
-"""Converts queue rows to API results."""
+"""Converts an entry of the queue to the API's `PendingItem`, as `berth get pending` shows it.
+
+The queue keeps monotonic times, which mean nothing to a client, so they become wall times here.
+"""
 
 from datetime import datetime
 
@@ -22,7 +25,7 @@ def shown_row(reader: Reader, row: PendingRow) -> results.PendingItem:
     def moment(at: float | None) -> datetime | None:
         return None if at is None else instant(wall + round(max(at - now, 0.0) * SECOND))
 
-    # Callers know a braked key as one in backoff.
+    # The API shows a key that the brake has paused as being in backoff.
     state = PendingState.BACKOFF if row.wait_reason is WaitReason.BRAKE else PendingState[row.state.name]
     return results.PendingItem(
         kind=item.kind,

@@ -1,4 +1,7 @@
-"""Ends an attempt: gives the queue the key's `Wait`, and reports it in the metrics and in the status of the items.
+"""Ends an attempt: decides from its recorded result whether the key waits again, and gives that `Wait` to the queue.
+
+`WorkQueue` calls this at Done. For example, a bound Pod leaves the queue, a rejected Pod waits for an event, and a Pod
+whose bind failed backs off. The result is also counted in the metrics, and shown in the status of the items.
 
 Group members that the attempt bound stay bound and count towards the minimum. The other members are retried.
 """
@@ -34,6 +37,7 @@ _SYNC_RESULTS: Final[Mapping[Done | WaitReason, str]] = {
     Done.CANCELLED: "cancelled",
     WaitReason.CONFLICT: "conflict",
 }
+"""The label of the metric `sync` for each result of an attempt that is neither a bind nor an error."""
 
 
 @dataclass(eq=False)
@@ -75,7 +79,7 @@ class Requeuer:
         self._queue.done(attempt.number, wait, self._reader.clock.monotonic())
 
     async def _wait_of_item(self, attempt: Attempt) -> Wait | None:
-        """Return None if nothing is left to do."""
+        """Return why the key of a single item waits, or None if it leaves the queue."""
         result = attempt.result
         match result.outcome:
             case Done.BOUND:
@@ -92,7 +96,10 @@ class Requeuer:
                 return self._unfinished(attempt)
 
     def _wait_of_tree(self, attempt: Attempt) -> Wait | None:
-        """A tree that was reserved gets the worst outcome among its members."""
+        """Return why the key of a tree waits, or None if it leaves the queue.
+
+        Each reserved member has a child attempt with the result of its bind. The tree gets the worst of those results.
+        """
         key = self._groups.key(attempt.uid)
         if key is not None:
             # The tree's rank depends on which members are bound.
@@ -105,13 +112,14 @@ class Requeuer:
         if outcome is not Done.RESERVED or any(member.result.outcome is Done.RESERVED for member in members):
             return self._unfinished(attempt)
         if key is None:
-            return None
+            return None  # no member is left to place
         for reason in FAILED_BINDS:
             if failed := [member for member in members if member.result.code is reason]:
                 return self._wait_of_members(failed, len(members))
         return Wait(WaitReason.MORE_MEMBERS)
 
     def _wait_of_members(self, failed: Sequence[Attempt], size: int) -> Wait:
+        """Return the longest wait among the `failed` binds, which all have one reason. `size` members were reserved."""
         waits = [member.result.outcome for member in failed if isinstance(member.result.outcome, Wait)]
         longest = max(waits, key=lambda wait: wait.until or -inf)
         if longest.reason is WaitReason.CONFLICT:
@@ -121,19 +129,26 @@ class Requeuer:
         return replace(longest, size=size)
 
     def _unfinished(self, attempt: Attempt) -> Wait:
-        """The driver has called Done without Plan or without Bind."""
+        """Return the wait of a key whose driver has called Done without Plan or without Bind.
+
+        Release what it reserved.
+        """
         if attempt.result.outcome is Done.NOTHING:
             return Wait(WaitReason.ERROR)
         self._release(attempt)
         return Wait(WaitReason.ERROR, "reserved, but not bound before the attempt was done", size=len(attempt.parts))
 
     def _is_pending_again(self, uid: str) -> bool:
+        """Whether an item that the attempt has bound already needs a place again."""
         item = self._reader.state.items.get(uid)
         is_queued = item is not None and self._reader.kind(item).eligibility.is_queued(item)
         return is_queued and self._reservations.of_item(uid) is None
 
     def _conflict(self, attempts: Sequence[Attempt]) -> Wait:
-        """Retry at once, unless our cached copy of an item is known to be stale and would conflict again."""
+        """Return the wait after a conflict: retry at once, unless our copy of an item is known to be outdated.
+
+        Another bind of that copy would only conflict again.
+        """
         failures = [
             self._health.failures(attempt.uid).count
             for attempt in attempts
@@ -146,7 +161,7 @@ class Requeuer:
         return Wait(WaitReason.STALE_VIEW, "its bind conflicted with a change that the watch has not shown yet", until)
 
     async def _terminate(self, uid: str, reason: str, message: str) -> Wait | None:
-        """Write the terminal status of an item that will never be placed."""
+        """Write the terminal status of an item that will never be placed. Return a wait if that write fails."""
         item = self._reader.state.items.get(uid)
         if item is None or item.stage is not Stage.PENDING:
             return None
@@ -160,12 +175,12 @@ class Requeuer:
 
     def _release(self, attempt: Attempt) -> None:
         """Drop the attempt's reservations for which no write has been sent."""
-        ids = {part.uid: part.id for part in (attempt.parts.values() if attempt.is_group else (attempt,))}
-        held = filter(None, map(self._reservations.of_item, ids))
+        attempt_ids = {part.uid: part.id for part in (attempt.parts.values() if attempt.is_group else (attempt,))}
+        held = filter(None, map(self._reservations.of_item, attempt_ids))
         unsent = [
             reservation
             for reservation in held
-            if reservation.state is State.HELD and reservation.attempt_id == ids[reservation.item.uid]
+            if reservation.state is State.HELD and reservation.attempt_id == attempt_ids[reservation.item.uid]
         ]
         self._reservations.drop_all(unsent, End.LEASE_ENDED)
 
@@ -184,24 +199,29 @@ class Requeuer:
         result = attempt.result
         item = self._reader.state.items.get(attempt.uid)
         if is_left_to_caller(wait):
-            # Its status has the result of the caller's Plan. But no attempt would end a nomination that it still has.
-            for left in [item] if item else self._groups.waiting(attempt.uid):
-                if left.nominated and not self._reader.state.holds.is_preempting(left.uid):
-                    self._reporter.withdraw(left.uid, f"it {wait.message}", WAITING_FOR_CALLER)
+            # The status already has the result of the caller's Plan. But a nomination that an item still has must be
+            # ended here, because no attempt would end it.
+            for pending in [item] if item else self._groups.waiting(attempt.uid):
+                if pending.nominated and not self._reader.state.holds.is_preempting(pending.uid):
+                    self._reporter.withdraw(pending.uid, f"it {wait.message}", WAITING_FOR_CALLER)
             return
         reason = _status_reason(wait, is_group=attempt.is_group)
         if reason is not None and item is not None:
             self._reporter.waits(item, wait.message, result.detail, reason=reason, decision_id=result.decision_id)
         elif reason is not None and attempt.is_group:
             self._reporter.group_waits(attempt.uid, wait.message, result.decision_id, reason)
-            for uid, own in (result.by_member or {}).items():
-                if own.message != wait.message:
-                    self._reporter.member_waits(uid, own.message, _status_reason(own, is_group=False) or "")
+            # If several gang runs were tried, each member gets the message of its own run.
+            for uid, member_wait in (result.by_member or {}).items():
+                if member_wait.message != wait.message:
+                    self._reporter.member_waits(
+                        uid, member_wait.message, _status_reason(member_wait, is_group=False) or ""
+                    )
 
 
 def _status_reason(wait: Wait, *, is_group: bool) -> str | None:
-    """Return the reason for `KindWrites.waiting`, or None if the wait is too brief to be written.
+    """Return the reason for the status of the waiting items, or None if nothing is to be written now.
 
+    "" means that the filters rejected the item, so that more capacity may help. A brief wait is not written.
     `GroupKeys` reports why a tree was not evaluated, after a delay, because most trees are complete by then.
     """
     match wait.reason:

@@ -68,7 +68,10 @@ class WorkQueue:
         return begun
 
     def _brake(self, key: QueueKey) -> Wait | None:
-        """Return why a key must not be tried now, if it must not."""
+        """Return why a key must not be tried now, or None.
+
+        The *brake* is a circuit breaker: it pauses a workload whose binds are refused or stall.
+        """
         members = self.groups.waiting(key.uid) if key.is_group else [self._reader.state.items[key.uid]]
         wait = self._health.brake(key.uid, members[0]) if members else None
         if wait is not None and self._health.refusal_for(members[0]):  # a pause because of slow binds is brief
@@ -76,6 +79,7 @@ class WorkQueue:
         return wait
 
     def _begin(self, popped: Popped, now: float, lease: float) -> results.PoppedItem:
+        """Start the attempt on a popped key, and return what the driver gets."""
         uid = popped.key.uid
         attempt = self._attempts.start(popped.attempt, uid, now=now, lease=lease, is_group=popped.key.is_group)
         if popped.key.is_group:
@@ -84,6 +88,7 @@ class WorkQueue:
             return results.PoppedItem(attempt.id, named, 1, attempt.lease_until, is_group=True)
         item = self._reader.state.items[uid]
         named = ExistingItem(item.kind, item.namespace, item.name, uid)
+        # No later placement can invalidate the reservation of an independent item, so a driver may pipeline its plan.
         is_coupled = self._reader.profile_of(item).couples_items
         independent = not is_coupled and self._reader.kind(item).eligibility.is_independent(item)
         return results.PoppedItem(attempt.id, named, item.attempt, attempt.lease_until, is_independent=independent)
@@ -112,6 +117,8 @@ class WorkQueue:
     def is_idle(self) -> bool:
         """Whether no key is active, and every attempt in flight waits for another component to prepare its claims."""
         counts = self.counts()
+        # The attempt of a member has the id "<id of its tree's attempt>/<UID>", and a tree counts once. A caller's
+        # reservation has the id "".
         waiting = {
             reservation.attempt_id.partition("/")[0] for reservation in self._reservations if reservation.waiting_for
         }
