@@ -1,1 +1,9 @@
-"""Periodic checks for lost wake-ups, lost assignments and partly bound groups."""
+"""Periodic checks that repair what events and attempts have missed. `app.upkeep` calls them.
+
+- `sweep`: wakes unschedulable items that would fit, which means that a wake-up was lost.
+- `group_sweep`: does the same for trees of groups.
+- `rescue`: unassigns Runs whose Runtime Pod disappeared before they started.
+- `partial`: unassigns the members of gangs that are stuck below their minimum.
+- `conflicts`: reports devices that are allocated twice.
+- `parts`: builds the checks.
+"""

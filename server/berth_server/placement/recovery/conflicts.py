@@ -1,4 +1,7 @@
-"""Reports devices that are in two claims. Berth cannot repair that, because a Pod may be using each claim."""
+"""Reports devices that are allocated to two ResourceClaims, for example because two schedulers use one device pool.
+
+Berth cannot repair that, because a Pod may be using each claim.
+"""
 
 from dataclasses import dataclass, field
 
@@ -16,7 +19,7 @@ class ConflictReporter:
     _known: set[str] = field(default_factory=set)
 
     def check(self) -> None:
-        """Look for conflicts."""
+        """Log the conflicts that are new since the last check, and set the gauge to the number of all conflicts."""
         found = set(conflicts(self._reader.state))
         for conflict in sorted(found - self._known):
             self._telemetry.log.warning(

@@ -30,6 +30,7 @@ class GroupSweeper:
     _keys: GroupKeys
     _would_fit: Callable[[Group], Awaitable[bool]]
     _left: list[Group] = field(default_factory=list)
+    """The roots that the current pass has yet to check. When the list is empty, the next pass begins."""
 
     async def sweep(self) -> int:
         """Check the next batch of trees, activate those that would fit, and return their number."""
@@ -38,11 +39,12 @@ class GroupSweeper:
             self._left = sorted(
                 (group for group in self._reader.state.groups if waits(group.uid)), key=lambda group: group.arrival
             )
-        looked = self._left[:TREES_A_SWEEP]
+        batch = self._left[:TREES_A_SWEEP]
         self._left = self._left[TREES_A_SWEEP:]
         rescued = 0
-        for root in looked:
+        for root in batch:
             await asyncio.sleep(0)
+            # `_would_fit` pauses, and an event may wake the tree meanwhile. So ask the queue again afterwards.
             if waits(root.uid) and await self._would_fit(root) and waits(root.uid):
                 rescued += 1
                 self._keys.retry_now(root.uid)

@@ -1,9 +1,12 @@
 """Unassigns the members of gangs that are stuck below their minimum.
 
 A crash between two binds, or failed writes, can leave a group partly bound with no member started. Such groups go first
-in the queue, but two of them can deadlock, each holding capacity that the other needs. So after a timeout, the members
-of the group with the lowest priority are unassigned. The remaining groups are then retried, and get TURN_SECONDS to use
-the freed capacity before the next group is unassigned.
+in the queue, but two of them can deadlock. For example, there are 4 slots, and two gangs of 4 have 2 members bound
+each.
+
+So after a timeout, the members of the group with the lowest priority are unassigned. The remaining groups are then
+retried, and get TURN_SECONDS to use the freed capacity before the next group is unassigned. Only Runs can be
+unassigned: the bind of a Pod is final.
 """
 
 import asyncio
@@ -40,11 +43,14 @@ class PartialGroups:
         self._groups = groups
         self._timeout = timeout
         self._not_before = 0.0
-        """When the next group may be unassigned. Infinity while one is."""
+        """When the next group may be unassigned, in monotonic seconds.
+
+        It is infinite while a group is being unassigned.
+        """
         self._since: dict[str, float] = {}
         """When each tree was first seen to be below its minimum, in monotonic seconds, by root UID."""
         self._unstarted_since: dict[str, float] = {}
-        """The same for the trees that also have a member that has not started. Only these can time out."""
+        """The same for those of these trees that have not started (`Rank.PARTLY_BOUND`). Only they can time out."""
 
     def __len__(self) -> int:
         return len(self._since)
@@ -58,41 +64,44 @@ class PartialGroups:
         """Update the set of partly bound groups, and unassign at most one that has exceeded the timeout."""
         now = self._reader.clock.monotonic()
         self._groups.flush()  # brings `news` up to date
-        looked = {*self._since, *self._groups.news}
+        to_check = {*self._since, *self._groups.news}
         self._groups.news = set()
-        below = [uid for uid in looked if self._rank(uid) is not Rank.FRESH]
-        self._since = {uid: self._since.get(uid, now) for uid in below}
-        unstarted = [uid for uid in below if self._rank(uid) is Rank.PARTLY_BOUND]
+        below_minimum = [uid for uid in to_check if self._rank(uid) is not Rank.FRESH]
+        self._since = {uid: self._since.get(uid, now) for uid in below_minimum}
+        unstarted = [uid for uid in below_minimum if self._rank(uid) is Rank.PARTLY_BOUND]
         self._unstarted_since = {uid: self._unstarted_since.get(uid, now) for uid in unstarted}
         overdue = (uid for uid, since in self._unstarted_since.items() if now >= since + self._timeout)
         late = [group for group in map(self._reader.state.groups.get, overdue) if group is not None]
-        leads = self._reader.replica.leader and self._timeout > 0
-        if not leads or now < self._not_before:
+        may_unassign = self._reader.replica.leader and self._timeout > 0
+        if not may_unassign or now < self._not_before:
             return
+        # The lowest priority goes first, and then the youngest.
         late.sort(key=lambda group: (group.priority, -group.arrival, group.uid))
-        least = next(filter(self._unclaimed, late), None)
-        if least is not None:
+        least_important = next(filter(self._unstarted_members, late), None)
+        if least_important is not None:
             self._not_before = inf
-            self._dispatcher.tasks.start(self._unassign_group(least), f"unassign {least.title}")
+            self._dispatcher.tasks.start(self._unassign_group(least_important), f"unassign {least_important.title}")
 
     def _rank(self, uid: str) -> Rank:
+        """Return a tree's rank in the queue. Any rank but FRESH means that it has members bound, but too few."""
         group = self._reader.state.groups.get(uid)
         return Rank.FRESH if group is None else rank_of(self._reader.state, self._reader.kinds, group)
 
     async def _unassign_group(self, group: Group) -> None:
+        """Unassign the members that have not started, in batches. Stop if the group is no longer partly bound."""
         try:
-            left = sorted(self._unclaimed(group), key=lambda item: (-item.arrival, item.name))
+            remaining = sorted(self._unstarted_members(group), key=lambda item: (-item.arrival, item.name))
             message = f"{group.title} was below its minimum for {self._timeout:.0f} s"
-            returned = 0
-            while left and self._rank(group.uid) is Rank.PARTLY_BOUND:
-                some = left[:AT_ONCE]
-                left = left[AT_ONCE:]
-                returned += sum(await asyncio.gather(*(self._unassign(item, message) for item in some)))
-            if returned:
-                note = f"unassigned {returned} members that had not started"
+            unassigned = 0
+            while remaining and self._rank(group.uid) is Rank.PARTLY_BOUND:
+                batch = remaining[:AT_ONCE]
+                remaining = remaining[AT_ONCE:]
+                unassigned += sum(await asyncio.gather(*(self._unassign(item, message) for item in batch)))
+            if unassigned:
+                note = f"unassigned {unassigned} members that had not started"
                 self._telemetry.recorder.record(ref_of(group), REASON, note)
                 self._telemetry.log.warning(
-                    "a group was partly bound for too long", group=group.title, members=returned
+                    "a group was partly bound for too long", group=group.title, members=unassigned
                 )
                 # Retry the others now, because a large group's backoff can be longer than TURN_SECONDS.
                 for uid in sorted(self._unstarted_since.keys() - {group.uid}):
@@ -100,7 +109,7 @@ class PartialGroups:
         finally:
             self._not_before = self._reader.clock.monotonic() + TURN_SECONDS
 
-    def _unclaimed(self, group: Group) -> list[Item]:
+    def _unstarted_members(self, group: Group) -> list[Item]:
         """Return the assigned members that have not started and whose kind supports unassigning."""
         kinds = {kind.name for kind in self._reader.kinds if kind.writes.can_unassign}
         members = (self._reader.state.items[uid] for uid in members_below(self._reader.state, group))

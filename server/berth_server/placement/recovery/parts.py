@@ -13,7 +13,7 @@ from berth_server.placement.writes.parts import WriteParts
 
 
 class RecoveryParts:
-    """None of them is needed while all goes well."""
+    """The periodic checks. Each is a safety net: normal scheduling depends on none of them."""
 
     def __init__(
         self, context: ContextParts, writes: WriteParts, cycle: CycleParts, groups: GroupParts, keys: GroupKeys

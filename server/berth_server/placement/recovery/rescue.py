@@ -1,8 +1,10 @@
-"""Unassigns items whose candidate disappeared before they started.
+"""Unassigns items whose candidate disappeared before they started. Such an assignment is called *lost*.
 
-An item starts when an executor on its candidate claims it. If the candidate is deleted first, no executor does, so
-without this module the item would stay assigned forever. The unassignment is conditional on the observed
-resourceVersion, so it and a late claim cannot both succeed. Items that have started are left to their own controllers.
+For example, a Run is assigned to a Runtime Pod, and that Pod is deleted before its executor has picked the Run up.
+Without this module, the Run would stay assigned forever.
+
+The unassignment is conditional on the observed resourceVersion, so it and a late start cannot both succeed. Items that
+have started are left to their own controllers.
 """
 
 from collections.abc import Iterator
@@ -37,6 +39,7 @@ def lost(reader: Reader) -> Iterator[Item]:
             item = state.items.get(uid)
             if item is not None and item.assigned_uid == candidate and reader.kind(item).eligibility.is_unclaimed(item):
                 yield item
+    # An item that names its candidate without a UID is not in the ledger while that candidate is unknown.
     for uid in state.occupancy.unresolved():
         item = state.items[uid]
         if (
@@ -64,15 +67,16 @@ class Rescuer:
         self._since = {item.uid: self._since.get(item.uid, now) for item in lost_items}
         if not self._reader.replica.leader:
             return
-        complete_at = now - self._reader.view_age()
+        watches_current_at = now - self._reader.view_age()
         for item in lost_items:
             since = self._since[item.uid]
             # The watches must also have been up to date at some time since the item was found. During an API server
             # outage, a candidate may seem missing only because it is new.
-            if now >= since + PATIENCE_SECONDS and complete_at >= since:
+            if now >= since + PATIENCE_SECONDS and watches_current_at >= since:
                 self._reconciler.reconcile(("an unassignment", item.uid), partial(self._desired, item), Lane.URGENT)
 
     def _desired(self, item: Item) -> WriteRequest[int] | None:
+        """Return the write that unassigns a lost item, or None if it is not needed now. The reconciler calls this."""
         # If the item has changed and is still lost, the next check finds it again.
         if self._reader.state.items.get(item.uid) is not item or item.uid not in self._since:
             return None

@@ -34,18 +34,19 @@ class Sweeper:
         self._telemetry = telemetry
         self._keys = keys
         self._left: list[str] = []
+        """The UIDs that the current pass has yet to check. When the list is empty, the next pass begins."""
 
     async def sweep(self) -> int:
         """Check the next batch of keys, activate those that would fit, and return their number."""
         if not self._left:
             self._left = self._queue.unschedulable()
-        looked = self._left[: self._keys]
+        batch = self._left[: self._keys]
         self._left = self._left[self._keys :]
         rescued = 0
-        async for uid in ShortSteps(self._reader.clock).each(looked):
+        async for uid in ShortSteps(self._reader.clock).each(batch):
             item = self._reader.state.items.get(uid)
             if item is not None and await self._reader.warm_up(item, indexes_only=True):
-                item = self._reader.state.items.get(uid)
+                item = self._reader.state.items.get(uid)  # the warm-up has paused, so the item may have changed
             if item is not None and self._queue.waits_for_event(uid) and self._fits(item):
                 rescued += 1
                 self._queue.activate(item.uid, self._reader.clock.monotonic())
@@ -56,6 +57,7 @@ class Sweeper:
         return rescued
 
     def _fits(self, item: Item) -> bool:
+        """Whether a driver's attempt would place the item now. Nothing is reserved."""
         if item.uid in self._reader.state.reserved or not self._warm_ups.try_now(item.namespace, [item]):
             return False
         if self._reader.ineligibility(item) is not None or caller_wait(self._reader, [item]):
