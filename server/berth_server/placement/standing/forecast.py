@@ -1,7 +1,16 @@
-"""Predicts what is freed as the placed items end.
+"""Predicts how much capacity is free at any time from now, as the placed items end and nothing new is placed.
+
+`StandingPlanner` uses a `Forecast` to choose where a waiting item or gang, the *owner*, gets a standing reservation.
+`prospect` says how near the start of such a reservation is.
 
 An item with a declared maximum run time ends at that time at the latest. For any other item the guess is that it runs
-about as long again as it has so far. A guess only chooses where to reserve; backfill relies on declared times alone.
+about as long again as it has so far. Pods of DaemonSets and static Pods never end. A guess only chooses where to
+reserve. Backfill, which lends the kept capacity to short items, relies on declared times alone.
+
+For example, a Node runs one Pod with 5 minutes left until its deadline, and one without a deadline that is 20 minutes
+old. `Forecast.at(600)` shows the Node with only the second Pod's use, and `Forecast.at(1200)` shows it empty.
+
+A *blocker* is a placed item that may keep the owner away by more than its requests, such as by a host port.
 """
 
 from collections import Counter
@@ -29,19 +38,24 @@ class OutdatedError(Exception):
 
 
 class _Ends(Frozen):
-    """The items of one pool that will end. The last four fields have one entry for each item."""
+    """The items of one pool that will end. The last four fields have one entry for each item, ordered by row."""
 
     columns: Columns
     used: Int64s
+    """The current use, indexed by [resource, row of the candidate]."""
     items: Sequence[Item]
     rows: NDArray[np.intp]
+    """The row of each item's candidate."""
     amounts: Int64s
+    """What each item frees, indexed by [item, resource]."""
     seconds: NDArray[np.float64]
+    """When each item ends, in seconds from now."""
 
 
 Blockers = Mapping[PoolKey, NDArray[np.intp]]
-"""The positions in `_Ends` of the items that may keep an owner away by more than their requests."""
+"""For each pool, the positions of the blockers in `_Ends.items`."""
 Blocks = Callable[[Item], bool]
+"""Returns whether a placed item is a blocker."""
 
 
 class Forecast:
@@ -60,7 +74,8 @@ class Forecast:
     def by_use(self) -> "Forecast":
         """Return a forecast in which all candidates drain at one pace, so that the emptiest is free first.
 
-        Its times are the shares of a candidate's capacity that have been freed.
+        Its times are not seconds, but the shares of a candidate's capacity that have been freed. For example, two items
+        that each use a quarter of their Node end at 0.25 and at 0.5.
         """
         forecast = Forecast(self._state)
         for key, ends in self._pools.items():
@@ -95,21 +110,25 @@ class Forecast:
         return by_pool
 
     async def at(self, seconds: float, blockers: Blockers, pause: Pause) -> Trial:
-        """Return a trial in which the items that end within `seconds` use no capacity, and such `blockers` are gone."""
+        """Return a trial that shows the cluster `seconds` from now.
+
+        The items that have ended by then use no capacity, but the filters still see them otherwise. Only the `blockers`
+        among them are removed entirely.
+        """
         used: dict[PoolKey, tuple[Columns, Int64s]] = {}
         gone: list[str] = []
         for key, ends in self._pools.items():
             await pause()
-            left = ends.used.copy()
+            still_used = ends.used.copy()
             ended = ends.seconds <= seconds
             if key in blockers:
                 gone += [ends.items[position].uid for position in blockers[key][ended[blockers[key]]].tolist()]
-                ended[blockers[key]] = False  # their removal frees their capacity
+                ended[blockers[key]] = False  # `trial.remove` frees their capacity, so do not subtract it twice
             rows = ends.rows[ended]
-            # One resource at a time, because `at` is several times faster in one dimension.
-            for of_resource, amounts in zip(left, ends.amounts.T, strict=True):
+            # One resource at a time, because `np.subtract.at` is several times faster in one dimension.
+            for of_resource, amounts in zip(still_used, ends.amounts.T, strict=True):
                 np.subtract.at(of_resource, rows, amounts[ended])
-            used[key] = ends.columns, np.maximum(left, 0)
+            used[key] = ends.columns, np.maximum(still_used, 0)
         trial = _Later(self._state, used)
         for uid in gone:
             await pause()
@@ -117,36 +136,41 @@ class Forecast:
         return trial
 
     async def _read(self, columns: Columns, now: int, pause: Pause) -> _Ends:
+        """Collect the items of one pool that will end, with their amounts and times."""
         ledger = self._state.occupancy.ledger
         items = self._state.items
         used = columns.used.copy()
+        # A shape is a distinct set of requests. Each gets a number, and is converted to a row of `table` only once.
         shapes: dict[Requests, int] = {}
         ending = []
         rows = []
-        of_item = []
+        shape_of_item = []
         seconds = []
         for row, candidate in enumerate(columns.uids):
             await pause()
+            # The use may have changed during a pause. Read it again, so that it matches the items of this candidate.
             used[:, row] = columns.used[:, row]
             placed = filter(None, map(items.get, ledger.items_on(candidate)))
             for guess, item in _guesses((item for item in placed if not item.is_daemon), now):
                 ending.append(item)
                 rows.append(row)
-                of_item.append(shapes.setdefault(ledger.own(candidate, item.uid), len(shapes)))
+                shape_of_item.append(shapes.setdefault(ledger.own(candidate, item.uid), len(shapes)))
                 seconds.append(guess)
         table = []
         for shape in map(dict, shapes):
             await pause()
             table.append([shape.get(name, 0) for name in columns.resources])
-        amounts = np.array(table, np.int64).reshape(len(table), len(columns.resources))[np.array(of_item, np.intp)]
+        amounts = np.array(table, np.int64).reshape(len(table), len(columns.resources))[
+            np.array(shape_of_item, np.intp)
+        ]
         return _Ends(columns, used, ending, np.array(rows, np.intp), amounts, np.array(seconds, np.float64))
 
 
 class _Later(Trial):
-    """A trial on top of a predicted usage.
+    """A trial in which the predicted use replaces the current use.
 
-    Only blockers are removed one by one. For all items that would take seconds, and would remove the targets of the
-    owner's affinity.
+    Only blockers are removed from it one by one. Doing that for all ended items would take seconds, and would remove
+    the targets of the owner's affinity.
     """
 
     __slots__ = ("_later",)
@@ -157,12 +181,13 @@ class _Later(Trial):
 
     @override
     def view(self, item: Item) -> View:
-        """Raises OutdatedError."""
+        """Return the item's pool with the predicted use. Raises OutdatedError."""
         view = super().view(item)
         if item.pool in self._later:
             columns, used = self._later[item.pool]
             if columns is not view.columns:
                 raise OutdatedError
+            # The difference from the real use is what this trial has placed or removed. Keep that.
             view.used = view.used - columns.used + used
         return view
 
@@ -176,14 +201,16 @@ def declared_end(item: Item, now: int) -> float:
 
 
 def _guesses(items: Iterable[Item], now: int) -> Iterator[tuple[float, Item]]:
-    """Yield the seconds until each item of one candidate ends."""
+    """Yield (seconds until the item ends, item) for the items of one candidate."""
     unknown: list[Item] = []
     for item in items:
         if item.terminating or item.max_run_time is not None:
             yield 0.0 if item.terminating else declared_end(item, now), item
         else:
             unknown.append(item)
-    # Of n items with random run times, the first ends after 1/n of the mean, the second 1/(n-1) later, and so on.
+    # Of n items with random run times, the first ends after 1/n of the mean, the second 1/(n-1) later, and so on. An
+    # item's age stands in for the mean, and the youngest ends first. So two items that are 10 minutes old end in 5 and
+    # in 15 minutes.
     factor = 0.0
     for ended, item in enumerate(sorted(unknown, key=lambda item: -item.arrival)):
         factor += 1 / (len(unknown) - ended)
@@ -193,10 +220,18 @@ def _guesses(items: Iterable[Item], now: int) -> Iterator[tuple[float, Item]]:
 async def prospect(
     state: ClusterState, kept: Mapping[str, Requests], now: int, blocks: Blocks | None, pause: Pause
 ) -> tuple[float, float]:
-    """Return the seconds until `kept` is free by declared times, or infinity, and the share of it that is in use.
+    """Return how near the start of a standing reservation is, as (wait, share in use). Raises OutdatedError.
 
-    The share is that of the scarcest resource. `blocks` is given if the owner waits for more than capacity. Then the
-    start is unknown, and each blocker on those candidates adds to the share. Raises OutdatedError.
+    `kept` has what the owner needs on each candidate, by the candidate's UID.
+
+    - The wait is the seconds until all of `kept` is free by declared run times, or infinity if they do not free it.
+    - The share is the part of `kept` that is still in use, for the resource of which that part is largest.
+
+    For example, the owner needs all 8 GPUs of a Node, and 2 are used by a Pod with 300 s left. The result is (300,
+    0.25).
+
+    `blocks` is given if the owner waits for more than capacity. The wait is then infinite. The share grows by 1, and by
+    1 more for each blocker on those candidates, so that the end of a blocker counts as progress.
     """
     ledger = state.occupancy.ledger
     wait = 0.0
@@ -215,11 +250,12 @@ async def prospect(
         placed = list(filter(None, map(state.items.get, ledger.items_on(uid))))
         if blocks is not None:
             blockers += sum(map(blocks, placed))
-        for seconds, other in sorted((declared_end(item, now), item.uid) for item in placed):
+        # Let the items end in the order of their declared times, until nothing is lacking on this candidate.
+        for seconds, ending_uid in sorted((declared_end(item, now), item.uid) for item in placed):
             if max(lack.values(), default=0) <= 0:
                 break
             wait = max(wait, seconds)
-            freed = dict(ledger.own(uid, other))
+            freed = dict(ledger.own(uid, ending_uid))
             lack = {name: amount - freed.get(name, 0) for name, amount in lack.items()}
         if max(lack.values(), default=0) > 0:
             wait = inf

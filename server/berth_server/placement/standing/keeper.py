@@ -1,13 +1,25 @@
-"""Creates, moves and ends standing reservations. docs/design/queue.md describes the policy.
+"""Creates, moves and ends standing reservations: capacity that is kept, as it is freed, for a key that has waited long.
 
-The owner of a reservation is a key of the queue: an item or a tree of groups. A reservation has two forms:
+The *owner* of a reservation is a key of the queue: an item or a tree of groups. A reservation has two forms:
 
 - The *hard* form blocks other items. An owner gets it after `reserveAfter`, if it could fit on Nodes that no autoscaler
   counts.
 - The *soft* form only steers other items away. A gang has it whenever it cannot have the hard form.
 
-Both count towards `maxReservations`, and a soft one always makes room for a hard one. Nothing is stored in the cluster:
-a new leader derives the reservations again.
+Both count towards `maxReservations`, and a soft one always gives way to a hard one. A reservation has a *plan*: where
+the whole owner is expected to fit soonest. A gang also has *gathered* places: where some of its members fit right now.
+
+For example, a gang needs four whole Nodes, and small Pods keep arriving:
+
+1. Its attempt fails while one Node is empty. `gang_failed` gathers that Node in a soft reservation, so small Pods go
+   there only if they fit nowhere else.
+2. After `reserveAfter`, `check` plans the four Nodes that should be empty soonest, and makes the reservation hard.
+3. Each further `check` updates the expected start. Every REVIEW_SECONDS it moves the plan if other Nodes are better.
+4. The gang is placed, and the state ends the reservation. But if there is no progress for `giveUpAfter`, `check` gives
+   the reservation up, and those Nodes are *closed* to new reservations for a while (see `patience`).
+
+Nothing is stored in the cluster: a new leader derives the reservations again, in `take_over`. Planning yields to the
+event loop, so every step checks afterwards that the owner still waits. docs/design/queue.md has the whole policy.
 """
 
 from collections import Counter
@@ -15,7 +27,7 @@ from collections.abc import Hashable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from math import inf
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth_server.config.queue import QueueConfig
 from berth_server.groups.algorithm.context import Pause
@@ -35,19 +47,33 @@ from berth_server.queue.key import QueueKey
 from berth_server.state.holds import Standing
 
 PERIOD_SECONDS: Final = 5.0
-"""How often `check` must be called. The backfill window is shortened by this much, since it is updated only then."""
+"""How often `check` must be called.
+
+A short item may use kept capacity if it ends before the owner's expected start (backfill). The time that is left for
+that is updated only by a check, so it is shortened by this period.
+"""
 REVIEW_SECONDS: Final = 30.0
 """How often a reservation is validated, and compared with the best alternative."""
 HOPELESS_SECONDS: Final = 120.0
 """How long a key is passed over after it was found not to fit even on empty candidates."""
 TRIES_A_CHECK: Final = 8
+"""For how many keys a check tries to plan a new reservation, in each form."""
 
-_Prospect = tuple[float, float]
-"""The seconds until a plan's capacity is free by declared run times, and the share of it that is in use."""
+
+class _Prospect(NamedTuple):
+    """How near the start of a plan is. `forecast.prospect` has the details."""
+
+    wait: float
+    """The seconds until the plan's capacity is free by declared run times, or infinity if that is not known."""
+    missing: float
+    """The share of that capacity that is still in use. At 0, the owner fits now."""
+
+
+_NO_PROSPECT: Final = _Prospect(inf, inf)
 
 
 class _Progress(Mutable):
-    """The history of one reservation. Times are monotonic seconds."""
+    """What the keeper knows about one reservation, besides its record in the state. Times are monotonic seconds."""
 
     plan: Plan
     priority: int
@@ -62,7 +88,7 @@ class _Progress(Mutable):
 
 
 class StandingKeeper:
-    """Maintains the standing reservations of the state."""
+    """Maintains the standing reservations of the state. It acts only on the leader."""
 
     def __init__(self, context: ContextParts, health: BindHealth) -> None:
         self._config = context.given.queue
@@ -75,13 +101,14 @@ class StandingKeeper:
         self._ingest = context.ingest
         self._telemetry = context.telemetry
         self._progress: dict[str, _Progress] = {}
+        """The history of each reservation, by the UID of its owner."""
         self._hopeless: dict[tuple[str, bool], float] = {}
-        """Until when a key is passed over, by its UID and by whether that applies to the soft form."""
+        """Until when a key that could not get a reservation is passed over, by (UID, is_soft). In monotonic seconds."""
         self._patience = Patience()
         self._given_up_at: dict[tuple[str, bool], int] = {}
-        """When a key's last reservation was given up, in wall microseconds. It has the same keys as `_hopeless`."""
+        """When a key's last reservation was given up, by (UID, is_soft). In wall microseconds."""
 
-    # --- the three occasions ----------------------------------------------------------------------------------------
+    # --- entry points -----------------------------------------------------------------------------------------------
 
     async def check(self, config: QueueConfig) -> None:
         """Update the existing reservations, then make new ones. `config` applies from now on."""
@@ -93,28 +120,30 @@ class StandingKeeper:
         planner = StandingPlanner(self._reader, ShortSteps(self._clock))
         given_up_priority = -inf
         try:
-            # One without a history comes from a dump.
+            # A reservation without a history comes from a dump, and is left as it is.
             for uid in [standing.uid for standing in self._holds.all_standings if standing.uid in self._progress]:
                 priority = await self._maintain(uid, planner)
                 given_up_priority = max(given_up_priority, priority)
-            # The items that were blocked go first: a gang may also need the candidate that would be kept next.
-            await self._create([key for key in self._line() if key.priority > given_up_priority], planner)
-            await self._create(self._line(), planner, is_soft=True)
+            # After a reservation was given up, the items that it blocked go first: only a higher priority gets a hard
+            # one in this check. A blocked gang may also need the candidate that would be kept next.
+            await self._create([key for key in self._waiting_keys() if key.priority > given_up_priority], planner)
+            await self._create(self._waiting_keys(), planner, is_soft=True)
         except OutdatedError:
             pass  # the next check starts again
         finally:
             self._ingest.flush_events()
 
     async def gang_failed(self, ready: ReadyTree, pause: Pause) -> None:
-        """Note where the members of a gang fit, after an attempt in which too few did.
+        """Record where members of a gang fit right now, after an attempt in which too few did.
 
-        A new Node wakes the gang before any later item. So this is in time for the next small Pod, and a check is not.
+        If the gang has no reservation, it gets a soft one. This cannot wait for the next `check`: a new Node wakes the
+        gang before any later item, so only now is there time to gather the Node before a small Pod takes it.
         """
         key = self._queue.key(ready.tree.uid)
         if key is None or not self._is_on:
             return
-        key = self._in_turn(key, is_soft=True)
-        if self._holds.standing(key.uid) is None and not self._has_room_for(key, is_soft=True):
+        key = self._behind_others(key, is_soft=True)
+        if self._holds.standing(key.uid) is None and not self._is_within_limit(key, is_soft=True):
             return
         owner = await self._owners.of_tree(key, ready.objects[key.uid], ready.tree, pause)
         gathered = () if owner is None else await StandingPlanner(self._reader, pause).gathered(owner)
@@ -123,44 +152,45 @@ class StandingKeeper:
         if standing := self._holds.standing(key.uid):
             progress = self._progress.get(key.uid)
             if progress is not None and progress.is_soft and len(gathered) > len(standing.gathered):
-                progress.counted_until = self._clock.monotonic()
+                progress.counted_until = self._clock.monotonic()  # more members fit than before, which is progress
             self._store(replace(standing, gathered=_pairs(gathered)))
-        elif gathered and self._has_room_for(key, is_soft=True):
-            self._begin(owner, Plan(), gathered, (inf, inf), is_soft=True)
-            # The plan needs a forecast, for which the next item must not wait.
+        elif gathered and self._is_within_limit(key, is_soft=True):
+            self._begin(owner, Plan(), gathered, _NO_PROSPECT, is_soft=True)
+            # A plan needs a forecast, which would delay the next item. So leave the plan to the next check.
             self._progress[key.uid].review_at = -inf
 
     async def take_over(self) -> None:
-        """Derive the reservations that the last leader had, before this one places anything.
+        """Derive the reservations that the last leader had, before this leader places anything.
 
-        This leader has tried no key yet, so it goes by the message that the last leader left on each waiting item.
+        This leader has tried no key yet. So it takes an item with a status message for one that the last leader could
+        not place. It goes through the keys in queue order, first for the hard form and then for the soft form.
         """
         if not self._is_on:
             return
         pause = ShortSteps(self._clock)
         state = self._state
-        due = self._due()
+        due = self._latest_due_arrival()
         keys = await pause.filtered(self._queue.all_keys(), lambda key: key.is_group or key.arrival <= due)
         keys.sort(key=lambda key: key.order)
         deadline = self._clock.monotonic() + PERIOD_SECONDS
         planner = StandingPlanner(self._reader, pause)
         for is_soft in (False, True):
-            hopeless: set[Hashable] = set()
+            hopeless_templates: set[Hashable] = set()
             async for key in pause.each(keys):
                 if not self._may_have(key, is_soft=is_soft):
                     continue
-                if not self._has_room_for(key, is_soft=is_soft):
+                if not self._is_within_limit(key, is_soft=is_soft):
                     break
                 if self._clock.monotonic() > deadline:
                     self._telemetry.log.warning("not all standing reservations were derived in time")
                     break
                 item = state.items.get(key.uid)
                 template = key.uid if item is None else item.template
-                owner = None if template in hopeless else await self._owners.of_key(key, pause)
+                owner = None if template in hopeless_templates else await self._owners.of_key(key, pause)
                 if owner is None or not any(member.message for member in owner.members):
                     continue
                 if not await self._inherit(owner, planner, is_soft=is_soft):
-                    hopeless.add(template)  # thousands of replicas may wait behind this one
+                    hopeless_templates.add(template)  # thousands of replicas may wait behind this one
         self._ingest.flush_events()
 
     async def _inherit(self, owner: Owner, planner: StandingPlanner, *, is_soft: bool) -> bool:
@@ -193,29 +223,33 @@ class StandingKeeper:
     def _forget_expired(self) -> None:
         now = self._clock.monotonic()
         if self._patience.expire(now, self._config.give_up_after):
-            self._hopeless.clear()  # they may fit on the candidates that are open again
+            self._hopeless.clear()  # those keys may fit on the candidates that are open again
         self._hopeless = {key: until for key, until in self._hopeless.items() if until > now}
         self._given_up_at = {key: at for key, at in self._given_up_at.items() if key[0] in self._queue}
 
     async def _maintain(self, uid: str, planner: StandingPlanner) -> float:
-        """Update or end a reservation. Return its priority if it blocked others and was given up, or else -inf."""
+        """Update or end the reservation of one owner.
+
+        Return the owner's priority if a hard reservation was given up, or else -inf.
+        """
         standing = self._holds.standing(uid)
         if standing is None:
             return -inf  # the owner was placed during a pause
         progress = self._progress[uid]
         now = self._clock.monotonic()
+        # A hard reservation must not stay on a Node that an autoscaler has begun to count.
         is_valid = standing.is_soft or (await planner.autoscaled()).isdisjoint(standing.kept)
         if is_valid and (now >= progress.review_at or not standing.kept.keys() <= self._state.candidates.keys()):
             progress.review_at = now + REVIEW_SECONDS
             is_valid = await self._review(uid, progress, planner)
-        wait, missing = await self._prospect(progress.plan, planner) if is_valid else (inf, inf)
+        outlook = await self._prospect(progress.plan, planner) if is_valid else _NO_PROSPECT
         standing = self._holds.standing(uid)
         if standing is None or self._progress.get(uid) is not progress:
-            return -inf
+            return -inf  # the reservation has ended, or was replaced, during a pause
         if not is_valid:
             self._end(standing, "ended")
-        elif self._time_in_vain(standing, wait, missing) < self._config.give_up_after:
-            self._publish(standing, (wait, missing))
+        elif self._seconds_without_progress(standing, outlook.wait, outlook.missing) < self._config.give_up_after:
+            self._publish(standing, outlook)
         else:
             self._given_up_at[uid, standing.is_soft] = self._clock.wall()
             self._end(standing, "given_up")
@@ -224,8 +258,13 @@ class StandingKeeper:
                 return standing.priority
         return -inf
 
-    def _time_in_vain(self, standing: Standing, wait: float, missing: float) -> float:
-        """Note a reservation's progress. Return the longest that one of its candidates has been kept without any."""
+    def _seconds_without_progress(self, standing: Standing, wait: float, missing: float) -> float:
+        """Record whether a reservation has made progress, and return for how long it has made none.
+
+        It makes progress if less of its capacity is in use than ever before, or while its expected start is still
+        ahead. For the hard form, the result is the longest time for which one of its candidates was kept in vain, by
+        any owner of that priority.
+        """
         progress = self._progress[standing.uid]
         now = self._clock.monotonic()
         since = progress.counted_until
@@ -233,7 +272,8 @@ class StandingKeeper:
         has_advanced = missing < progress.least_missing or since < progress.promised < inf
         progress.least_missing = min(progress.least_missing, missing)
         if standing.is_soft:
-            # It costs the candidates nothing. Its time counts only so that the next gang gets a turn.
+            # The soft form blocks nobody, so no candidate is charged. Its time counts only to give the next gang a
+            # turn.
             progress.counted_until = now if has_advanced else since
             return now - progress.counted_until
         progress.counted_until = now
@@ -247,23 +287,24 @@ class StandingKeeper:
         key = self._queue.key(uid)
         if key is None:
             return False
-        owner = await self._owners.of_key(self._in_turn(key, is_soft=progress.is_soft), planner.pause)
+        owner = await self._owners.of_key(self._behind_others(key, is_soft=progress.is_soft), planner.pause)
         if owner is None:
             return False
-        new = await planner.soonest(owner, await self._closed(owner, planner, is_soft=progress.is_soft))
+        alternative = await planner.soonest(owner, await self._closed(owner, planner, is_soft=progress.is_soft))
         plan = await planner.validated(progress.plan, owner)
         has_moved = False
         if (
-            new is not None
-            and (plan is None or await self._is_better(new, plan, planner))
-            and self._is_current(owner, new)
+            alternative is not None
+            and (plan is None or await self._is_better(alternative, plan, planner))
+            and self._is_current(owner, alternative)
         ):
-            plan = new
+            plan = alternative
             has_moved = True
         gathered = await planner.gathered(owner)
         old = self._holds.standing(uid)
         if old is None or self._progress.get(uid) is not progress:
             return True  # it has ended during a pause
+        # A soft reservation can go on without a plan, as long as it has gathered places.
         if plan is None and not (progress.is_soft and gathered):
             return False
         progress.plan = plan or Plan()
@@ -280,33 +321,38 @@ class StandingKeeper:
 
     # --- new reservations -------------------------------------------------------------------------------------------
 
-    def _line(self) -> list[QueueKey]:
+    def _waiting_keys(self) -> list[QueueKey]:
         """Return the keys that wait for capacity, each once."""
-        # A soft owner waits in one class with equal gangs, and must not hide the next of them.
+        # The queue lists only the first key of each class of equal keys. The owner of a soft reservation stays in its
+        # class, and must not hide the equal gangs behind it.
         soft = {standing.uid for standing in self._holds.all_standings if standing.is_soft}
         keys = {key.uid: key for key in self._queue.short_of_capacity(look_behind=soft)}
         return list(keys.values())
 
     async def _create(self, keys: Iterable[QueueKey], planner: StandingPlanner, *, is_soft: bool = False) -> None:
-        """Reserve for the first keys that could ever fit. A check makes only one reservation that blocks others."""
-        wanting = (self._in_turn(key, is_soft=is_soft) for key in keys if self._may_have(key, is_soft=is_soft))
+        """Make reservations for the first keys, in queue order, that could ever fit. Make at most one hard one."""
+        wanting = (self._behind_others(key, is_soft=is_soft) for key in keys if self._may_have(key, is_soft=is_soft))
         line = sorted(wanting, key=lambda key: key.order)
-        # A hopeless key returns only after all others have had their try. Otherwise the first ones would take them all.
+        # A hopeless key returns only after all others have had their try. Otherwise the first keys would use up every
+        # try.
         passed_over = HOPELESS_SECONDS + PERIOD_SECONDS * (len(line) // TRIES_A_CHECK)
         for key in line[:TRIES_A_CHECK]:
-            if not self._has_room_for(key, is_soft=is_soft):
+            if not self._is_within_limit(key, is_soft=is_soft):
                 return
             owner = await self._owners.of_key(key, planner.pause)
-            too_early = 0.0 if owner is None or is_soft else self._seconds_until_due(owner)
+            until_due = 0.0 if owner is None or is_soft else self._seconds_until_due(owner)
             if owner is None or not await self._reserve(owner, planner, is_soft=is_soft):
-                self._hopeless[key.uid, is_soft] = self._clock.monotonic() + (too_early or passed_over)
+                self._hopeless[key.uid, is_soft] = self._clock.monotonic() + (until_due or passed_over)
             elif not is_soft and self._holds.is_owner(owner.members[0].uid):
-                return
+                return  # the hard reservation was made
 
     async def _reserve(
         self, owner: Owner, planner: StandingPlanner, *, is_soft: bool, is_inherited: bool = False
     ) -> bool:
-        """Plan a reservation, and make it if the owner still waits. Return False if the owner cannot have one."""
+        """Plan a reservation, and make it if the owner still waits. Return False if the owner cannot have one.
+
+        `is_inherited` is set by a new leader, which tries to find the candidates that the last leader had kept.
+        """
         is_entitled = owner.is_gang if is_soft else not self._seconds_until_due(owner)
         if not is_entitled:
             return False
@@ -322,7 +368,7 @@ class StandingKeeper:
             return False
         plan = plan or Plan()
         outlook = await self._prospect(plan, planner)
-        if self._is_current(owner, plan) and self._has_room_for(owner.key, is_soft=is_soft):
+        if self._is_current(owner, plan) and self._is_within_limit(owner.key, is_soft=is_soft):
             self._begin(owner, plan, gathered, outlook, is_soft=is_soft)
         return True
 
@@ -333,10 +379,13 @@ class StandingKeeper:
             return False
         if is_soft:
             return key.is_group and own is None
-        return key.arrival <= self._due() and (own is None or own.is_soft)
+        return key.arrival <= self._latest_due_arrival() and (own is None or own.is_soft)
 
-    def _has_room_for(self, key: QueueKey, *, is_soft: bool) -> bool:
-        """Whether a new reservation would be within the limit, once it has displaced those that go after it."""
+    def _is_within_limit(self, key: QueueKey, *, is_soft: bool) -> bool:
+        """Whether a reservation for the key would be among the first `maxReservations`. It displaces later ones.
+
+        Hard reservations go before soft ones, and then the order of the queue applies.
+        """
         others = (standing for standing in self._holds.all_standings if standing.uid != key.uid)
         ahead = sum((standing.is_soft, standing.order) < (is_soft, key.order) for standing in others)
         return ahead < self._config.max_reservations
@@ -344,6 +393,7 @@ class StandingKeeper:
     def _begin(
         self, owner: Owner, plan: Plan, gathered: Sequence[Placed], outlook: _Prospect, *, is_soft: bool
     ) -> None:
+        """Store a new reservation, and end those that it pushes beyond `maxReservations`."""
         self._forget_ended()  # the history of this owner's last reservation is about to be replaced
         now = self._clock.monotonic()
         uid = owner.key.uid
@@ -363,23 +413,26 @@ class StandingKeeper:
             self._end(displaced, "displaced")
         if not is_soft:
             self._count("created")
-            # The owner must leave its class of equal keys, which may not use the reservation.
+            # The owner must leave its class of equal keys, because only the owner may use the kept capacity.
             self._queue.activate(uid, now)
 
     # --- helpers ----------------------------------------------------------------------------------------------------
 
-    def _due(self) -> int:
-        """Return the latest arrival that has waited for `reserveAfter`, in wall microseconds."""
+    def _latest_due_arrival(self) -> int:
+        """Return the wall time, in microseconds, by which a key must have arrived to have waited for `reserveAfter`."""
         return self._clock.wall() - round(self._config.reserve_after * SECOND)
 
     def _seconds_until_due(self, owner: Owner) -> float:
-        """A group can be much older than its members, for example if a Job has replaced them."""
-        return max(min(item.arrival for item in owner.members) - self._due(), 0) / SECOND
+        """Return the seconds until the owner's oldest pending member has waited for `reserveAfter`, or 0 if it has.
 
-    def _in_turn(self, key: QueueKey, *, is_soft: bool) -> QueueKey:
-        """Return the key as if it had arrived when it was last given up.
+        The age of the key is not enough: a group can be much older than its members, if a Job has replaced them.
+        """
+        return max(min(item.arrival for item in owner.members) - self._latest_due_arrival(), 0) / SECOND
 
-        Otherwise an old owner that never fits would take every turn on its candidates, and starve those that could.
+    def _behind_others(self, key: QueueKey, *, is_soft: bool) -> QueueKey:
+        """Return the key as if it had arrived when its last reservation was given up, if one was.
+
+        Otherwise an old owner that never fits would take every turn on its candidates, and starve those that could fit.
         """
         at = self._given_up_at.get((key.uid, is_soft))
         return key if at is None else replace(key, arrival=at)
@@ -397,23 +450,29 @@ class StandingKeeper:
 
     async def _prospect(self, plan: Plan, planner: StandingPlanner) -> _Prospect:
         if not plan.placed:
-            return inf, inf
-        return await prospect(self._state, _kept(plan), self._clock.wall(), plan.blocks, planner.pause)
+            return _NO_PROSPECT
+        wait, missing = await prospect(self._state, _kept(plan), self._clock.wall(), plan.blocks, planner.pause)
+        return _Prospect(wait, missing)
 
     async def _is_better(self, new: Plan, old: Plan, planner: StandingPlanner) -> bool:
-        """A declared start is given up only for an earlier one. Without one, less capacity in use is better."""
+        """Whether the `new` plan is better than the `old` one.
+
+        If the old plan has an expected start, the new one must have an earlier one. Otherwise the new one must have a
+        smaller share of its capacity in use.
+        """
         new_wait, new_missing = await self._prospect(new, planner)
         old_wait, old_missing = await self._prospect(old, planner)
         return new_wait < old_wait if old_wait < inf else new_missing < old_missing
 
     def _publish(self, standing: Standing, outlook: _Prospect) -> None:
-        """Store a reservation with its expected start."""
+        """Store a reservation with its expected start, and with the time that is left for backfill."""
         wait, missing = outlook
         if wait == inf:
             self._store(replace(standing, expected_start=None, window=0.0))
         else:
             start = self._clock.wall() + round(wait * SECOND)
             self._store(replace(standing, expected_start=start, window=max(wait - PERIOD_SECONDS, 0.0)))
+        # All of the kept capacity is free, and would stay idle until the owner's backoff ends.
         if not missing and self._queue.is_backing_off(standing.uid):
             self._queue.activate(standing.uid, self._clock.monotonic(), reset=True)
 
@@ -422,6 +481,7 @@ class StandingKeeper:
             self._state.put_related(standing.related)
 
     def _end(self, standing: Standing, outcome: str) -> None:
+        """Remove a reservation. `outcome` is the label under which the metric counts that."""
         self._state.remove_related(standing.related.key)
         self._progress.pop(standing.uid, None)
         if not standing.is_soft:
@@ -431,10 +491,11 @@ class StandingKeeper:
         """Count a change of a reservation that blocks others."""
         self._telemetry.metrics.standing_changes[outcome].inc()
         if outcome != "created":
-            self._hopeless.clear()  # they may fit on the capacity that this reservation leaves
+            self._hopeless.clear()  # those keys may fit on the capacity that this reservation leaves
 
 
 def _kept(plan: Plan) -> dict[str, Requests]:
+    """Return the summed requests of the planned members on each candidate, by the candidate's UID."""
     sums: dict[str, Counter[str]] = {}
     for _, placed in plan.placed:
         sums.setdefault(placed.candidate, Counter()).update(dict(placed.item.requests))
@@ -442,10 +503,12 @@ def _kept(plan: Plan) -> dict[str, Requests]:
 
 
 def _pairs(members: Iterable[Placed]) -> tuple[tuple[str, str], ...]:
+    """Return (UID of the member, UID of its candidate) for each placement."""
     return tuple((member.item.uid, member.candidate) for member in members)
 
 
 def _standing(owner: Owner, plan: Plan, gathered: Sequence[Placed], created_at: int, *, is_soft: bool) -> Standing:
+    """Return the record that the state stores. `_publish` adds the expected start."""
     return Standing(
         uid=owner.key.uid,
         kind=owner.subject.kind,

@@ -1,4 +1,8 @@
-"""Finds out what a key of the queue has to place, and whether it may own a standing reservation."""
+"""Finds out what a key of the queue has to place, and whether the key may own a standing reservation.
+
+Keeping capacity helps only a key that would start once the capacity is free. So a key is no owner if, for example, its
+tree is incomplete, its binds keep failing, or it has a constraint that Berth cannot evaluate.
+"""
 
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.assembly import ReadyTree
@@ -14,16 +18,18 @@ from berth_server.queue.key import QueueKey
 
 
 class Owner(Frozen):
-    """A waiting item or tree of groups. A lone item is a tree with one member."""
+    """A waiting item or tree of groups that may have a standing reservation. A lone item is a tree with one member."""
 
     key: QueueKey
     subject: Item | Group
+    """The item, or the root group of the tree."""
     tree: Tree
     members: list[Item]
+    """The pending items of `tree`."""
 
     @property
     def is_gang(self) -> bool:
-        """Whether several more members must start together, so that it can have a part of its capacity and still wait.
+        """Whether several more members must start together, so the owner may wait with a part of its capacity free.
 
         That is not so for an elastic job that runs with its minimum: each further member starts on its own.
         """
@@ -55,6 +61,7 @@ class Owners:
         members = [item for leaf in leaves(tree) for item in leaf.pending]
         if any(self._health.failures(item.uid).is_persistent for item in members):
             return None
+        # Look for constraints that Berth cannot evaluate. One member stands for all with the same pool and requests.
         for item in {(item.pool, item.requests): item for item in members}.values():
             await pause()
             if reader.kind(item).eligibility.blockers(item, self._state.view(item), reader.profile_of(item)):
@@ -70,12 +77,13 @@ class Owners:
         return all_wait and self._is_wanted(owner)
 
     def _is_wanted(self, owner: Owner) -> bool:
-        """Whether the driver would place it. An owner that is left to a caller counts only while the caller waits."""
+        """Whether the driver would place the owner. If it is left to a caller, that caller must be waiting in line."""
         groups = self._trees.below(owner.subject) if isinstance(owner.subject, Group) else ()
         return not caller_wait(self._reader, [*groups, *owner.members])
 
 
 def _needs_several(tree: Tree) -> bool:
+    """Whether the tree, or any group in it, needs more than one further member to reach its minimum."""
     return _fewest_needed(tree) > 1 or (isinstance(tree, Composite) and any(map(_needs_several, tree.children)))
 
 

@@ -1,4 +1,18 @@
-"""Chooses the candidates of a standing reservation. It reads the state, and changes nothing."""
+"""Chooses the candidates of a standing reservation for `StandingKeeper`. It reads the state, and changes nothing.
+
+The *owner* is the waiting item or tree of groups. `soonest` finds its plan:
+
+1. Make a forecast of when each running item ends.
+2. Evaluate the owner, with the real filters, on the cluster as it would be after all of them have ended. If it does not
+   fit even then, it has no plan.
+3. Bisect over the times at which items end, for the earliest at which the owner fits. That placement is the plan.
+
+For example, a Pod needs a whole Node. The Pods on Node a end in 1 and in 60 minutes, and those on Node b in 10 and in
+20 minutes. The Pod first fits after 20 minutes, so the plan is Node b.
+
+A *blocker* is a running item that may keep the owner away by more than its requests, such as by a host port. A *closed*
+candidate is one that the keeper does not allow for this reservation.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -29,15 +43,19 @@ from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View
 
 _BISECTIONS: Final = 10
+"""The limit on the steps of a bisection. With more than about 1,000 times, the plan may not be the very earliest."""
 
 
 class Plan(Frozen):
     """Where an owner is to go, once running items have ended."""
 
     placed: Sequence[tuple[Region, Placed]] = ()
-    """Empty for a gang that would not fit even on empty candidates."""
+    """Each member's placement, with the topology domains of its PodGroup.
+
+    It is empty in a soft reservation that has no plan yet, or whose gang would not fit even on empty candidates.
+    """
     blocks: Blocks | None = None
-    """Set if the owner waits for more than capacity: whether a placed item may be in its way."""
+    """Returns whether a placed item is a blocker. It is None if the owner waits only for capacity."""
 
 
 class _OpenCandidates(PlacementContext):
@@ -57,9 +75,9 @@ class _OpenCandidates(PlacementContext):
 
 
 class StandingPlanner:
-    """Plans for one round of the keeper. Reading all running items is costly, so the owners share the results.
+    """Plans for one round of the keeper. Reading all running items is costly, so all owners share one forecast.
 
-    They also share one `pause`, because many short evaluations with a pause each would never yield.
+    The owners also share one `pause`, because many short evaluations with a pause each would never yield.
     """
 
     def __init__(self, reader: Reader, pause: Pause) -> None:
@@ -103,7 +121,7 @@ class StandingPlanner:
             fitting = placed_leaves(outcome) if outcome.placed else ()
             return [(leaf.region, member) for leaf in fitting for member in leaf.placed]
 
-        # 1. Does it fit once all capacity is free? If not, is it enough that the items in its way are gone, too?
+        # 1. Does the owner fit once all capacity is free? If not, does it fit once the blockers are gone, too?
         blocks = await self._blocks(owner)
         blockers: Blockers = {}
         best = await placed_after(inf, blockers)
@@ -112,7 +130,7 @@ class StandingPlanner:
         if not best:
             return None
 
-        # 2. Bisect for the first time at which it fits. At -1, nothing has ended yet.
+        # 2. Bisect for the first time at which the owner fits. At the time -1, nothing has ended yet.
         times = [-1.0, *forecast.times()]
         low = 0
         high = len(times) - 1
@@ -128,9 +146,10 @@ class StandingPlanner:
         return Plan(best, blocks if blockers else None)
 
     async def validated(self, plan: Plan, owner: Owner) -> Plan | None:
-        """Return the plan with what it waits for now, or None if it would not pass the filters once that has ended.
+        """Check an existing plan: its members must pass the filters on their candidates once the running items end.
 
-        Call `soonest` for the owner first. Raises OutdatedError.
+        Return the plan with `blocks` brought up to date, or None if it fails, or if a member has changed or gone. Call
+        `soonest` for the owner first, which makes the forecast. Raises OutdatedError.
         """
         specs = {item.uid: item.spec for item in owner.members}
         planned = [member.item for _, member in plan.placed]
@@ -155,7 +174,8 @@ class StandingPlanner:
         context = _OpenCandidates(self._reader, Trial(self._state), self.pause)
         tree = _any_part(owner.tree, _sizes(owner.members))
         outcome = await evaluate(context, tree, search=False, skip=True, steer=False)
-        # The scores prefer a full domain, but the gang is closest to its start in the domain with most members.
+        # The scores prefer a full domain, but the gang is closest to its start in the domain that takes most members.
+        # If that is another one, raise the minimum so that only such a domain fits.
         most = max((tried.placed for tried in outcome.tried), default=0)
         if isinstance(tree, Leaf) and most > outcome.found:
             tree = replace(tree, minimum=tree.minimum - 1 + most)
@@ -167,7 +187,7 @@ class StandingPlanner:
         return pool is not None and not closed.issuperset(pool.columns().uids)
 
     async def _fits_in_the_end(self, plan: Plan, blockers: Blockers) -> bool:
-        """Whether the members, placed in order, pass the filters where they are to go. Raises PluginError."""
+        """Whether the members, placed in order, pass the filters once all running items end. Raises PluginError."""
         context = _OpenCandidates(self._reader, await self._forecast.at(inf, blockers, self.pause), self.pause)
         for region, member in plan.placed:
             await context.pause()
@@ -176,7 +196,9 @@ class StandingPlanner:
         return True
 
     async def _blocks(self, owner: Owner) -> Blocks:
+        """Return a function that says whether a placed item is a blocker for any member of the owner."""
         examples = []
+        # One member stands for each class of members that are alike.
         for item, *_ in classify(owner.members, by_labels=False):
             await self.pause()
             examples.append(self._reader.profile_of(item).with_defaults(item, self._state.view(item)))
@@ -193,7 +215,7 @@ def _sizes(members: Sequence[Item]) -> dict[Requests, float]:
 
 
 def _any_part(tree: Tree, sizes: dict[Requests, float]) -> Tree:
-    """Return the tree with minimums that one more member meets.
+    """Return the tree with its minimums lowered so that one more member meets them, to place as many as fit.
 
     Large members go first. Otherwise a small launcher would take the one new Node, and a worker would not fit there.
     """

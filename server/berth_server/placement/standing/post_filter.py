@@ -1,4 +1,8 @@
-"""Tells the keeper of standing reservations about each failed attempt of a gang."""
+"""Notifies the keeper of standing reservations of each failed attempt of a gang.
+
+The keeper then records where members of the gang fit right now, so that other items use those places last. The gang has
+*gathered* these places. For example, an autoscaler has added the first of the four Nodes that the gang needs.
+"""
 
 from collections.abc import Hashable
 
@@ -10,7 +14,7 @@ from berth_server.placement.standing.keeper import StandingKeeper
 
 
 class Gatherer(PostFilter):
-    """A PostFilter that notes the capacity which a gang has gathered, and then runs the next one."""
+    """A PostFilter that has the keeper record what a gang has gathered, and then runs the PostFilter `then`."""
 
     def __init__(self, keeper: StandingKeeper, then: PostFilter) -> None:
         self._keeper = keeper
