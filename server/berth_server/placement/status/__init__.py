@@ -1,1 +1,15 @@
-"""Status messages and conditions of waiting items and groups."""
+"""Decides what the status of a waiting item or group says, and when it is written. `placement.writes` sends it.
+
+For items:
+
+- `reporter`: the message and the nomination of a pending item.
+- `victim_note`: the end of a message that records the highest priority evicted for a caller's item.
+
+For groups:
+
+- `group_reporter`: computes the conditions of all groups of a tree.
+- `group_conditions`: decides whether and when those conditions are written.
+- `volcano_phases`: sets Volcano's PodGroups to the phase Inqueue if no Volcano runs.
+
+`parts` builds these objects.
+"""

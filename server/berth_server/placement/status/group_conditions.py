@@ -1,7 +1,11 @@
 """Decides whether and when the conditions of a group are written.
 
-Writes that change nothing are skipped, and those that change only a message wait. `group_reporter` decides what the
-conditions are; this module must not interpret them.
+`group_reporter` computes the conditions, and *offers* them here. This module must not interpret them. It compares them
+with the stored conditions:
+
+- A new status or reason is written at once. Such conditions are called `news`.
+- A change of only the message waits until TEXT_PAUSE_SECONDS after the last write. Those are called `texts`.
+- If nothing differs, nothing is written.
 """
 
 from collections.abc import Callable, Sequence
@@ -28,6 +32,7 @@ from berth_server.placement.writes.requests import WriteRequest, note_group, ref
 TEXT_PAUSE_SECONDS: Final = 60.0
 """A write that changes only messages waits until this long after the group's previous write."""
 _WHAT: Final = "a group's status"
+"""With a group's UID, the key of its write in the reconciler."""
 INVALID_SINCE: Final = 38
 """The first minor version of Kubernetes that has a dedicated reason for an invalid group."""
 
@@ -87,15 +92,23 @@ class GroupConditions:
     def _desired(
         self, group: Group, news: Sequence[OwnCondition], texts: Sequence[OwnCondition]
     ) -> WriteRequest[int | None] | None:
+        """Return the write of these conditions, or None if the group has changed since the offer.
+
+        The reconciler calls this before each try.
+        """
         current = self._reader.state.groups.get(group.uid)
         if current is None or max(current.version, self._sent.get(group.uid, _Sent()).version) > group.version:
             return None  # the watch event of the newer version leads to another offer
         changed = [*news, *texts]
-        older = [replace(new, reason=SCHEDULER_ERROR) if new.reason in INVALID.values() else new for new in changed]
-        request = note_group(group, StatusPatch({}, changed), StatusPatch({}, older), INVALID_SINCE)
+        for_older_kubernetes = [
+            replace(condition, reason=SCHEDULER_ERROR) if condition.reason in INVALID.values() else condition
+            for condition in changed
+        ]
+        request = note_group(group, StatusPatch({}, changed), StatusPatch({}, for_older_kubernetes), INVALID_SINCE)
         return request.then(partial(self._written, group, news))
 
     def _written(self, group: Group, news: Sequence[OwnCondition], version: int | None) -> None:
+        """Remember a successful write, and record an Event for each new condition that has one."""
         if self._reader.state.groups.get(group.uid) is not None:
             self._sent[group.uid] = _Sent(self._reader.clock.monotonic(), version or 0)
         for condition in news:

@@ -1,8 +1,10 @@
 """Computes the conditions of groups: why a group is pending, that it is scheduled, or that it is below its minimum.
 
+Each change of a group or member, and each attempt, schedules a *reconcile* of the tree: one pass that computes the
+conditions of all its groups. `group_conditions` then writes those that differ.
+
 Failures come from the scheduling cycle. Everything else is derived from the observed objects, so it is correct after a
-restart too. Groups of other schedulers are left alone. This module makes no scheduling decisions, and
-`group_conditions` sends the writes.
+restart too. Groups of other schedulers are left alone. This module makes no scheduling decisions.
 """
 
 from collections.abc import Iterable, Iterator
@@ -27,6 +29,7 @@ from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import ref_of
 
 _WHAT: Final = "the status of a tree"
+"""With a group's UID, the key of its reconcile in the reconciler."""
 GATHER_SECONDS: Final = 0.5
 """Members arrive and are bound one at a time, so changes within this period are handled together."""
 ELSEWHERE_SECONDS: Final = 5.0
@@ -40,21 +43,25 @@ class GroupReporter:
         self._reader = reader
         self._reconciler = reconciler
         self._telemetry = telemetry
-        self._conditions = GroupConditions(reader, reconciler, telemetry, self._look, ingest.declared)
+        self._conditions = GroupConditions(reader, reconciler, telemetry, self._reconcile_later, ingest.declared)
         self._failures: dict[str, GroupFailure] = {}
         """The failure of each group's last attempt, by UID."""
         self._succeeded: dict[str, set[str]] = {}
         """By PodGroup UID, the names of succeeded members that were deleted before they were recorded."""
         followed = self._reader.kinds.followed.get(POD_GROUP)
-        old = followed is not None and followed.api.version == "v1alpha2"
-        self._words = SCHEDULED_IN_V1ALPHA2 if old else INITIALLY_SCHEDULED
+        is_v1alpha2 = followed is not None and followed.api.version == "v1alpha2"
+        self._words = SCHEDULED_IN_V1ALPHA2 if is_v1alpha2 else INITIALLY_SCHEDULED
+        """The names that the conditions have in the version of the API that Berth watches."""
         ingest.subscribe(self._changed)
         ingest.subscribe_rewound(self._conditions.rewound)
 
     # --- inputs ---------------------------------------------------------------------------------------------------
 
     def decided(self, ready: ReadyTree, outcome: Outcome, suffix: str = "") -> None:
-        """Record the outcome of an attempt on a tree. Never blocks or raises. See `failures` for `suffix`."""
+        """Record the outcome of an attempt on a tree. Never blocks or raises.
+
+        `suffix` is what PostFilter adds to the messages, such as the result of preemption.
+        """
         failed = failures(outcome, suffix)
         for uid, group in ready.objects.items():
             failure = failed.get(uid)
@@ -64,30 +71,34 @@ class GroupReporter:
             self._failures[uid] = failure
             if failure.own:
                 self._telemetry.recorder.record(ref_of(group), "FailedScheduling", failure.message)
-        self._look(outcome.group.uid)
+        self._reconcile_later(outcome.group.uid)
 
     def _changed(self, change: Update) -> None:
+        """Schedule a reconcile of each tree that an update of the state affects."""
         groups = self._reader.state.groups
         if change.group:
             group = groups.get(change.group)
             if group is None:
                 self._forget(change.group)
             else:
-                self._look_above(group)
+                self._reconcile_tree_of(group)
         for item in (change.before, change.after):
             if item is not None and item.group:
-                self._look_above(groups.named(POD_GROUP, item.namespace, item.group))
+                self._reconcile_tree_of(groups.named(POD_GROUP, item.namespace, item.group))
         before = change.before
         after = change.after
         if before is not None and before.group and has_succeeded(before) and (after is None or after.terminating):
-            self._remember(before)
+            self._remember_succeeded(before)
 
-    def _remember(self, item: Item) -> None:
-        """Keep the name of a succeeded member that is being deleted, and record it at once."""
+    def _remember_succeeded(self, item: Item) -> None:
+        """Keep the name of a succeeded member that is being deleted, and record it in a condition at once.
+
+        The member still counts toward its gang's minimum, but soon no object will show that.
+        """
         leaf = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
         if leaf is not None and self._reader.kind(item).eligibility.is_ours(item) and condition_for(leaf, {item.name}):
             self._succeeded.setdefault(leaf.uid, set()).add(item.name)
-            self._look(leaf.uid, 0.0)
+            self._reconcile_later(leaf.uid, 0.0)
 
     def _forget(self, uid: str) -> None:
         self._conditions.forget(uid)
@@ -95,33 +106,37 @@ class GroupReporter:
         self._succeeded.pop(uid, None)
         self._reconciler.forget((_WHAT, uid))
 
-    def _look_above(self, group: Group | None) -> None:
+    def _reconcile_tree_of(self, group: Group | None) -> None:
         if group is not None:
-            self._look(top_of(self._reader.state, group).uid)
+            self._reconcile_later(top_of(self._reader.state, group).uid)
 
-    def _look(self, uid: str, seconds: float = GATHER_SECONDS) -> None:
+    def _reconcile_later(self, uid: str, seconds: float = GATHER_SECONDS) -> None:
         """Schedule a reconcile of a group's whole tree in `seconds`, unless one is due earlier."""
         self._reconciler.reconcile((_WHAT, uid), partial(self._offer_all, uid), Lane.URGENT, seconds)
 
     def _offer_all(self, uid: str) -> None:
-        """The conditions of a tree are computed together, and each group then gets its own write."""
+        """Reconcile the tree of the group with this UID: compute all its conditions, and offer each group its own."""
         group = self._reader.state.groups.get(uid)
         if not self._reader.replica.leader:
-            self._look(uid, ELSEWHERE_SECONDS)
+            self._reconcile_later(uid, ELSEWHERE_SECONDS)
             return
         if group is None:
             return
         top = top_of(self._reader.state, group)
         if top is not group:
             # The delayed messages of a hundred children become due together, and then share one pass over the tree.
-            self._look(top.uid, 0.0)
+            self._reconcile_later(top.uid, 0.0)
         elif self._is_ours(top):
             for subject, conditions in list(self._wanted(top)):
-                self._conditions.offer(subject, [*conditions, *self._record(subject)])
+                self._conditions.offer(subject, [*conditions, *self._succeeded_condition(subject)])
 
     # --- desired conditions ---------------------------------------------------------------------------------------
 
     def _wanted(self, top: Group) -> Iterable[tuple[Group, list[OwnCondition]]]:
+        """Return each group of a tree with the conditions that it should have.
+
+        Return nothing while a parent is missing.
+        """
         state = self._reader.state
         root = root_of(state, top)
         if isinstance(root, IncompleteTree):
@@ -132,7 +147,7 @@ class GroupReporter:
             return invalid(all_below(state, root), fault, self._words)
         return wanted(state, root, self._failures, self._words)
 
-    def _record(self, group: Group) -> list[OwnCondition]:
+    def _succeeded_condition(self, group: Group) -> list[OwnCondition]:
         """Return the condition that records a PodGroup's succeeded members, if it needs an update."""
         members = self._members(group) if group.kind == POD_GROUP else ()
         names = {item.name for item in members if has_succeeded(item)} | self._succeeded.get(group.uid, set())
@@ -142,19 +157,20 @@ class GroupReporter:
         return [] if condition is None else [condition]
 
     def _is_ours(self, group: Group) -> bool:
-        if any(other.uid in self._succeeded for other in all_below(self._reader.state, group)):
+        """Whether the tree has a member that Berth schedules, or a deleted one that has yet to be recorded."""
+        if any(subgroup.uid in self._succeeded for subgroup in all_below(self._reader.state, group)):
             return True
         return any(self._reader.kind(item).eligibility.is_ours(item) for item in self._members(group))
 
     def _mixed_schedulers(self, root: Group) -> str:
         """Return a message if pending members name different schedulers, because then no scheduler places the tree."""
-        owners = {
+        is_ours_values = {
             self._reader.kind(item).eligibility.is_ours(item)
             for item in self._members(root)
             if item.stage is Stage.PENDING
         }
-        return f"{root.title}: its members must all name the same scheduler" if len(owners) > 1 else ""
+        return f"{root.title}: its members must all name the same scheduler" if len(is_ours_values) > 1 else ""
 
     def _members(self, group: Group) -> Iterator[Item]:
         state = self._reader.state
-        return (state.items[uid] for other in all_below(state, group) for uid in state.groups.linked(other))
+        return (state.items[uid] for subgroup in all_below(state, group) for uid in state.groups.linked(subgroup))

@@ -1,4 +1,4 @@
-"""Builds the writers of status."""
+"""Builds the objects that decide what the status of items and groups says. The reconciler sends their writes."""
 
 from collections.abc import Callable, Iterable
 
@@ -11,7 +11,7 @@ from berth_server.placement.writes.reconciler import Reconciler
 
 
 class StatusParts:
-    """They decide what is written, and the reconciler sends it."""
+    """The reporters of status. `members` returns the pending members of a tree, given the UID of its root."""
 
     def __init__(self, context: ContextParts, reconciler: Reconciler, members: Callable[[str], Iterable[Item]]) -> None:
         reader = context.reader

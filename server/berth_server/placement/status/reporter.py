@@ -1,11 +1,15 @@
-"""Decides when to write the status of a pending item: its message, and the nomination that the table of holds has.
+"""Decides what the status of a pending item says, and when to write it: a message, a reason and a nomination.
+
+An attempt reports why the item waits. The reporter remembers that as the *wanted* status, and schedules a write. When
+the write is due, the reconciler calls `_desired`, which checks that the status is still true and still new.
 
 Autoscalers and other components act on the condition's reason and generation, and on the nomination. So an item's first
-message and a change of those are *urgent*: they go before other texts, and wait only a second after the item's
-last write. A nomination that cannot come true is withdrawn with the message that says why. One whose item only waits
-for its group lasts for `GROUP_WAIT_SECONDS` first.
+message, and a change of those three, are *urgent*: they go before other texts, and wait only a second after the item's
+last write. Any other message is written at most once a minute per item, and only if more than its numbers has changed.
 
-Any other message is written at most once a minute per item, and only if its reasons or their order have changed.
+A nomination (`nominatedNodeName`) changes in the table of holds at once, and its write is *owed* until it succeeds. A
+nomination that cannot come true is withdrawn with the message that says why. If the item only waits for its group, the
+nomination lasts for `GROUP_WAIT_SECONDS` first.
 
 Items with equal scheduling inputs share one message, which the queue stores. The reporter fetches that message for one
 item at a time, as the rate of messages allows, so the cost does not grow with the number of pending items.
@@ -43,8 +47,11 @@ from berth_server.state.reservations import Reservations, State
 from berth_server.state.trial import Trial
 
 _WHAT: Final = "a status message"
+"""With an item's UID, the key of its write in the reconciler. `_EXPIRY` is the same for the end of its nomination."""
 WAITING_FOR_CLAIMS: Final = "WaitingForClaims"
+"""The reason of a reserved item whose bind waits for its claims."""
 _NO_CLAIM: Final = WORDS[DeviceReason.NOT_FOUND][1]
+"""The words with which a message says that a ResourceClaim was not found."""
 _WITHDRAWN: Final = Hold("", HoldCause.WITHDRAWN)
 NOTE_PAUSE_SECONDS: Final = 60.0
 _URGENT_PAUSE_SECONDS: Final = 1.0
@@ -62,15 +69,15 @@ _WAITS_FOR_GROUP: Final = frozenset(
 
 
 class _Waiting(Frozen):
-    """Why an item waits. `reason` is as in `KindWrites.waiting`."""
+    """Why an item waits. `reason` is empty if the filters rejected the item, so that more capacity may help."""
 
     message: str
     reason: str = ""
     decision_id: str = ""
     drains: bool = False
-    """For a group member: whether capacity is being freed for its tree."""
+    """For a group member: whether items are terminating on a candidate to which a member of its tree is nominated."""
     is_owed: bool = False
-    """Whether the nomination has changed. The view cannot tell whether the item's status has the new one."""
+    """Whether the nomination has changed, and must be written. The view cannot show whether the status has it."""
 
 
 class Reporter:
@@ -95,8 +102,9 @@ class Reporter:
         self._reconciler = reconciler
         self._telemetry = telemetry
         self._wanted: dict[str, _Waiting] = {}
-        """What has yet to be written, by UID."""
+        """The status that has yet to be written, by the item's UID."""
         self._noted_at: dict[str, float] = {}
+        """When each item's last message was sent, in monotonic seconds, by UID."""
         self._members = members
         """Returns the pending members of a group tree, given the UID of its root."""
         self._unreported: OrderedDict[str, _Waiting] = OrderedDict()
@@ -125,14 +133,21 @@ class Reporter:
         self._unreported.update((item.uid, waiting) for item in items if self._is_news(item, waiting))
 
     def not_queued(self, item: Item) -> None:
-        """Queue a message for an item that names this scheduler but is declined, unless the item already shows it."""
+        """Queue a message for a Pod that names this scheduler but is declined, unless the Pod already shows it.
+
+        Berth declines a Pod with the label `runtime`. No other scheduler takes that Pod, so its status must say why.
+        """
         declined = why_declined(item, self._reader.kind(item))
-        if declined is not None and self._is_news(item, waiting := _Waiting(declined[1], declined[0])):
+        if declined is None:
+            return
+        reason, message = declined
+        waiting = _Waiting(message, reason)
+        if self._is_news(item, waiting):
             self._unreported[item.uid] = waiting
             self.schedule_messages()
 
     def schedule_messages(self) -> None:
-        """Go on with the items that have yet to receive their shared message."""
+        """Schedule the next report of a queued or shared message, if any item has yet to get one."""
         if self._has_unreported:
             # A message that has not been fetched yet may be urgent.
             self._reconciler.reconcile((_WHAT, ""), self._report_next_shared, Lane.CONDITION)
@@ -140,13 +155,13 @@ class Reporter:
     def waits(self, item: Item, message: str, note: str = "", *, reason: str = "", decision_id: str = "") -> None:
         """Report why an item is pending, in an Event and in its status.
 
-        `note` overrides the Event's text. See `KindWrites.waiting` for `reason`.
+        `note` overrides the Event's text. `reason` is empty if the filters rejected the item.
         """
         self._report(item, _Waiting(message, reason, decision_id), note)
 
     def _report(self, item: Item, waiting: _Waiting, note: str = "") -> None:
         if self._is_callers(item.uid):
-            return
+            return  # the item is reserved for a caller, so it does not wait for a place
         self._telemetry.recorder.record(
             ref_of(item), "FailedScheduling", note or waiting.message, decision_id=waiting.decision_id
         )
@@ -164,9 +179,11 @@ class Reporter:
             self._drop(item.uid)
 
     def _is_news(self, item: Item, waiting: _Waiting) -> bool:
+        """Whether `waiting` differs enough from the item's status to be written."""
         return not same_reasons(item.message, self._text(item, waiting)) or self._is_urgent(item, waiting)
 
     def _is_urgent(self, item: Item, waiting: _Waiting) -> bool:
+        """Whether the change matters to other components, so that it must not wait for NOTE_PAUSE_SECONDS."""
         is_first = bool(waiting.message) and not item.message
         has_new_reason = not shows_reason(item, waiting.reason)
         has_new_turn = item.message.endswith(NO_CALLER) != self._text(item, waiting).endswith(NO_CALLER)
@@ -178,7 +195,11 @@ class Reporter:
         return is_first or has_new_reason or has_new_turn or waiting.is_owed or rules_out_nomination
 
     def _text(self, item: Item, waiting: _Waiting) -> str:
-        """Return the message for the item's status."""
+        """Return the message for the item's status.
+
+        The rejection of an item that is left to a caller gets an ending, which a new leader reads. That is NO_CALLER if
+        no caller waits in line, and otherwise the note about its victims, if there is one: see `victim_note`.
+        """
         will_show_rejection = bool(waiting.message) and (not waiting.reason or item.kind != POD)
         if not will_show_rejection:
             return waiting.message
@@ -190,14 +211,14 @@ class Reporter:
         return without_note(waiting.message) + str(note or "")
 
     def _lacks_caller(self, item: Item) -> bool:
-        """Whether the item is left to a caller, and no caller has a turn for it."""
+        """Whether a label leaves the item to a caller, and no caller has a turn in line for it."""
         if not self._trees.is_labelled(item):
             return False
         root = self._trees.root_of_member(item) if item.group else None
         return (root or item).uid not in self._reader.waiters
 
     def correct_turn(self, item: Item) -> None:
-        """Make the status of a rejected item say truly whether a caller has a turn for it. See `NO_CALLER`."""
+        """Add or remove the ending NO_CALLER in the status of a rejected item, after its caller has left or come."""
         reader = self._reader
         if not item.message or item.message.endswith(NO_CALLER) == self._lacks_caller(item):
             return
@@ -206,11 +227,16 @@ class Reporter:
             return
         waiting = self._wanted.get(item.uid) or _Waiting(item.message.removesuffix(NO_CALLER))
         if is_waiting(item) and self._is_true(item, waiting):
-            # A copy, so that the answer to a write with the old words does not count as the answer to this one.
+            # `_written` compares by identity. With a copy, the end of a write in flight, which has the old words, does
+            # not count as the end of this one.
             self._wanted[item.uid] = replace(waiting)
             self._schedule_write(item)
 
     def _ends_nomination(self, item: Item, waiting: _Waiting) -> bool:
+        """Whether the item has a nomination that can no longer come true.
+
+        After a rejection by the filters, a nomination stays only while terminating items are freeing its place.
+        """
         if not item.nominated:
             return False
         if waiting.reason:
@@ -240,16 +266,18 @@ class Reporter:
         self._unreported.pop(uid, None)
 
     def _report_next_shared(self) -> None:
+        """Report one queued message, or else one message that a class of the queue shares, and schedule the next."""
         state = self._reader.state
         if self._unreported and self._reader.replica.leader:
             uid, waiting = self._unreported.popitem(last=False)
             if uid in state.items and uid not in state.reserved:
                 self._report(state.items[uid], waiting)
         elif self._queue.has_unreported and (unreported := self._queue.take_unreported()) is not None:
-            if unreported[0] in state.items:
-                self.waits(state.items[unreported[0]], unreported[1])
+            uid, message = unreported
+            if uid in state.items:
+                self.waits(state.items[uid], message)
             else:
-                self.group_waits(*unreported)
+                self.group_waits(uid, message)
         self.schedule_messages()
 
     # --- nominations ----------------------------------------------------------------------------------------------
@@ -264,7 +292,7 @@ class Reporter:
         The write is conditional, so its success proves that the item still exists as the state shows it.
         """
         await self._reconciler.confirm((_WHAT, uid), partial(self._desired, uid))
-        # An item that is being bound needs no nomination, unless that fails.
+        # An item that is being bound needs no nomination, unless its bind fails.
         return not self._is_owed(uid) or uid in self._reader.state.reserved
 
     def owed(self) -> list[str]:
@@ -292,7 +320,7 @@ class Reporter:
             self._reconciler.reconcile((_WHAT, uid), partial(self._desired, uid), Lane.URGENT)
 
     def _put(self, uid: str, hold: Hold, message: str, reason: str = "") -> Item | None:
-        """Change the nomination of an item and return it, unless it no longer waits."""
+        """Change an item's nomination in the table of holds, and return the item. Return None if it no longer waits."""
         item = self._reader.state.items.get(uid)
         if item is None or not is_waiting(item):
             return None
@@ -303,6 +331,7 @@ class Reporter:
         return item
 
     def _is_callers(self, uid: str) -> bool:
+        """Whether a caller, and not a driver, has reserved the item."""
         reservation = self._reservations.of_item(uid)
         return reservation is not None and reservation.is_callers
 
@@ -312,6 +341,7 @@ class Reporter:
     # --- the write ------------------------------------------------------------------------------------------------
 
     def _drop(self, uid: str) -> None:
+        """Cancel the item's unwritten status."""
         self._wanted.pop(uid, None)
         self._reconciler.forget((_WHAT, uid))
 
@@ -322,6 +352,7 @@ class Reporter:
         self._reconciler.reconcile((_WHAT, item.uid), partial(self._desired, item.uid), lane, delay)
 
     def _desired(self, uid: str) -> WriteRequest[int | None] | None:
+        """Return the write that the item needs now, or None. The reconciler calls this before each try."""
         item = self._reader.state.items.get(uid)
         waiting = self._wanted.get(uid)
         if item is None or waiting is None or not self._is_true(item, waiting) or not self._is_news(item, waiting):
@@ -335,6 +366,7 @@ class Reporter:
         return note_item(item, patch).then(partial(self._written, uid, waiting))
 
     def _is_true(self, item: Item, waiting: _Waiting) -> bool:
+        """Whether `waiting` still describes the item, which may have been reserved or bound since it was reported."""
         reservation = self._reservations.of_item(item.uid)
         if waiting.reason == WAITING_FOR_CLAIMS:
             return reservation is not None and reservation.state is State.PRE_BINDING
@@ -344,11 +376,13 @@ class Reporter:
         return reservation is None and item.stage is Stage.PENDING
 
     def _written(self, uid: str, waiting: _Waiting, version: int | None) -> None:
+        """Handle the end of a write. `version` is the item's resourceVersion after it."""
         if not version or self._wanted.get(uid) is not waiting:
-            return
+            return  # nothing was written, or a newer status is wanted by now
         del self._wanted[uid]
         item = self._reader.state.items.get(uid)
         if item is not None and waiting.is_owed and self._reader.state.holds.nomination(item) == _WITHDRAWN:
+            # The record hides the old nomination until the watch shows this version of the item.
             self._ingest.put_own(replace(_WITHDRAWN.related(item), version=version))
 
 
@@ -377,8 +411,9 @@ def awaits_termination(state: ClusterState, members: Iterable[Item]) -> bool:
 
 
 def _terminating(state: ClusterState, item: Item) -> list[str]:
+    """Return the UIDs of the terminating items on the candidate to which `item` is nominated."""
     candidate = state.candidate_named(item.pool, item.nominated)
     if candidate is None or candidate.pool != item.pool:
         return []
-    there = (state.items.get(uid) for uid in state.occupancy.ledger.items_on(candidate.uid))
-    return [item.uid for item in there if item is not None and item.terminating]
+    placed = (state.items.get(uid) for uid in state.occupancy.ledger.items_on(candidate.uid))
+    return [item.uid for item in placed if item is not None and item.terminating]

@@ -1,8 +1,10 @@
-"""The end of a status message that says how high a priority was evicted for a caller's item.
+"""Writes and parses the end of a status message that says how high a priority was evicted for a caller's item.
 
-A transfer needs that priority: a place that was won by evicting priority 100 must not pass to priority 50. The victims
-may be gone, and the leader may have changed, before the caller has its reservation. The status outlasts both. The note
-is written before the first victim is removed, and stays for as long as the caller has its turn in line.
+A caller can *transfer* its reservation to another item. But a place that was won by evicting priority 100 must not pass
+to priority 50, so the transfer needs the victims' priority. The victims may be gone, and the leader may have changed,
+before the caller has its reservation. The item's status outlasts both.
+
+The note is written before the first victim is removed, and stays for as long as the caller has its turn in line.
 """
 
 import re

@@ -1,8 +1,12 @@
 """Sets Volcano's PodGroups to the phase Inqueue, because some operators create no Pods before that.
 
-That would bypass the queues of a running Volcano, so Berth writes nothing while its scheduler has a Pod. Otherwise it
-admits every PodGroup that its own Pods name. A PodGroup without Pods names no scheduler, and Volcano may run outside
-the cluster, so any trace of its work keeps Berth from admitting those.
+Volcano's scheduler normally sets that phase, which *admits* the PodGroup. If Berth did so beside a running Volcano, it
+would bypass Volcano's queues. So the rules are:
+
+- While Volcano's scheduler has a Pod in the cluster, Berth writes nothing.
+- Otherwise Berth admits every PodGroup that its own Pods name.
+- A PodGroup without Pods names no scheduler, and Volcano may run outside the cluster. So Berth admits such a PodGroup
+  only after UNCLAIMED_SECONDS, and only if no object shows a trace of Volcano's work.
 """
 
 from dataclasses import dataclass, field
@@ -58,14 +62,14 @@ class VolcanoPhases:
         self._decided &= {group.uid for group in groups}
         undecided = [group for group in pending if group.uid not in self._decided]
         if undecided and self._has_scheduler():
-            self._since = {}
+            self._since = {}  # if that scheduler's Pod is deleted, UNCLAIMED_SECONDS start again
             undecided = []
         self._due = {group.uid: group for group in self._due_among(undecided, groups, now)}
         for uid in self._due:
             self._reconciler.reconcile(("the phase of a PodGroup", uid), partial(self._desired, uid), Lane.URGENT)
 
     def _due_among(self, undecided: list[Related], groups: list[Related], now: float) -> list[Related]:
-        """Return the PodGroups that are Berth's, and those that no scheduler has claimed for a long time."""
+        """Return the PodGroups to admit: Berth's own, and those that have had no Pods for UNCLAIMED_SECONDS."""
         due = [group for group in undecided if self._is_ours(group)]
         if len(due) < len(undecided) and not self._has_traces(groups):
             old = [group for group in undecided if now >= self._since[group.uid] + UNCLAIMED_SECONDS]
@@ -73,6 +77,7 @@ class VolcanoPhases:
         return due
 
     def _has_scheduler(self) -> bool:
+        """Whether a Pod runs Volcano's scheduler."""
         items = self._reader.state.items
         last = [items[self._scheduler]] if self._scheduler in items else []
         pods = (item for item in chain(last, items.values()) if runs_program(item, VOLCANO_SCHEDULER))
@@ -87,17 +92,19 @@ class VolcanoPhases:
         return any(item.scheduler == "volcano" and not item.group for item in running)
 
     def _is_ours(self, group: Related) -> bool:
+        """Whether Berth has derived a gang from this PodGroup, which it does when its own Pods name the PodGroup."""
         declared = self._reader.state.groups.named(POD_GROUP, group.namespace, group.name)
         return declared is not None and declared.source == VOLCANO
 
     def _without_pods(self, groups: list[Related]) -> list[Related]:
-        """Return the groups that no Pod names. The others belong to another scheduler."""
+        """Return the groups that no Pod names. The others belong to another scheduler, and are marked as decided."""
         items = self._reader.state.items.values() if groups else ()
         named = {(item.namespace, item.declaration.name) for item in items if item.declaration is not None}
         self._decided.update(group.uid for group in groups if (group.namespace, group.name) in named)
         return [group for group in groups if group.uid not in self._decided]
 
     def _desired(self, uid: str) -> WriteRequest[Identity] | None:
+        """Return the write that admits a PodGroup, or None if it is no longer due. The reconciler calls this."""
         group = self._due.get(uid)
         if group is None or uid in self._decided:
             return None
