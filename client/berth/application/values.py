@@ -3,7 +3,7 @@
 from typing import Any, Final
 
 from berth.manifests.gangs import LABEL, GangLink, link_of
-from berth.manifests.places import Path
+from berth.manifests.places import Path, value_at
 
 JSON = dict[str, Any]
 TEMPLATES: Final[dict[str, Path]] = {
@@ -18,14 +18,8 @@ TEMPLATES: Final[dict[str, Path]] = {
 GROUPS: Final = ("PodGroup", "CompositePodGroup")
 
 
-def get(value: Any, *path: str | int) -> Any:
-    """Return the value at a path, or None."""
-    for step in path:
-        if isinstance(value, list) and isinstance(step, int):
-            value = value[step] if step < len(value) else None
-        else:
-            value = value.get(step) if isinstance(value, dict) else None
-    return value
+get: Final = value_at
+"""Returns the value at a path, or None. The readers below are its typed forms."""
 
 
 def mapping(value: Any, *path: str | int) -> JSON:

@@ -4,7 +4,7 @@ import re
 from typing import Any, Final
 
 from berth.lint.spelling import nearest
-from berth.manifests.places import Path
+from berth.manifests.places import Path, value_at
 from berth.workload import models
 from berth.workload.codec import field_names
 
@@ -52,7 +52,7 @@ def unknown(field: str) -> str:
 def instead(field: str, body: dict[str, Any]) -> str:
     """Return a message suffix that suggests a valid value for a rejected field, or ""."""
     path = path_of(field)
-    value = _at(body, path)
+    value = value_at(body, *path)
     name = path[-1] if path else ""
     if name in ("minCount", "minGroupCount") and (value is None or (isinstance(value, int) and value < 1)):
         return "; must be at least 1"
@@ -63,14 +63,3 @@ def instead(field: str, body: dict[str, Any]) -> str:
         if empty:
             return "; " + " or ".join(f"write `{key}: {{}}`" for key in empty)
     return ""
-
-
-def _at(value: Any, path: Path) -> Any:
-    for part in path:
-        if isinstance(value, dict):
-            value = value.get(part)
-        elif isinstance(value, list) and isinstance(part, int) and part < len(value):
-            value = value[part]
-        else:
-            return None
-    return value

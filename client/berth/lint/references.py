@@ -10,6 +10,7 @@ from typing import Any, Final
 from berth.lint.findings import Finding, Severity
 from berth.lint.judge import finding
 from berth.manifests.objects import Object
+from berth.manifests.places import value_at
 from berth.workload.versions import GROUP
 
 _COPIED: Final = ("schedulingConstraints", "disruptionMode", "resourceClaims", "priorityClassName")
@@ -24,7 +25,7 @@ def cross_checks(objects: Iterable[Object]) -> Iterator[Found]:
     everything = [one for one in objects if _concerned(one)]
     by_key: dict[Key, Object] = {}
     for one in everything:
-        name = _at(one.body, "metadata", "name")
+        name = value_at(one.body, "metadata", "name")
         if not isinstance(name, str) or not name:
             continue
         first = by_key.setdefault(_key(one, one.kind, name), one)
@@ -51,7 +52,7 @@ def _groups_and_members(everything: list[Object], by_key: dict[Key, Object]) -> 
         if one.kind == "Job":
             yield from _gang_of_job(one)
     for key in sorted(named_by_jobs & by_key.keys()):
-        least = _at(by_key[key].body, "spec", "schedulingPolicy", "gang", "minCount")
+        least = value_at(by_key[key].body, "spec", "schedulingPolicy", "gang", "minCount")
         if isinstance(least, int) and pods[key] < least:
             yield _found(
                 by_key[key],
@@ -76,14 +77,14 @@ _LINKS: Final = {
 
 
 def _group(one: Object, by_key: dict[Key, Object]) -> Iterator[Found]:
-    spec = _at(one.body, "spec")
-    parent = _at(spec, "parentCompositePodGroupName")
+    spec = value_at(one.body, "spec")
+    parent = value_at(spec, "parentCompositePodGroupName")
     if isinstance(parent, str) and parent and _key(one, "CompositePodGroup", parent) not in by_key:
         yield _found(
             one, "spec.parentCompositePodGroupName", f"CompositePodGroup {parent} is not in the input", "warning"
         )
-    name = _at(spec, "workloadRef", "workloadName")
-    template = _at(spec, "workloadRef", "templateName")
+    name = value_at(spec, "workloadRef", "workloadName")
+    template = value_at(spec, "workloadRef", "templateName")
     if not isinstance(name, str) or not isinstance(template, str) or not name or not template:
         return
     workload = by_key.get(_key(one, "Workload", name))
@@ -91,7 +92,9 @@ def _group(one: Object, by_key: dict[Key, Object]) -> Iterator[Found]:
         yield _found(one, "spec.workloadRef.workloadName", f"Workload {name} is not in the input", "warning")
         return
     field = "podGroupTemplates" if one.kind == "PodGroup" else "compositePodGroupTemplates"
-    templates = {_at(template, "name"): template for template in _templates(_at(workload.body, "spec"), field)}
+    templates = {
+        value_at(template, "name"): template for template in _templates(value_at(workload.body, "spec"), field)
+    }
     if template not in templates:
         yield _found(
             one, "spec.workloadRef.templateName", f"Workload {name} has no template {template} for a {one.kind}"
@@ -102,21 +105,23 @@ def _group(one: Object, by_key: dict[Key, Object]) -> Iterator[Found]:
 
 
 def _differing(spec: Any, template: Any) -> Iterator[str]:
-    ours = _at(spec, "schedulingPolicy")
-    theirs = _at(template, "schedulingPolicy")
+    ours = value_at(spec, "schedulingPolicy")
+    theirs = value_at(template, "schedulingPolicy")
     if isinstance(ours, dict) and isinstance(theirs, dict) and ours.keys() != theirs.keys():
         yield "schedulingPolicy"
     # Compare only the fields that the template sets, so that defaults do not count as differences.
-    yield from (name for name in _COPIED if _at(template, name) and _at(spec, name) != _at(template, name))
+    yield from (
+        name for name in _COPIED if value_at(template, name) and value_at(spec, name) != value_at(template, name)
+    )
 
 
 def _templates(spec: Any, field: str) -> Iterator[Any]:
     pending = [spec]
     while pending:
         part = pending.pop()
-        below = _at(part, field)
+        below = value_at(part, field)
         yield from below if isinstance(below, list) else ()
-        deeper = _at(part, "compositePodGroupTemplates")
+        deeper = value_at(part, "compositePodGroupTemplates")
         pending += deeper if isinstance(deeper, list) else ()
 
 
@@ -124,14 +129,14 @@ def _members(one: Object) -> tuple[str, int]:
     """Return the PodGroup of an object's Pods, and how many Pods the object runs at once."""
     match one.kind:
         case "Pod":
-            group = _at(one.body, "spec", "schedulingGroup", "podGroupName")
+            group = value_at(one.body, "spec", "schedulingGroup", "podGroupName")
             count = 1
         case "Job":
-            group = _at(one.body, "spec", "template", "spec", "schedulingGroup", "podGroupName")
+            group = value_at(one.body, "spec", "template", "spec", "schedulingGroup", "podGroupName")
             count = _parallelism(one)
         case "Deployment" | "ReplicaSet" | "StatefulSet" | "ReplicationController":
-            group = _at(one.body, "spec", "template", "spec", "schedulingGroup", "podGroupName")
-            replicas = _at(one.body, "spec", "replicas")
+            group = value_at(one.body, "spec", "template", "spec", "schedulingGroup", "podGroupName")
+            replicas = value_at(one.body, "spec", "replicas")
             count = replicas if isinstance(replicas, int) else 1
         case _:
             return "", 0
@@ -139,16 +144,16 @@ def _members(one: Object) -> tuple[str, int]:
 
 
 def _parallelism(one: Object) -> int:
-    at_once = _at(one.body, "spec", "parallelism")
-    in_all = _at(one.body, "spec", "completions")
+    at_once = value_at(one.body, "spec", "parallelism")
+    in_all = value_at(one.body, "spec", "completions")
     count = at_once if isinstance(at_once, int) else 1
     return min(count, in_all) if isinstance(in_all, int) else count
 
 
 def _gang_of_job(one: Object) -> Iterator[Found]:
     """Report a Job whose minCount exceeds its parallelism, which Kubernetes rejects (feature gate WorkloadWithJob)."""
-    least = _at(one.body, "spec", "scheduling", "schedulingPolicy", "gang", "minCount")
-    at_once = _at(one.body, "spec", "parallelism")
+    least = value_at(one.body, "spec", "scheduling", "schedulingPolicy", "gang", "minCount")
+    at_once = value_at(one.body, "spec", "parallelism")
     most = at_once if isinstance(at_once, int) else 1
     if isinstance(least, int) and least > most:
         field = "spec.scheduling.schedulingPolicy.gang.minCount"
@@ -156,16 +161,8 @@ def _gang_of_job(one: Object) -> Iterator[Found]:
 
 
 def _key(one: Object, kind: str, name: str) -> Key:
-    namespace = _at(one.body, "metadata", "namespace")
+    namespace = value_at(one.body, "metadata", "namespace")
     return kind, namespace if isinstance(namespace, str) and namespace else "default", name
-
-
-def _at(value: Any, *path: str) -> Any:
-    for part in path:
-        if not isinstance(value, dict):
-            return None
-        value = value.get(part)
-    return value
 
 
 def _found(one: Object, field: str, message: str, severity: Severity = "error") -> Found:

@@ -1,4 +1,7 @@
-"""Finds the source lines of fields. This is a separate pass, run on demand, so that reading valid input stays fast."""
+"""Finds a field of a manifest by its path: its value, or its line in the source.
+
+The lines take a separate pass, run on demand, so that reading valid input stays fast.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -20,6 +23,16 @@ Path = tuple[str | int, ...]
 _NO_KEY: Final[Any] = object()
 _STARTS: Final = (MappingStartEvent, SequenceStartEvent)
 _ENDS: Final = (MappingEndEvent, SequenceEndEvent)
+
+
+def value_at(value: Any, *path: str | int) -> Any:
+    """Return the value at a path of keys and list indexes, or None if a step is missing or has the wrong type."""
+    for step in path:
+        if isinstance(value, list) and isinstance(step, int):
+            value = value[step] if step < len(value) else None
+        else:
+            value = value.get(step) if isinstance(value, dict) else None
+    return value
 
 
 def lines_of(text: str) -> dict[Path, int]:

@@ -7,8 +7,6 @@ dataclasses.
 from collections.abc import Sequence
 from enum import Enum
 
-import msgspec
-
 from berth_server.api.results import Diagnosis
 from berth_server.objects.frozen import Frozen
 
@@ -24,7 +22,7 @@ class Basis(Enum):
     """The state changed while a large group was evaluated; the filters accepted its placements afterwards."""
 
 
-class Placement(msgspec.Struct, frozen=True, gc=False):
+class Placement(Frozen, gc=False):
     """An item and the candidate that was reserved for it."""
 
     kind: str
@@ -34,7 +32,7 @@ class Placement(msgspec.Struct, frozen=True, gc=False):
     candidate_uid: str
 
 
-class RecordedVictim(msgspec.Struct, frozen=True, gc=False):
+class RecordedVictim(Frozen, gc=False):
     """An item that a preemption evicts, and the name of its candidate."""
 
     kind: str
@@ -44,7 +42,7 @@ class RecordedVictim(msgspec.Struct, frozen=True, gc=False):
     candidate: str
 
 
-class Preempted(msgspec.Struct, frozen=True, gc=False):
+class Preempted(Frozen, gc=False):
     """A preemption: the members fit as nominated once the victims are gone."""
 
     nominations: tuple[Placement, ...]
@@ -53,7 +51,7 @@ class Preempted(msgspec.Struct, frozen=True, gc=False):
     """The UIDs of the other items that did not count: those that were leaving already, and the pending members."""
 
 
-class Result(msgspec.Struct, frozen=True, gc=False):
+class Result(Frozen, gc=False):
     """The part of a decision that a replay must reproduce.
 
     `placements` is empty if the item or group is unschedulable. For a group, `diagnosis` has only a message.
@@ -90,7 +88,7 @@ class Result(msgspec.Struct, frozen=True, gc=False):
         return f"on {placements[0].candidate} ({diagnosis.feasible}/{diagnosis.considered} feasible{rejected})"
 
 
-class Decision(msgspec.Struct, frozen=True, gc=False):
+class Decision(Frozen, gc=False):
     """One decision for an item, or for a group tree, which is identified by its root."""
 
     id: str

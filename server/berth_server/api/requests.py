@@ -8,8 +8,6 @@ from dataclasses import field
 from enum import Enum
 from typing import Final
 
-from msgspec import Struct
-
 from berth_server.api.errors import PlacementError, Reason, invalid_field
 from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import CandidateRef
@@ -34,7 +32,7 @@ class Consistency(Enum):
     ANY = "ANY"
 
 
-class ExistingItem(Struct, frozen=True):
+class ExistingItem(Frozen):
     """A reference to an item in the cluster."""
 
     kind: str
@@ -69,7 +67,7 @@ Authorize = Callable[[str], Awaitable[None]]
 """Raises PlacementError unless the caller may reserve in a namespace, which only the service can tell from an ID."""
 
 
-class ReadOptions(Struct, frozen=True):
+class ReadOptions(Frozen):
     """Options that all reads share. Times are in seconds."""
 
     profile: str = ""
@@ -101,7 +99,7 @@ class ScoreRequest(Frozen):
     candidates: tuple[str, ...] = ()
 
 
-class PlanRequest(Struct, frozen=True):
+class PlanRequest(Frozen):
     """Asks to choose a candidate for an item and, unless it is a dry run, to reserve it."""
 
     item: ItemRef

@@ -8,8 +8,6 @@ from datetime import datetime
 from enum import Enum
 from typing import Generic, TypeVar
 
-from msgspec import Struct
-
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ExistingItem
 from berth_server.api.verdict import FITS, Verdict
@@ -22,7 +20,7 @@ from berth_server.objects.frozen import Frozen
 T = TypeVar("T")
 
 
-class SnapshotInfo(Struct, frozen=True):
+class SnapshotInfo(Frozen):
     """The snapshot from which a result was computed. `view_age` is in seconds."""
 
     instance: str
@@ -88,7 +86,7 @@ class FilterResult(Frozen):
     missing_right: str = ""
 
 
-class PluginScore(Struct, frozen=True):
+class PluginScore(Frozen):
     """One plugin's score. `raw` is in the plugin's own unit, and `normalized` is from 0 to 100."""
 
     plugin: str
@@ -102,7 +100,7 @@ class PluginScore(Struct, frozen=True):
         return self.normalized * self.weight
 
 
-class ScoredCandidate(Struct, frozen=True):
+class ScoredCandidate(Frozen):
     """A candidate with its scores, or with its rejection if it is not feasible."""
 
     candidate: CandidateRef
@@ -137,7 +135,7 @@ class ReservationState(Enum):
     STANDING = "STANDING"
 
 
-class ReservationInfo(Struct, frozen=True):
+class ReservationInfo(Frozen):
     """Capacity that is reserved for one item."""
 
     id: str
@@ -164,7 +162,7 @@ class WaitResult(Frozen):
     message: str = ""
 
 
-class Reserved(Struct, frozen=True):
+class Reserved(Frozen):
     """This call created a reservation."""
 
     reservation: ReservationInfo

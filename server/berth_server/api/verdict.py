@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from enum import Enum
 from typing import Final
 
-from msgspec import Struct
+from berth_server.objects.frozen import Frozen
 
 
 class VerdictCode(Enum):
@@ -21,7 +21,7 @@ class VerdictCode(Enum):
     WITH_GROUP = "WithGroup"
 
 
-class InvalidField(Struct, frozen=True):
+class InvalidField(Frozen):
     """A field of the item with the name `item` whose value is invalid or unsupported."""
 
     item: str
@@ -29,7 +29,7 @@ class InvalidField(Struct, frozen=True):
     problem: str
 
 
-class Verdict(Struct, frozen=True):
+class Verdict(Frozen):
     """`reason` is a word from a closed list. `message` names no candidate other than the item's own."""
 
     code: VerdictCode

@@ -44,7 +44,7 @@ def no_complaint(_path: str, _problem: str) -> None:
 
 
 def at(value: Any, *path: str) -> JSON:
-    """Return the object at a path, or an empty one if there is none."""
+    """Return the object at a path, or a new empty one if there is none."""
     for step in path:
         value = value.get(step) if isinstance(value, dict) else None
     return value if isinstance(value, dict) else {}

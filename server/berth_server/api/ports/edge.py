@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from enum import Enum
 from typing import Any, Protocol
 
-from msgspec import Raw, Struct
+from msgspec import Raw
 from typing_extensions import override
 
 from berth_server.objects.decode import Undecodable
@@ -90,7 +90,7 @@ class EventType(Enum):
     BOOKMARK = "BOOKMARK"
 
 
-class WatchEvent(Struct, frozen=True):
+class WatchEvent(Frozen):
     """One watch event. Either `resource` or `undecodable` is set, except in a bookmark, which has neither."""
 
     type: EventType

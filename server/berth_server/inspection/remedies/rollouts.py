@@ -31,10 +31,11 @@ from berth_server.kinds.pod.controllers.census import Census, OwnerKey
 from berth_server.kinds.pod.controllers.chance import Chance
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.culprits import listed
-from berth_server.kinds.pod.simulation.admission.values import at, entries
+from berth_server.kinds.pod.simulation.admission.values import entries
 from berth_server.objects.advice import Remedy, RemedyKind
 from berth_server.objects.item import Item
 from berth_server.objects.plural import counted
+from berth_server.objects.template import at
 from berth_server.objects.updates import REPLICA_SETS, IntOrPercent, UpdatePolicy
 from berth_server.placement.context.reader import Reader
 from berth_server.state.cluster import ClusterState

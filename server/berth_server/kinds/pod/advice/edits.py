@@ -28,10 +28,11 @@ from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import Taint, TaintRole, Toleration
 from berth_server.kinds.pod.plugins.nodes import taint_sets
 from berth_server.kinds.pod.simulation.admission.policies import LimitRange, Policies
-from berth_server.kinds.pod.simulation.admission.values import at, entries, parsed
+from berth_server.kinds.pod.simulation.admission.values import entries, parsed
 from berth_server.objects.advice import NewToleration, Remedy, RemedyKind, SelectorFix
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import parse_quantity
+from berth_server.objects.template import at
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 

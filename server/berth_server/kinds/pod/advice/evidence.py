@@ -29,12 +29,13 @@ from berth_server.kinds.pod.model.requests import PODS
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.related import namespace_labels
 from berth_server.kinds.pod.simulation.admission.policies import LimitRange, Policies
-from berth_server.kinds.pod.simulation.admission.values import at, entries, parsed
+from berth_server.kinds.pod.simulation.admission.values import entries, parsed
 from berth_server.kinds.pod.volumes.facts import claim_of, drivers_on
 from berth_server.kinds.pod.volumes.slots import planned_slots, slots_of
 from berth_server.objects.advice import Cause, Mention
 from berth_server.objects.item import Item
 from berth_server.objects.plural import counted
+from berth_server.objects.template import at
 from berth_server.state.cluster import ClusterState
 
 _NOT_MEANT: Final = (wording.NO_RESOURCE, wording.CONTROL_PLANE, wording.OTHER_PLATFORM, *SELECTION)

@@ -17,13 +17,13 @@ from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, needs_of
 from berth_server.kinds.pod.plugins.culprits import listed, term_text
 from berth_server.kinds.pod.plugins.nodes import selected, tolerated
 from berth_server.kinds.pod.simulation.admission.policies import JSON, Policies, ResourceQuota
-from berth_server.kinds.pod.simulation.admission.values import at
 from berth_server.kinds.pod.simulation.changes import daemon_candidates
 from berth_server.kinds.pod.volumes.claims import refusal, waiting_class
 from berth_server.kinds.pod.volumes.facts import claim_of
 from berth_server.objects.advice import REFUSED, Cause
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
+from berth_server.objects.template import at
 from berth_server.state.view import View
 
 PROVISIONING: Final = "ClaimProvisioning"

@@ -7,8 +7,8 @@ forecast from a bare manifest tries both.
 
 from typing import Any, Final
 
-from berth_server.kinds.pod.simulation.admission.values import at, containers, entries
-from berth_server.objects.template import JSON
+from berth_server.kinds.pod.simulation.admission.values import containers, entries
+from berth_server.objects.template import JSON, at
 
 _RULES: Final = (
     *("nodeSelector", "affinity", "tolerations", "topologySpreadConstraints"),

@@ -34,7 +34,7 @@ from berth_server.kinds.pod.plugins.nodes import selected, tolerated
 from berth_server.kinds.pod.related import NAMESPACE
 from berth_server.kinds.pod.simulation.admission.chain import admit, admit_group, admit_related
 from berth_server.kinds.pod.simulation.admission.policies import ResourceQuota, with_usage
-from berth_server.kinds.pod.simulation.admission.values import at, entries
+from berth_server.kinds.pod.simulation.admission.values import entries
 from berth_server.kinds.pod.volumes.capacity import replica_reports
 from berth_server.kinds.pod.volumes.facts import CSI_NODE
 from berth_server.kinds.pod.volumes.templates import with_new_claims
@@ -44,6 +44,7 @@ from berth_server.objects.faults import Faults
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
+from berth_server.objects.template import at
 from berth_server.state.indexes import Indexes
 from berth_server.state.view import View
 

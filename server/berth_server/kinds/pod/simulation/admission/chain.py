@@ -21,10 +21,11 @@ from berth_server.kinds.pod.simulation.admission.policies import (
     ResourceQuota,
     RuntimeClass,
 )
-from berth_server.kinds.pod.simulation.admission.values import at, entries, fill, parsed
+from berth_server.kinds.pod.simulation.admission.values import entries, fill, parsed
 from berth_server.objects.admission import Admitted, MissingObject
 from berth_server.objects.priority_classes import SYSTEM_CLASSES, PriorityClasses
 from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
+from berth_server.objects.template import at
 from berth_server.state.indexes import Indexes
 
 

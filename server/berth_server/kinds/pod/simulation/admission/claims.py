@@ -19,11 +19,12 @@ from berth_server.kinds.pod.devices.stored import ResourceClaim, ResourceClaimTe
 from berth_server.kinds.pod.model.objects import POD, PersistentVolumeClaim
 from berth_server.kinds.pod.simulation.admission import limits, quotas
 from berth_server.kinds.pod.simulation.admission.policies import JSON, LimitRange, Policies, ResourceQuota
-from berth_server.kinds.pod.simulation.admission.values import at, entries, fill, parsed
+from berth_server.kinds.pod.simulation.admission.values import entries, fill, parsed
 from berth_server.kinds.pod.volumes.facts import CLAIM, UNSUBMITTED, ClaimFacts, ClassFacts, claim_facts, default_class
 from berth_server.kinds.pod.volumes.objects import StorageClass
 from berth_server.objects.admission import APPLIED, Admitted, Charge
 from berth_server.objects.related import Related, RelatedKey
+from berth_server.objects.template import at
 from berth_server.state.indexes import Indexes
 
 KINDS: Final = (CLAIM, ResourceClaim.kind)

@@ -11,8 +11,9 @@ from typing import Final
 
 from berth_server.kinds.pod.model.points import CLAIM, CONTAINER, LABEL, PORT_OR_DISK, RESOURCE, selector_points
 from berth_server.kinds.pod.simulation.admission.policies import JSON, LimitRange, Policies, ResourceQuota
-from berth_server.kinds.pod.simulation.admission.values import at, containers, entries
+from berth_server.kinds.pod.simulation.admission.values import containers, entries
 from berth_server.objects.admission import TooCostlyError
+from berth_server.objects.template import at
 
 MAX_COMPARED_BYTES: Final = 256 * 2**10
 """The limit on the size of a namespace's LimitRanges and quotas, times the containers and claims of one manifest."""

@@ -7,7 +7,8 @@ import msgspec
 
 from berth_server.kinds.pod.model.requests import CPU, MEMORY, Amounts
 from berth_server.kinds.pod.simulation.admission.policies import JSON
-from berth_server.kinds.pod.simulation.admission.values import at, containers, entries, fill, of_containers, written
+from berth_server.kinds.pod.simulation.admission.values import containers, entries, fill, of_containers, written
+from berth_server.objects.template import at
 
 _GRACE_SECONDS: Final = 300
 _TOLERATED: Final = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")

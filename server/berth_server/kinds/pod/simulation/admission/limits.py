@@ -8,15 +8,8 @@ from collections.abc import Iterator, Mapping
 
 from berth_server.kinds.pod.model.requests import CPU, MILLI, Amounts
 from berth_server.kinds.pod.simulation.admission.policies import JSON
-from berth_server.kinds.pod.simulation.admission.values import (
-    at,
-    containers,
-    entries,
-    fill,
-    of_pod,
-    parsed,
-    written,
-)
+from berth_server.kinds.pod.simulation.admission.values import containers, entries, fill, of_pod, parsed, written
+from berth_server.objects.template import at
 
 
 def apply_defaults(spec: JSON, ranges: Mapping[str, JSON]) -> None:

@@ -11,8 +11,9 @@ from typing import Any, Final
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, added
 from berth_server.kinds.pod.simulation.admission.policies import JSON
-from berth_server.kinds.pod.simulation.admission.values import at, containers, entries, of_pod, parsed
+from berth_server.kinds.pod.simulation.admission.values import containers, entries, of_pod, parsed
 from berth_server.objects.admission import Charge
+from berth_server.objects.template import at
 
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"

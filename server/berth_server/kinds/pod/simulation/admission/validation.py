@@ -14,9 +14,10 @@ from typing import Any, Final
 from berth.amounts import is_extended
 from berth_server.kinds.pod.model.requests import CPU, EPHEMERAL_STORAGE, MEMORY, Amount
 from berth_server.kinds.pod.simulation.admission.policies import JSON
-from berth_server.kinds.pod.simulation.admission.values import at, containers, entries, of_containers, parsed, written
+from berth_server.kinds.pod.simulation.admission.values import containers, entries, of_containers, parsed, written
 from berth_server.objects.faults import shown
 from berth_server.objects.quantity import parse_quantity
+from berth_server.objects.template import at
 
 _PAGES: Final = "hugepages-"
 _SWAP: Final = "swap"

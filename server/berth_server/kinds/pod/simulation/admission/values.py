@@ -1,7 +1,7 @@
 """Reads and changes the JSON of a manifest, and sums its resources.
 
 The manifest has not been validated, so any field may have the wrong type. These helpers treat such a field as empty,
-and never raise. For example, `at(spec, "resources", "limits")` is {} if `resources` is a string.
+and never raise. For example, `entries(spec.get("containers"))` is [] if `containers` is a string.
 """
 
 from collections.abc import Iterator
@@ -13,13 +13,7 @@ from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import Amount, Amounts, added, amounts, largest
 from berth_server.kinds.pod.simulation.admission.policies import JSON
 from berth_server.objects.faults import Faults
-
-
-def at(value: Any, *path: str) -> JSON:
-    """Return the object at a path, or a new empty one if there is none."""
-    for step in path:
-        value = value.get(step) if isinstance(value, dict) else None
-    return value if isinstance(value, dict) else {}
+from berth_server.objects.template import at
 
 
 def entries(value: Any) -> list[JSON]:
