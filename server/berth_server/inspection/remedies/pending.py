@@ -158,6 +158,7 @@ class RemedyFinder:
         found = await self._searched(goal, self._effort, propose, rollout)
         if rollout is None:
             return _unrehearsed(found) if may_create_more(census) else found
+        # Without a rehearsal only the Pending Pods can be tried, which proves nothing if they will be replaced.
         if found.proven or not found.incomplete or rollout.is_outdated(goal.item):
             return found
         # The cluster or the workload is too large to rehearse. Settle for remedies that place the Pending Pods.
@@ -165,7 +166,7 @@ class RemedyFinder:
         return replace(_unrehearsed(found), incomplete=True)
 
     async def of_rollout_alone(self, goal: Goal) -> search.Remedies:
-        """Return whether waiting, or another maxUnavailable, gets a Deployment's rollout to its end, as a remedy.
+        """Return the remedy, if any, that completes a Deployment's rollout only by waiting or a higher maxUnavailable.
 
         This is for a new Pod that is bound, and waits for a volume that an old Pod has on another Node.
         """
@@ -257,8 +258,8 @@ class RemedyFinder:
             return search.Remedies(incomplete=True)
         except (PlacementError, CustomPluginError):  # the item was deleted meanwhile, or no change would place it
             return search.Remedies()
-        # "Local" means that the verdict on one candidate does not depend on the others, as it would with topology
-        # spread. Such items can only go where the cluster changes, so a fork needs only the changed candidates.
+        # "Local" means that the verdict on one candidate does not depend on the others, so there is no topology spread,
+        # for example. Such items can only go where the cluster changes, and a fork needs only the changed candidates.
         is_local = cycle.cycle_state.row_local and request.is_uniform and not cycle.view.holds
         return await search.search(ladders, partial(self._prove, request, effort, is_local=is_local))
 

@@ -11,7 +11,8 @@ That the Pending Pods would fit after a change proves little if their controller
 `pending` calls `CurrentRollout.rehearse` for such proposals. A rehearsal (see `simulate/forecast/rehearsal.py`) applies
 the change, and then does what a user would do while the rollout is stuck. What that took becomes the remedy's steps.
 
-A Pod is outdated if it has an earlier template than the controller's current one.
+A proposal is a remedy that is not proven yet. It changes the cluster, or has an `edit` of the Pod template. A Pod is
+outdated if it has an earlier template than the controller's current one.
 """
 
 from collections.abc import Iterator, Sequence
@@ -63,7 +64,7 @@ class _UserSteps(NamedTuple):
 
 
 class _Outcome(NamedTuple):
-    """A successful rehearsal. `nodes` has the name of the Node of each Pod that was placed in it."""
+    """The end of one rehearsal. `nodes` has the Node of each Pod that had none at the start, or "" if it is Pending."""
 
     steps: _UserSteps
     nodes: list[str]
@@ -188,8 +189,8 @@ class CurrentRollout:
     async def rehearse(self, survey: Survey, proposal: Proposal, effort: search.Effort) -> Remedy | None:
         """Return the remedy with its steps, or None if Pods still wait in any rehearsal.
 
-        The caller has applied the proposal's changes to the cluster on `survey.fork`. Its edit of the template is
-        applied here. Raises OutOfEffortError and LimitReachedError.
+        `survey.fork` is a copy of the state, which has the proposal's changes to the cluster already. The edit of the
+        template is applied here. Raises OutOfEffortError and LimitReachedError.
         """
         survey.never_preempts = True
         await survey.take(self._census.key.namespace)
@@ -221,7 +222,6 @@ class CurrentRollout:
         self._apply_proposal(owner, proposal)
         await rehearsal.settle()
         steps = await self._unblock(rehearsal, owner, proposal)
-        # A Pod that is still Pending has "" as its Node.
         outcome = _Outcome(steps, [pod.node for pod in owner.model.active if pod not in bound_before])
         return outcome if owner.model.is_complete or _helps_although_unfinished(rehearsal, proposal, outcome) else None
 

@@ -104,8 +104,7 @@ class Forecaster:
         # For each workload that has failed, the first rehearsal in which it did.
         failures = {key: ending for ending in reversed(endings) for key in ending.failed}
         fixes = await self._better_strategies(failures)
-        # Play the reported rehearsal again, unless the fork still shows it and it was played in full, as only number 0
-        # is.
+        # The fork must end as the reported rehearsal leaves it when played in full. Only number 0 was played in full.
         if shown is not self._last or shown.number:
             shown = await self._rehearse(shown.number, self._steps, in_full=True)
         # A success that rests on too few rehearsals gets a caveat.

@@ -16,7 +16,7 @@ removes it. On a Node with 3 cpu, schedule finds no place. Then all lists are em
 `Chance` decides what the state leaves open, so one rehearsal shows only one of the possible ends. For a fact that Berth
 cannot know, `chance.assumes(question)` is True if the matter ends well for the user, however the question is worded.
 
-A Pod that the rehearsal has created has an empty `pod.item.uid`. So that test tells it from a Pod of the real cluster.
+`pod.item.uid` is set for a Pod of the real cluster, and empty for a Pod that the rehearsal has created.
 """
 
 from collections.abc import Awaitable, Callable, Hashable, Iterable
@@ -71,7 +71,7 @@ class Participant:
 class Rehearsal:
     """The state of one rehearsal: the workloads that take part, and what each actor has yet to do.
 
-    Work that cannot be done now leaves its to-do list, and is parked until a change may help. So the rehearsal ends:
+    Work that cannot be done now is parked until a change may help, so that the to-do lists can become empty:
 
     - An eviction that a budget refuses waits in `_protected` until a Pod starts.
     - A controller whose Pod the API server refuses waits in `_refused` until a Pod leaves its quotas.
