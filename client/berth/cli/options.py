@@ -155,7 +155,7 @@ def _with_session(command: F, *, is_read: bool) -> F:
         namespace = kwargs.pop("namespace", None)
         everywhere = kwargs.get("everywhere", False)
         first = cluster[0] if cluster else ""
-        target = Target(first, kubeconfig, server, context, namespace, as_user, as_groups, not is_version)
+        target = Target(first, kubeconfig, server, context, namespace, as_user, as_groups, is_version)
         session = target.session(
             os.environ, timeout, is_plugin=is_plugin(invoked), may_fall_back=may_fall_back, everywhere=everywhere
         )

@@ -73,6 +73,7 @@ class Session:
         config: The server configuration file whose profiles apply to `cluster`; empty for the default profile.
         scheduler_config: The KubeSchedulerConfiguration whose profiles apply to `cluster`, if any.
         is_quiet: Do not name the source of the answers.
+        finds_no_server: The user has chosen no server, and none listens at the default address. Only for `version`.
     """
 
     settings: Settings
@@ -83,6 +84,7 @@ class Session:
     config: str = ""
     scheduler_config: str = ""
     is_quiet: bool = False
+    finds_no_server: bool = False
 
     def about(self, *subjects: str, names: "Sequence[tuple[str, str]]" = (), needs_nodes: bool = True) -> Self:
         """Return a session that knows what the command will query, and so which permissions a direct read needs.

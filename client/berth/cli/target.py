@@ -35,8 +35,8 @@ class Target:
     namespace: str | None
     as_user: str = ""
     as_groups: tuple[str, ...] = ()
-    needs_namespace: bool = True
-    """False for `version`, which then works without a kubeconfig too."""
+    is_version: bool = False
+    """True for the command `version`, which also works without a server and without a kubeconfig."""
 
     def session(
         self, environment: Mapping[str, str], timeout: float, *, is_plugin: bool, may_fall_back: bool, everywhere: bool
@@ -48,7 +48,7 @@ class Target:
         """
         if flag := self._direct_flag():
             return self._direct(flag, environment, timeout, everywhere=everywhere)
-        if is_plugin and not (self.cluster or self.server or settings.names_server(environment, self.context)):
+        if is_plugin and not self._names_source(environment):
             # A --context that Berth's configuration does not define names a kubeconfig context.
             is_listening = not self.context and _accepts(settings.DEFAULT_SERVER)
             refusal = _other_cluster(environment, timeout) if is_listening else ""
@@ -58,7 +58,15 @@ class Target:
                 source = Kubernetes("", self.context or "", everywhere, is_fallback=True, refusal=refusal)
                 return self._of_kubeconfig(source, environment, timeout)
         given = {"server": self.server, "namespace": self.namespace}
-        return Session(settings.settings_from(environment, given, self.context), timeout, self.cluster)
+        resolved = settings.settings_from(environment, given, self.context)
+        finds_no_server = (
+            self.is_version and not self._names_source(environment) and not _accepts(settings.DEFAULT_SERVER)
+        )
+        return Session(resolved, timeout, self.cluster, finds_no_server=finds_no_server)
+
+    def _names_source(self, environment: Mapping[str, str]) -> bool:
+        """Whether the user has chosen a cluster or a server, by an option, a variable or the configuration file."""
+        return bool(self.cluster or self.server or settings.names_server(environment, self.context))
 
     def _direct_flag(self) -> str:
         """Return the flag that asks to read the cluster of a kubeconfig, if there is one."""
@@ -83,7 +91,7 @@ class Target:
         return self._of_kubeconfig(source, environment, timeout)
 
     def _of_kubeconfig(self, source: Kubernetes, environment: Mapping[str, str], timeout: float) -> Session:
-        of_context = _context_namespace(source) if self.needs_namespace else ""
+        of_context = "" if self.is_version else _context_namespace(source)
         namespace = self.namespace or environment.get("BERTH_NAMESPACE") or of_context or settings.DEFAULT_NAMESPACE
         return Session(settings.Settings(settings.DEFAULT_SERVER, namespace), timeout, KUBERNETES, source)
 

@@ -27,6 +27,9 @@ def version(session: Session, *, alone: bool) -> None:
     if session.kubernetes is not None and session.kubernetes.is_fallback:
         click.echo("server: none found, so other commands read the cluster of your kubeconfig")
         return
+    if session.finds_no_server:
+        click.echo(f"server: none at {session.settings.server}; choose one with --server or BERTH_SERVER")
+        return
     if session.cluster:
         click.echo("server: none, because --cluster answers in this process")
         return

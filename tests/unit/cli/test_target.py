@@ -134,6 +134,22 @@ def test_plugin_prints_its_version_without_a_server_or_a_kubeconfig():
     assert (result.exit_code, result.stdout.splitlines()[1].partition(",")[0]) == (0, "server: none found")
 
 
+@pytest.mark.parametrize(
+    ("words", "variable", "want"),
+    [
+        pytest.param((), "", (0, "server: none at"), id="no server is chosen"),
+        pytest.param(("--server", "{}"), "", (1, "error: no answer"), id="the option names one"),
+        pytest.param((), "{}", (1, "error: no answer"), id="the variable names one"),
+    ],
+)
+def test_version_fails_only_if_a_chosen_server_is_missing(default_address, words, variable, want):
+    address = f"127.0.0.1:{default_address.getsockname()[1]}"
+    result = berth("version", *(word.format(address) for word in words), BERTH_SERVER=variable.format(address))
+    client, server = result.output.splitlines()
+    assert client.startswith("client: ")
+    assert (result.exit_code, server[: len(want[1])]) == want
+
+
 REFUSALS = {
     "bind": ("berth bind a b --cluster kubernetes", 2, "bind needs a Berth server, and --cluster only reads"),
     "reserve": ("berth reserve a b --cluster kubernetes", 2, "reserve needs a Berth server"),
