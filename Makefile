@@ -398,6 +398,10 @@ test-pythons: venv ## The fast tests on every other Python of this machine, from
 test-newest: venv ## The first case of each unit test on the newest of them
 	@$(BIN)/python -m testkit.pythons --newest
 
+.PHONY: test-lowest
+test-lowest: venv ## The same tests with the lowest version of each dependency that pyproject.toml allows
+	@$(BIN)/python -m testkit.pythons --lowest
+
 .PHONY: bench
 bench: venv ## Measure, and print the table with goals
 	@$(BIN)/python -m benchmarks
@@ -417,14 +421,6 @@ bench-lived-in: apiserver ## Compare Berth with kube-scheduler on lived-in clust
 .PHONY: bench-peers
 bench-peers: apiserver ## Compare Berth with kube-scheduler, both as shipped, and redraw the README's chart
 	@$(BIN)/python -m benchmarks.peers --chart docs/images/peers.svg
-
-# The floors of the base dependencies in pyproject.toml.
-SDK_FLOOR := protobuf==6.31.1 grpcio==1.76.0 grpcio-status==1.76.0 googleapis-common-protos==1.70.0 msgspec==0.19.0
-
-.PHONY: sdk-floor
-sdk-floor: venv ## Import the SDK on the oldest versions of its dependencies
-	@cd client && ../$(UV) run --quiet --isolated --no-project --python ../$(BIN)/python $(SDK_FLOOR:%=--with %) \
-	  python -W error -c 'import berth; print("sdk-floor: ok,", berth.manifest({"kind": "Run"}).WhichOneof("item"))'
 
 .PHONY: test-wheel
 test-wheel: venv ## Install into empty environments with pip and the docs' own lines, and use it as a new user does

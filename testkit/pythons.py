@@ -2,6 +2,8 @@
 
 Each version gets its own virtual environment from the same lock file. Only packages are downloaded, never an
 interpreter. If no other Python is installed, it prints one line and skips the tests, which is a failure in CI.
+
+With `--lowest`, it keeps this Python, and takes the lowest version of each dependency in place of the lock file.
 """
 
 import argparse
@@ -19,14 +21,22 @@ FAST: Final = "not (slow or cluster or programs or e2e)"
 SAMPLE: Final = ("-p", "testkit.first_cases", "tests/unit", "tests/compat")
 """What CI has time for. It leaves out the random tests, which check algorithms and not the interpreter."""
 
+_UV: Final = Path(sys.executable).parent / "uv"
+_ENVIRONMENTS: Final = ROOT / ".venv-pythons"
+
 Minor = tuple[int, int]
+Command = list[str | Path]
 
 
 def main() -> int:
     """Run the tests on each version, or a sample on the newest. Return the number of versions that failed."""
     parser = argparse.ArgumentParser(prog="python -m testkit.pythons", description=__doc__)
     parser.add_argument("--newest", action="store_true", help="a sample of the tests, on the newest one alone")
-    only_newest = parser.parse_args().newest
+    parser.add_argument("--lowest", action="store_true", help="that sample, with the lowest allowed dependencies")
+    options = parser.parse_args()
+    if options.lowest:
+        return int(not _tested_with_lowest())
+    only_newest = options.newest
     others = sorted(found().items())
     failed = 0
     for version, python in others[-1:] if only_newest else others:
@@ -72,15 +82,38 @@ def _version_of(python: Path) -> Minor | None:
 
 
 def _tested(version: Minor, python: Path, selection: tuple[str, ...]) -> bool:
-    folder = ROOT / ".venv-pythons" / _name(version)
-    own, uv = folder / "bin" / "python", Path(sys.executable).parent / "uv"
-    steps: list[list[str | Path]] = [
-        [uv, "venv", "--quiet", "--allow-existing", "--python", python, folder],
-        [uv, "pip", "sync", "--quiet", "--python", own, "--require-hashes", "requirements/dev.lock"],
-        [uv, "pip", "install", "--quiet", "--python", own, "--no-deps", "--no-build-isolation", "--editable", "."],
-        [own, "-m", "pytest", "-q", "-n", "auto", "-p", "no:cacheprovider", "-m", FAST, *selection],
+    folder = _ENVIRONMENTS / _name(version)
+    own = folder / "bin" / "python"
+    return _all_pass(
+        [_UV, "venv", "--quiet", "--allow-existing", "--python", python, folder],
+        [_UV, "pip", "sync", "--quiet", "--python", own, "--require-hashes", "requirements/dev.lock"],
+        *_install_and_test(own, selection),
+    )
+
+
+def _tested_with_lowest() -> bool:
+    """Pin what users install to its lowest versions. The tools of the tests may have any version that fits them."""
+    folder = _ENVIRONMENTS / "lowest"
+    own = folder / "bin" / "python"
+    pins = folder / "lowest.txt"
+    lowest = ["--resolution", "lowest-direct", "--extra", "all", "pyproject.toml"]
+    return _all_pass(
+        [_UV, "venv", "--quiet", "--clear", "--python", sys.executable, folder],
+        [_UV, "pip", "compile", "--quiet", "--python", own, *lowest, "--output-file", pins],
+        [_UV, "pip", "install", "--quiet", "--python", own, "-c", pins, "-r", "pyproject.toml", "--all-extras"],
+        *_install_and_test(own, SAMPLE),
+    )
+
+
+def _install_and_test(python: Path, selection: tuple[str, ...]) -> list[Command]:
+    return [
+        [_UV, "pip", "install", "--quiet", "--python", python, "--no-deps", "--no-build-isolation", "--editable", "."],
+        [python, "-m", "pytest", "-q", "-n", "auto", "-p", "no:cacheprovider", "-m", FAST, *selection],
     ]
-    return all(subprocess.run(step, cwd=ROOT, check=False).returncode == 0 for step in steps)
+
+
+def _all_pass(*commands: Command) -> bool:
+    return all(subprocess.run(command, cwd=ROOT, check=False).returncode == 0 for command in commands)
 
 
 def _say(line: str) -> None:

@@ -39,6 +39,11 @@ class Pipe:
             stream = self._stream = _Stream(self._open_stream())
         return await stream.ask(verb, request, seconds)
 
+    def close(self) -> None:
+        """End the stream, so that the server ends the leases of everything that was popped on it."""
+        if self._stream is not None:
+            self._stream.end(client_closed())
+
 
 class _Stream:
     """One Drive stream and the calls that wait for an answer on it."""
@@ -98,7 +103,7 @@ class _Stream:
             end = client_closed()
             raise
         finally:
-            self._end(end)
+            self.end(end)
 
     def _answered(self, answer: pb.DriveAnswer) -> None:
         waiting = self._waiting.get(answer.id)
@@ -111,7 +116,8 @@ class _Stream:
         else:
             waiting.set_result(getattr(answer, kind or "done"))
 
-    def _end(self, why: BerthError) -> None:
+    def end(self, why: BerthError) -> None:
+        """Cancel the stream, and fail the calls that still wait."""
         self.ended = True
         self._tasks[0].cancel()
         self._call.cancel()

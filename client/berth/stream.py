@@ -12,6 +12,7 @@ from types import MappingProxyType
 from typing import Any, Final
 
 import grpc.aio
+from typing_extensions import override
 
 from berth.client import Client
 from berth.client.transport import Connection
@@ -49,13 +50,19 @@ class StreamClient(Client):
 class _Streamed(Connection):
     """A Connection whose stubs send the RPCs of VERBS through one Pipe."""
 
-    __slots__ = ()
+    __slots__ = ("_pipe",)
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
         super().__init__(channel)
-        pipe = Pipe(self.queue.Drive)
+        self._pipe = pipe = Pipe(self.queue.Drive)
         self.placement: Any = _Stub(pipe, self.placement)
         self.queue: Any = _Stub(pipe, self.queue)
+
+    @override
+    async def close(self, grace: float | None = None) -> None:
+        await super().close(grace)
+        # Before grpcio 1.83, closing the channel leaves this stream open.
+        self._pipe.close()
 
 
 class _Stub:

@@ -8,10 +8,14 @@ from google.rpc import error_details_pb2, status_pb2
 from berth_server.api.errors import PlacementError, Reason
 
 
+def trailers(metadata: grpc.aio.Metadata) -> dict[str, Any]:
+    """Return a call's trailing metadata by key. With grpcio 1.76, `dict(metadata)` raises KeyError."""
+    return dict(iter(metadata))
+
+
 def details_of(error: grpc.aio.AioRpcError) -> dict[str, Any]:
     """Return the google.rpc details of an error by the name of their type."""
-    trailers = dict(error.trailing_metadata())
-    status = status_pb2.Status.FromString(trailers["grpc-status-details-bin"])
+    status = status_pb2.Status.FromString(trailers(error.trailing_metadata())["grpc-status-details-bin"])
     assert status.code == error.code().value[0]
     assert status.message == error.details()
     found: dict[str, Any] = {}

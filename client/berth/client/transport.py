@@ -119,9 +119,9 @@ class Transport:
         self._leader = None
         self._closed.set()
         if connection is not None:
-            await connection.channel.close()
+            await connection.close()
         if leader is not None:
-            await leader.connection.channel.close()
+            await leader.connection.close()
 
     async def _call(self, method: "_Method[Request, Response]", request: Request, wait: float = 0.0) -> Response:
         """Make a unary call, through redirects and failovers. `wait` adds seconds to the deadline, for a long poll."""
@@ -286,7 +286,7 @@ class Transport:
             self._leader = _LeaderConnection(address, self._connect(address))
             if former is not None:
                 # Close the old channel in the background, so that its calls in progress can finish.
-                closing = asyncio.create_task(former.connection.channel.close(grace=self._deadline))
+                closing = asyncio.create_task(former.connection.close(grace=self._deadline))
                 self._closing.add(closing)
                 closing.add_done_callback(self._closing.discard)
         return self._leader.connection
@@ -303,6 +303,10 @@ class Connection:
         self.groups = GroupServiceStub(channel)
         self.inspection = InspectionServiceStub(channel)
         self.queue = QueueServiceStub(channel)
+
+    async def close(self, grace: float | None = None) -> None:
+        """Close the channel. Calls in progress get `grace` seconds to finish."""
+        await self.channel.close(grace)
 
 
 _Method = Callable[[Connection], "grpc.aio.UnaryUnaryMultiCallable[Request, Response]"]

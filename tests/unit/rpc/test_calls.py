@@ -17,7 +17,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ExistingItem
 from berth_server.rpc.deadlines import CallDeadlines
 from testkit.fakes.clock import FakeClock
-from testkit.rpc.errors import details_of
+from testkit.rpc.errors import details_of, trailers
 from testkit.rpc.rig import Rig, serving, socket_in
 
 ITEM = resources_pb2.Item(run=resources_pb2.ObjectKey(name="train", uid="u"))
@@ -53,7 +53,7 @@ async def test_a_call_without_deadline_gets_the_servers(tmp_path: Path) -> None:
         call = rig.placement.Score(SCORE)
         await call
         assert rig.service.asked[0].read.deadline == 1030.0
-        assert dict(await call.trailing_metadata()) == {"berth-deadline-seconds": "30"}
+        assert trailers(await call.trailing_metadata()) == {"berth-deadline-seconds": "30"}
 
 
 async def test_a_write_may_wait_as_long_as_a_read(tmp_path: Path) -> None:
@@ -72,7 +72,7 @@ async def test_a_callers_deadline_is_passed_on(tmp_path: Path) -> None:
         call = rig.placement.Plan(pb.PlanRequest(item=ITEM), timeout=500)
         await call
         assert rig.service.asked[0].read.deadline == pytest.approx(1500, abs=60)  # gRPC rounds it in transit
-        assert not dict(await call.trailing_metadata())
+        assert not trailers(await call.trailing_metadata())
 
 
 async def test_the_servers_deadline_ends_a_call(tmp_path: Path) -> None:
@@ -82,7 +82,7 @@ async def test_the_servers_deadline_ends_a_call(tmp_path: Path) -> None:
         error = await _failure(rig)
         assert error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
         assert error.details() == "No answer within 0.05 s, the limit for a call without a deadline."
-        assert dict(error.trailing_metadata())["berth-deadline-seconds"] == "0.05"
+        assert trailers(error.trailing_metadata())["berth-deadline-seconds"] == "0.05"
         assert rig.handled("Score", "DEADLINE_EXCEEDED") == 1
 
 

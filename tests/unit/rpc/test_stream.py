@@ -25,6 +25,7 @@ from testkit.fakes.log import NullLog
 from testkit.fakes.placement_service import make_reservation
 from testkit.fakes.reviewer import FakeReviewer, access_control
 from testkit.rpc.drive_stream import Stream, done, item, plan, read
+from testkit.rpc.errors import trailers
 from testkit.rpc.rig import ANY_PORT, Rig, serving
 
 
@@ -105,7 +106,7 @@ async def test_a_failure_has_all_that_the_rpc_says(rig: Rig, stream: Any) -> Non
             await rig.placement.Plan(placement_pb.PlanRequest(item=item()))
         assert answer.failure.code == caught.value.code().value[0]
         assert "secret" not in str(answer)
-        unary = dict(caught.value.trailing_metadata() or ())["grpc-status-details-bin"]
+        unary = trailers(caught.value.trailing_metadata())["grpc-status-details-bin"]
         if rig.service.failure is failures[0]:
             assert answer.status_details == unary
             assert answer.failure.message == caught.value.details() == "lost"

@@ -1,7 +1,6 @@
 """Parsing of a watch stream into events."""
 
 import json
-import sys
 from collections.abc import Sequence
 from typing import Any
 
@@ -158,7 +157,8 @@ def test_decoded_objects_keep_no_line_alive() -> None:
     event = told(line("ADDED", {**raw, "padding": "x" * 100_000}))
     assert isinstance(event.resource, Run)
     assert event.resource.status is not None
-    assert sys.getsizeof(memoryview(event.resource.status.conditions).obj) < 1000
+    conditions = event.resource.status.conditions
+    assert conditions.copy() is conditions, "msgspec copies a Raw only if it is a view into a larger buffer"
 
 
 @pytest.mark.parametrize("depth", [960, 985, 990, 995, 1000, 1005, 3000, 9990])
