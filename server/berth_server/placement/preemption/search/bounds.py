@@ -1,7 +1,16 @@
-"""Prices all candidates for one item at once: the least that the victims on each can cost, by capacity and budgets.
+"""Computes, for one item and all candidates at once, the least that the victims on each candidate can cost.
+
+`ItemSearch` reads the candidates in the order of these lower bounds. The three parts of a `Cost` are found in turn:
+
+1. Violations: how many items that a spent budget *protects* must go, even if all unprotected ones do.
+2. Priority: the lowest priority up to which victims must be *admitted* for that number of violations to be enough.
+3. Items: how many of the admitted items must go, if the largest go first.
+
+For example, a Node lacks 4 cpu. It runs two Pods of priority 0 with 1 cpu each, one of priority 10 with 3 cpu, and one
+of priority 20 with 4 cpu. Priority 10 is enough, and then two Pods must go, so the bound is `Cost(0, 10, 2)`.
 
 A bound is exact if one resource is short, all items can go singly, and no victims share a budget. Amounts are
-float64[S, N], for S slots on each of N rows.
+float64[S, N], for S slots (items) on each of N rows (candidates).
 """
 
 from collections.abc import Sequence
@@ -16,8 +25,8 @@ from berth_server.state.pool import Int64s
 def least_costs(slots: SlotTable, deficits: Floats, levels: Sequence[int]) -> Int64s:
     """Return a lower bound on each row's Cost, as int64[3, N].
 
-    `deficits` has a line for each of `slots.amounts`. `levels` are the priorities that may go, in ascending order, and
-    the highest must free enough on every row.
+    `deficits` has what each row lacks, with one line for each resource of `slots.amounts`. `levels` are the priorities
+    that may be evicted, in ascending order, and the highest must free enough on every row.
     """
     priorities = np.array(levels)
     size = deficits.shape[1]
@@ -32,6 +41,8 @@ def least_costs(slots: SlotTable, deficits: Floats, levels: Sequence[int]) -> In
         low = np.where(is_enough, low, middle + 1)
         high = np.where(is_enough, middle, high)
 
+    # Each resource needs some number of victims, and the largest number is the bound. Of the protected items, only as
+    # many may be used as the row has violations.
     admitted = slots.priorities <= priorities[high]
     items = violations
     for amounts, deficit in zip(slots.amounts, deficits, strict=True):
@@ -45,7 +56,10 @@ def least_costs(slots: SlotTable, deficits: Floats, levels: Sequence[int]) -> In
 
 
 def _violations(slots: SlotTable, deficits: Floats, admitted: Mask) -> Int64s:
-    """Count the protected items that must go even if all other admitted ones do. See `_fewest` if that is too few."""
+    """Count, for each row, the protected items that must go even if all other admitted items do.
+
+    The count exceeds S if even all admitted items free too little.
+    """
     violations = np.zeros(deficits.shape[1], np.int64)
     for amounts, deficit in zip(slots.amounts, deficits, strict=True):
         rest = deficit - _only(amounts, admitted & ~slots.protected).sum(axis=0)
@@ -56,7 +70,10 @@ def _violations(slots: SlotTable, deficits: Floats, admitted: Mask) -> Int64s:
 
 
 def _fewest(amounts: Floats, deficit: Floats) -> Int64s:
-    """Count the largest amounts that reach each row's deficit. The count exceeds S if all together do not."""
+    """Count, for each row, the largest amounts that it takes to reach its deficit.
+
+    It exceeds S if all are too little.
+    """
     counts: Int64s = (_descending(amounts).cumsum(axis=0) < deficit).sum(axis=0) + (deficit > 0)
     return counts
 

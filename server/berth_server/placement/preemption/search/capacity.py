@@ -1,6 +1,11 @@
-"""The capacity of one pool during a search, and lower bounds on the number of victims.
+"""The free capacity of one pool during a search for victims, and lower bounds on the number of victims.
 
-A row is one candidate. Amounts are float64, which is exact up to 2^53; the real filters confirm every result.
+The bounds assume that every victim is as large as the largest item of its candidate. For example, members request 2 cpu
+each, and a Node has 3 cpu free and four evictable Pods of 1 cpu. One member fits now, and at most three after
+evictions. Each member beyond the first costs at least one victim. `Prospects` has these three numbers.
+
+A *row* is one candidate, and arrays of amounts are indexed by [resource, row]. Amounts are float64, which is exact up
+to 2^53; the real filters confirm every result.
 """
 
 from collections.abc import Iterable, Sequence
@@ -29,7 +34,7 @@ def whole_items(bound: Floats) -> Floats:
 
 
 class Prospects(NamedTuple):
-    """What each of some rows offers to members of one size."""
+    """What each of some rows offers to members of one size. Each array has one entry for each row."""
 
     free: Floats
     """How many members fit now."""
@@ -39,7 +44,10 @@ class Prospects(NamedTuple):
     """A lower bound on the evicted items for each member beyond `free`. Infinity if no further member fits."""
 
     def victims(self, members: int, starts: Rows) -> Floats:
-        """Return a lower bound on the items evicted for `members`, for each run of rows that begins at `starts`."""
+        """Return a lower bound on the items evicted for that many `members` in each domain. Infinity means no fit.
+
+        The rows are ordered by domain, and `starts` says where each domain begins.
+        """
         free = np.add.reduceat(self.free, starts)
         most = np.add.reduceat(self.most, starts)
         price = np.where(free < members, np.minimum.reduceat(self.price, starts), 0.0)
@@ -55,12 +63,17 @@ class FreeCapacity:
         self._resources = resources
         indexes = [view.columns.resources[resource] for resource in resources]
         self.free: Floats = unkept(profile, view)[indexes].astype(np.float64)
-        self._reach = self._largest = self.free
+        self._reach = self.free
+        """What would be free if all admitted items went. `admit` sets it."""
+        self._largest = self.free
+        """The largest request among the admitted items of each row. `admit` sets it."""
         self.top_level = occupants.top_level()
+        """The highest `Unit.level` in the pool. It is 0 if no group must be evicted whole."""
         self._admitted: int | Int64s = NO_PRIORITY
         self._in_groups: list[Floats] = []
-        """For each level below the top, the part of `_reach` that only higher levels free. It is filled on demand."""
+        """For each `Unit.level` below the top, the part of `_reach` that only higher levels free. Filled on demand."""
         self._amounts: dict[int, list[float]] = {}
+        """The cache of `amounts`, by the identity of an item's requests."""
         self._freed: dict[Unit, dict[int, list[float]]] = {}
 
     def admit(self, priority: int | Int64s, only: Iterable[Unit] | None = None) -> None:
@@ -112,25 +125,32 @@ class FreeCapacity:
         return least_costs(slots, deficits[short], levels)
 
     def change(self, requests: Floats, row: int, victims: Iterable[Unit], sign: int) -> None:
-        """Place a member on a row and evict units for it, or with `sign` -1 undo that."""
+        """Place a member on a row and evict units for it, or with `sign` -1 undo that.
+
+        The victims leave `_reach` as it is, because it counts them as gone already.
+        """
         self.free[:, row] -= sign * requests
         self._reach[:, row] -= sign * requests
         for unit in victims:
-            for at, amounts in self.freed_by(unit).items():
-                self.free[:, at] += np.multiply(amounts, sign)
+            for freed_row, amounts in self.freed_by(unit).items():
+                self.free[:, freed_row] += np.multiply(amounts, sign)
 
     def least_levels(self, requests: Floats, rows: Rows, members: int = 1, starts: Rows | None = None) -> Levels:
-        """Estimate the highest `Unit.level` that must go for `members`, on each row or on the runs from `starts`.
+        """Estimate the highest `Unit.level` that must be evicted for `members`: 0 if single items free enough.
 
-        The search compares only a few ties. So it must come to a Node with lone Pods before a thousand Nodes that cost
-        as much, but would each lose a whole gang.
+        The result has an entry for each row, or for each domain if `starts` says where the domains begin in `rows`. It
+        orders ties, of which the search compares only a few. So the search must come to a Node with lone Pods before a
+        thousand Nodes that cost as much, but would each lose a whole gang.
         """
         levels = np.zeros(len(rows if starts is None else starts), np.int8)
         if not len(rows):
             return levels
         if not self._in_groups:
             below_top = range(self.top_level)
-            self._in_groups = [self._occupants.above_level(one, self._admitted, self._resources) for one in below_top]
+            self._in_groups = [
+                self._occupants.above_level(level, self._admitted, self._resources) for level in below_top
+            ]
+        # For each level, check whether the members fit while all units above it stay. Each failure raises the result.
         for kept in self._in_groups:
             most = np.full(len(rows), float(members))
             for index in np.flatnonzero(requests).tolist():

@@ -1,4 +1,14 @@
-"""Chooses the victims and the placement of one preemptor, at no higher cost than kube-scheduler's."""
+"""Chooses the victims and the placement of one preemptor. `PreemptionPlanner` calls `choose`.
+
+1. Bring the index of what each candidate could free up to date.
+2. Remove from the trial what is leaving anyway, and the members' own nominations.
+3. Search: `ItemSearch` for an item without a group, and `VictimSearch` for a group. Unless a group's result is proven
+   optimal, kube-scheduler's algorithm (`upstream`) runs too, so that Berth's result costs no more than that one.
+4. Confirm the result with the real filters, spare the victims that it does not need, and find the leaving items that it
+   must wait for.
+
+The *members* are the pending items of the preemptor. A *unit* is one victim, or a group that is evicted whole.
+"""
 
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Sequence
@@ -40,9 +50,9 @@ async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: 
         if not any(len(index.columns) for index in indexes):
             return None
         leaving = _leaving(units, indexes)
-        for some in chunks([*members, *leaving]):
+        for chunk in chunks([*members, *leaving]):
             await context.pause()
-            for item in some:
+            for item in chunk:
                 trial.remove(item.uid)
         scenario = Scenario(context, units)
         best = await _Chooser(scenario, tree, members, indexes, alone=alone).best()
@@ -58,7 +68,7 @@ async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: 
 
 
 class _Chooser:
-    """One choice of victims, for one preemptor."""
+    """Selects and runs the searches for one preemptor."""
 
     def __init__(
         self, scenario: Scenario, tree: Tree, members: list[Item], indexes: list[Occupants], *, alone: bool
@@ -70,18 +80,20 @@ class _Chooser:
         self._alone = alone
 
     async def best(self) -> Solution | None:
+        """Return the cheapest solution that the searches find, or None."""
         if len(self._indexes) != 1:
             # The search works on one pool. Members of several pools get kube-scheduler's answer.
             return self._allowed(await upstream.for_tree(self._scenario, self._tree))
         if len(list(_required(self._tree))) == len(self._members):
             return await self._for_all()
-        # kube-scheduler places every member that fits the emptied cluster, so compare on the same members.
-        theirs = await upstream.for_tree(self._scenario, self._tree)
+        # The group has more members than its minimum needs. kube-scheduler places every member that fits the emptied
+        # cluster, so search for the same members, with its solution as the one to beat.
+        upstream_solution = await upstream.for_tree(self._scenario, self._tree)
         best = None
-        placeable = {member.item.uid: member.item for member in theirs.placed} if theirs else {}
-        if theirs is not None:
+        placeable = {member.item.uid: member.item for member in upstream_solution.placed} if upstream_solution else {}
+        if upstream_solution is not None:
             problem = await self._problem(placeable.values())
-            best = await self._polished(problem, await self._search(problem, self._allowed(theirs)))
+            best = await self._polished(problem, await self._search(problem, self._allowed(upstream_solution)))
         if best is not None:
             return best
         # No placement was found for those members, so try the smallest set that lets the group start. If the group
@@ -91,6 +103,7 @@ class _Chooser:
         return await self._polished(problem, await self._search(problem))
 
     async def _for_all(self) -> Solution | None:
+        """Search for a preemptor that needs all its pending members."""
         problem = await self._problem(self._members)
         if self._alone:
             for_item = ItemSearch(problem)
@@ -99,8 +112,8 @@ class _Chooser:
         search = await self._search(problem)
         if search.exact:
             return search.best
-        theirs = await upstream.for_tree(self._scenario, self._tree)
-        solutions = [solution for solution in (search.best, self._allowed(theirs)) if solution is not None]
+        upstream_solution = await upstream.for_tree(self._scenario, self._tree)
+        solutions = [solution for solution in (search.best, self._allowed(upstream_solution)) if solution is not None]
         search.best = min(solutions, key=lambda solution: solution.cost, default=None)
         return await self._polished(problem, search)
 
@@ -113,7 +126,10 @@ class _Chooser:
         return search
 
     async def _polished(self, problem: Problem, search: VictimSearch | ItemSearch) -> Solution | None:
-        """Look for another placement that needs only some of the victims of a result that may not be optimal."""
+        """Return a search's result.
+
+        Unless it is proven optimal, first look for a placement with a subset of its victims.
+        """
         best = search.best
         if search.exact or best is None or not best.victims:
             return best
@@ -122,6 +138,7 @@ class _Chooser:
         return again.best
 
     def _allowed(self, solution: Solution | None) -> Solution | None:
+        """Return the solution, or None if it breaks a budget while budgets are a hard limit."""
         return None if solution and solution.cost.violations and self._scenario.units.rules.hard_budgets else solution
 
 
@@ -132,12 +149,16 @@ def _required(tree: Tree, placeable: Container[str] = ()) -> Iterator[Item]:
         yield from members[: max(tree.needed, 0)]
         return
     needs = [list(_required(child, placeable)) for child in tree.children if not is_unresolvable(child)]
-    needs.sort(key=lambda some: (bool(some), any(item.uid not in placeable for item in some)))
+    # Prefer the children that need no member, and then those whose members are all placeable.
+    needs.sort(
+        key=lambda child_members: (bool(child_members), any(item.uid not in placeable for item in child_members))
+    )
     for members in needs[: tree.minimum]:
         yield from members
 
 
 async def _indexes(context: PlacementContext, units: Units, tree: Tree, members: Sequence[Item]) -> list[Occupants]:
+    """Return the up-to-date index of each pool that the members use."""
     indexes = []
     for item in {member.pool: member for member in members}.values():
         view = units.state.view(item)
@@ -169,12 +190,12 @@ async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]
     trial = scenario.context.trial
     victims = await scenario.spare(units.reprieve_order(best.victims), placed, simple=False)
 
-    async def can_stay(some: Sequence[str], _: object) -> bool:
-        for uid in some:
+    async def can_stay(uids: Sequence[str], _: object) -> bool:
+        for uid in uids:
             trial.restore(uid)
         if await scenario.holds(victims, placed):
             return True
-        for uid in some:
+        for uid in uids:
             trial.remove(uid)
         return False
 
@@ -183,6 +204,7 @@ async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]
     is_local = bool(leaving) and scenario.is_simple(placed)
     where = units.state.occupancy.where
     near = {item.uid: item for item in leaving if not is_local or item.terms or not used.isdisjoint(where(item.uid))}
+    # Try to do without the items on other candidates first. The plan awaits those that cannot be put back.
     order = sorted(near, key=lambda uid: not used.isdisjoint(where(uid)))
     awaited = tuple(near[uid] for uid in await needed(order, can_stay))
     return Preemption(

@@ -1,4 +1,9 @@
-"""The cost of a set of victims. Costs compare as tuples, and the lowest is best."""
+"""The cost of a set of victims, and two of the rules that break ties between equal costs.
+
+Costs compare as tuples, and the lowest is best: first the evictions beyond a PodDisruptionBudget, then the highest
+priority of a victim, then the number of victims. So two Pods of priority 0, `Cost(0, 0, 2)`, are cheaper than one Pod
+of priority 100, `Cost(0, 100, 1)`. A *unit* is one item, or a group of disruption mode `all`, which goes whole.
+"""
 
 from collections import Counter
 from collections.abc import Collection
@@ -21,6 +26,7 @@ class Cost(NamedTuple):
     priority: int
     """The highest priority of a victim."""
     items: int
+    """The number of evicted items."""
 
 
 class Solution(Frozen):
@@ -41,8 +47,9 @@ def cost_of(units: Units, victims: Collection[Unit]) -> Cost:
 def whole_groups(victims: Collection[Unit], priority: int = NO_PRIORITY) -> tuple[tuple[int, int], ...]:
     """Rank victims by their groups of mode `all` that have at least `priority`. The lowest result is the best.
 
-    The order is kube-scheduler's: single items go before a PodGroup, a PodGroup before a CompositePodGroup, and two
-    small groups before a large one.
+    The result has (`Unit.level`, number of items) for each such group, the largest first. The order is
+    kube-scheduler's: single items go before a PodGroup, a PodGroup before a CompositePodGroup, and two small groups
+    before a large one.
     """
     groups = (unit for unit in victims if unit.group is not None and unit.priority >= priority)
     return tuple(sorted(((unit.level, len(unit.items)) for unit in groups), reverse=True))

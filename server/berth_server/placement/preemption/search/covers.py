@@ -1,4 +1,11 @@
-"""Lists the minimal sets of units that free enough capacity on one candidate."""
+"""Lists the *covers* of one candidate: the minimal sets of victim units that free enough capacity there.
+
+For example, a Node lacks 4 cpu, its *deficit*. Pods a, b, c and d would free 4, 2, 2 and 1 cpu. The covers are {a} and
+{b, c}. The set {b, c, d} is none, because d is not needed.
+
+The search is depth first. It adds one unit at a time, those that free most first, and ends a branch when the deficit is
+met or can no longer be. The number of sets is exponential, so it stops after MAX_STEPS.
+"""
 
 from collections.abc import Hashable, Sequence
 from math import inf
@@ -16,9 +23,10 @@ _MAX_STEPS_WITHOUT_COVER: Final = 4 * MAX_STEPS
 
 
 class Covers:
-    """The covers of one deficit. `complete` is false if there were too many to list.
+    """Finds the covers of one deficit when it is created, and keeps them in `minimal`.
 
-    Of units that are interchangeable, only the first ones in `offers` are used.
+    `complete` is false if there were too many to list. Of units that are interchangeable, such as the replicas of one
+    Deployment, only the first ones in `offers` are used.
     """
 
     def __init__(self, deficit: Amounts, offers: Sequence[tuple[Unit, Amounts]], most: float = inf) -> None:
@@ -31,14 +39,15 @@ class Covers:
         self._deficit = deficit
         self._most = most
         useful = [(unit, frees) for unit, frees in offers if _helps(frees, deficit)]
-        # The units that free most for each item come first, so that the first covers are the cheapest.
-        self._offers = sorted(useful, key=lambda offer: (bool(offer[0].budgets), -worth(offer[0], offer[1], deficit)))
+        # The most useful units come first, so that the first covers are the cheapest.
+        self._offers = sorted(useful, key=lambda offer: _order(offer, deficit))
         self._classes = [_class_of(unit) for unit, _ in self._offers]
         self._rest = [[0.0] * len(deficit)]
         """What the offers from each position on free together. A branch ends if that is too little."""
         for _, frees in reversed(self._offers):
-            self._rest.insert(0, [one + other for one, other in zip(frees, self._rest[0], strict=True)])
+            self._rest.insert(0, [amount + later for amount, later in zip(frees, self._rest[0], strict=True)])
         self._largest = [max(amounts) for amounts in zip(*(frees for _, frees in useful), strict=True)]
+        """For each resource, the most that any one unit frees."""
         self._extend([], 0, deficit)
 
     @property
@@ -47,41 +56,54 @@ class Covers:
         return self.steps < MAX_STEPS
 
     def _extend(self, chosen: list[int], start: int, short: Amounts) -> None:
+        """Record the covers that begin with the offers at the positions `chosen`, and go on from position `start`.
+
+        `short` is what is still lacking of each resource. It is negative if the chosen units free more than enough.
+        """
         if max(short, default=0) <= 0:
-            if all(any(map(_exceeds, self._offers[position][1], short, self._deficit)) for position in chosen):
+            # The deficit is met. The set is minimal if each of its units is needed for some resource.
+            if all(any(map(_is_needed_for, self._offers[position][1], short, self._deficit)) for position in chosen):
                 self.minimal.append(tuple(self._offers[position][0] for position in chosen))
             return
         if self._most < inf and any(map(gt, short, (size * (self._most - len(chosen)) for size in self._largest))):
-            return
-        tried = set()
-        for at in range(start, len(self._offers)):
-            if (self.minimal and not self.complete) or not all(map(ge, self._rest[at], short)):
+            return  # even the largest units would not meet the deficit within `most`
+        tried_classes = set()
+        for index in range(start, len(self._offers)):
+            if (self.minimal and not self.complete) or not all(map(ge, self._rest[index], short)):
                 return
-            frees = self._offers[at][1]
-            if self._classes[at] not in tried and _helps(frees, short):
-                tried.add(self._classes[at])
+            frees = self._offers[index][1]
+            if self._classes[index] not in tried_classes and _helps(frees, short):
+                tried_classes.add(self._classes[index])
                 self.steps += 1
                 if self.steps > _MAX_STEPS_WITHOUT_COVER:
                     return
-                self._extend([*chosen, at], at + 1, list(map(sub, short, frees)))
+                self._extend([*chosen, index], index + 1, list(map(sub, short, frees)))
 
 
 def worth(unit: Unit, frees: Amounts, deficit: Amounts) -> float:
-    """Return how much of a deficit a unit covers for each of its items."""
+    """Return how much of a deficit a unit covers for each of its items. Each resource that it fully covers counts 1."""
     pairs = zip(frees, deficit, strict=True)
     return sum(min(amount / short, 1.0) for amount, short in pairs if short > 0) / len(unit.items)
 
 
-def _exceeds(frees: float, short: float, deficit: float) -> bool:
+def _order(offer: tuple[Unit, Amounts], deficit: Amounts) -> tuple[bool, float]:
+    """Return a sort key that puts units without a budget first, and then those that free most for each item."""
+    unit, frees = offer
+    return bool(unit.budgets), -worth(unit, frees, deficit)
+
+
+def _is_needed_for(frees: float, short: float, deficit: float) -> bool:
     """Whether a cover that leaves `short` would lack this resource without the unit that frees `frees`."""
     return deficit > 0 and short + frees > 0
 
 
 def _helps(frees: Amounts, short: Amounts) -> bool:
+    """Whether a unit frees some of a resource that is lacking."""
     return any(amount > 0 and lacking > 0 for amount, lacking in zip(frees, short, strict=True))
 
 
 def _class_of(unit: Unit) -> Hashable:
+    """Return a value that is equal for interchangeable units. A group is interchangeable with no other unit."""
     if len(unit.items) > 1:
         return unit
     (item,) = unit.items

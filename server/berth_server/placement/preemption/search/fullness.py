@@ -1,8 +1,8 @@
-"""Tells how full a topology domain gets with a preemptor. Among equal plans, the one in the fullest domain wins.
+"""Computes how full a topology domain gets with a preemptor. Among equal plans, the one in the fullest domain wins.
 
 The formula is that of `groups.algorithm.scores`, which chooses the domain when nobody is evicted. As in kube-scheduler,
-items of lower priority do not count, whether this plan evicts them or not. For a gang of 3 cpu, a rack of 6 cpu with
-2 cpu of equal priority is 83 % full, and a rack of 4 cpu that has only lower priorities is 75 % full.
+items of lower priority do not count, whether this plan evicts them or not. For a gang of 3 cpu, a rack of 6 cpu with 2
+cpu of equal priority is 83 % full, and a rack of 4 cpu that has only lower priorities is 75 % full.
 """
 
 from collections import Counter
@@ -34,6 +34,7 @@ class Fullness:
         self._context = context
         self._capacity: dict[str, Floats] = {}
         self._staying: dict[str, Floats] = {}
+        """For each resource, the use on each row (candidate) by the items that the preemptor does not outrank."""
         index_of = view.columns.resources
         for resource, use in scored_resources(context, members, view).items():
             capacity = view.columns.capacity[index_of[resource]]
@@ -43,16 +44,19 @@ class Fullness:
             self._staying[resource] = np.where(capacity > 0, np.maximum(used - evictable, 0.0), 0.0)
 
     def of(self, members: Sequence[Item], rows: Rows, starts: Rows) -> Floats:
-        """Return how full each run of rows that begins at `starts` gets with these members, from 0 to 100."""
-        asked = Counter[str]()
+        """Return how full each of some domains gets with these members, from 0 to 100, averaged over the resources.
+
+        `rows` has the rows of all those domains, one domain after another, and `starts` says where each begins.
+        """
+        requested = Counter[str]()
         for item in members:
             for share in self._context.kinds.of(item).eligibility.shares(item):
-                asked[share.resource] += share.amount
+                requested[share.resource] += share.amount
         percents = np.zeros(len(starts))
         counted = np.zeros(len(starts))
         for resource in self._capacity:
             capacity = np.add.reduceat(self._capacity[resource][rows], starts)
-            used = np.add.reduceat(self._staying[resource][rows], starts) + asked[resource]
+            used = np.add.reduceat(self._staying[resource][rows], starts) + requested[resource]
             percents += np.minimum(used, capacity) * MAX_SCORE // np.maximum(capacity, 1.0)
             counted += capacity > 0
         return percents // np.maximum(counted, 1.0)

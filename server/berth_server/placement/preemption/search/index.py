@@ -1,5 +1,17 @@
 """An index of what each candidate could free by priority, so that a search can rank thousands of candidates at once.
 
+A *row* is a candidate, by its position in the pool's arrays, and a *layout* is one numbering of those rows. The items
+of a row are kept in *slots*, in ascending priority, with running totals of their requests. For example:
+
+    slot            0    1    2
+    priority        0    0  100
+    cpu             2    1    4
+    running sum     2    3    7
+    running largest 2    2    4
+
+Evicting up to priority 0 frees at most 3 cpu on this row, and no single victim frees more than 2. `Occupants.up_to`
+reads that for all rows at once. In the shapes of arrays, N is the number of rows and R that of the resources.
+
 The index is built by the first preemption in a pool, and later updated only for the candidates that changed. It ignores
 the size of groups, and the budgets that still allow an eviction, so it gives only bounds: the search reads the real
 units of the candidates that it tries.
@@ -34,21 +46,21 @@ _ROWS_PER_PAUSE: Final = 16
 
 
 class SlotTable(NamedTuple):
-    """The items on some rows. Each array has a line for each slot. An unused slot has a priority above all others."""
+    """The items on some rows, as arrays indexed by [slot, row]. An unused slot has a priority above all others."""
 
     priorities: Int64s
     protected: NDArray[np.bool_]
     """Whether a budget that allows no further eviction covers the item."""
     amounts: list[Floats]
-    """The requests, for each of some resources."""
+    """The items' requests, as one array for each resource that was asked for."""
 
 
 class _GroupRank(NamedTuple):
-    """What the slots assume of the members of a PodGroup."""
+    """The properties of a PodGroup that the slots of its members depend on."""
 
     priority: int
     level: int
-    """See `Unit.level`."""
+    """The `Unit.level` of its members: 0 if they are evicted singly, and higher if a whole group goes."""
 
 
 class _SpentBudgets:
@@ -80,7 +92,7 @@ class _SpentBudgets:
         return candidates
 
     def cover(self, item: Item | None) -> bool:
-        """Whether one of them covers an item."""
+        """Whether one of these budgets covers an item."""
         if item is not None and item.namespace in self._by_namespace:
             for key in self._by_namespace[item.namespace].near(item.labels):
                 if self._budgets[key].covers(item):
@@ -89,7 +101,7 @@ class _SpentBudgets:
 
 
 class Occupants:
-    """The items on each row of one layout of a pool, in slots of ascending priority."""
+    """The index of one layout of a pool: the items on each row, in slots of ascending priority."""
 
     def __init__(self, columns: Columns) -> None:
         self.columns = columns
@@ -100,12 +112,16 @@ class Occupants:
         self._evicting: AbstractSet[str] = frozenset()
         """The UIDs of earlier victims that do not terminate yet. They have no slot either."""
         self._position: int | None = None
+        """The position in the pool's log of changes up to which the index is current. None before the first refresh."""
         self._stale = set(range(len(columns)))
+        """The rows that must be read again."""
         self._items: list[list[Item]] = [[] for _ in columns.uids]
+        """All items of each row, as they were last read."""
         self._groups: dict[tuple[str, str], tuple[_GroupRank | None, set[int]]] = {}
-        """For each PodGroup with a member here: its rank, or None if it is missing, and the rows."""
+        """For each PodGroup with a member here, by (namespace, name): its rank (None if missing) and its rows."""
         self._groups_version = -1
         self._priority = np.full((0, len(columns)), _EMPTY, np.int64)
+        """The priority of the item in each slot, indexed by [slot, row]."""
         self._level = np.zeros((0, len(columns)), np.int8)
         """The `Unit.level` of the item in each slot."""
         self._sums: dict[str, Floats] = {}
@@ -116,6 +132,7 @@ class Occupants:
         """The items in the slots of each row."""
         self._spent = _SpentBudgets()
         self._protected = np.zeros((0, len(columns)), np.bool_)
+        """Whether a budget that allows no further eviction covers the item in each slot."""
         self._unmarked: set[int] = set()
         """The rows on which `_protected` may be wrong."""
 
@@ -154,6 +171,7 @@ class Occupants:
         state = units.state
         everything = range(len(self.columns))
         row_of = self.columns.row_of_uid
+        # 1. Find the outdated rows: by earlier victims, changed items, newly needed resources and changed groups.
         for uid in self._evicting ^ units.rules.in_flight.evicting:
             self._outdate(row_of[candidate] for candidate in state.occupancy.where(uid) if candidate in row_of)
         self._evicting = units.rules.in_flight.evicting
@@ -165,15 +183,17 @@ class Occupants:
             self._sums[resource] = np.zeros(shape)
             self._largest[resource] = np.zeros(shape)
             self._outdate(everything)
-        known = [] if self._groups_version == state.groups.version else list(self._groups.items())
+        groups_to_check = [] if self._groups_version == state.groups.version else list(self._groups.items())
         self._groups_version = state.groups.version
-        for key, (rank, rows) in known:
+        for key, (rank, rows) in groups_to_check:
             if _rank_of(state, key) != rank:
                 del self._groups[key]
                 self._outdate(rows)
+        # 2. Find the rows on which only the protection by budgets may have changed.
         self._unmarked.update(row_of[uid] for uid in self._spent.update(units, pool.key.kind) if uid in row_of)
         self._unmarked.update(self.columns.row_of_name[name] for name in pool.health_changed)
         pool.health_changed.clear()
+        # 3. Read both kinds of rows again.
         while self._stale:
             self._read(state, self._stale.pop())
             if not len(self._stale) % _ROWS_PER_PAUSE:
@@ -194,7 +214,10 @@ class Occupants:
         return int(self._level.max(initial=ITEM_LEVEL))
 
     def above_level(self, level: int, priority: int | Int64s, resources: Sequence[str]) -> Floats:
-        """Return the part of the sums of `up_to` that is in units above a level, as float64[R, N]."""
+        """Return how much of the sums of `up_to` belongs to units whose `Unit.level` exceeds `level`, as float64[R, N].
+
+        For level 0, that is the capacity that only the eviction of whole groups frees.
+        """
         slots, rows = np.nonzero((self._level > level) & (self._priority <= priority))
         totals = np.zeros((len(resources), len(self.columns)))
         for line, resource in enumerate(resources):
@@ -208,6 +231,7 @@ class Occupants:
         `priority` is one for all rows, or one for each.
         """
         size = len(self.columns)
+        # Count the slots up to the priority on each row, and turn that into a flat index into the [slot, row] tables.
         slots = (self._priority <= priority).sum(axis=0, dtype=np.int32) * size + np.arange(size)
         sums = np.array([self._sums[resource].take(slots) for resource in resources])
         largest = np.array([self._largest[resource].take(slots) for resource in resources])
@@ -218,17 +242,19 @@ class Occupants:
         return frozenset((item.template, item.group) for item in self._items[row])
 
     def _outdate(self, rows: Iterable[int]) -> None:
+        """Have these rows read again, even if their items are unchanged."""
         for row in rows:
             self._items[row] = []
             self._stale.add(row)
 
     def _forget_missing_groups(self) -> None:
-        """Drop each missing PodGroup whose members have gone. No change of its priority will ever do that."""
+        """Drop each missing PodGroup whose members have gone. `refresh` drops only those whose rank changes."""
         for key, (rank, rows) in list(self._groups.items()):
-            if rank is None and all((one.namespace, one.group) != key for row in rows for one in self._items[row]):
+            if rank is None and all((item.namespace, item.group) != key for row in rows for item in self._items[row]):
                 del self._groups[key]
 
     def _read(self, state: ClusterState, row: int) -> None:
+        """Fill the slots of a row from the state, unless its items are unchanged."""
         uids = state.occupancy.ledger.items_on(self.columns.uids[row])
         items = list(filter(None, map(state.items.get, uids)))
         if items and items == self._items[row]:
@@ -248,14 +274,19 @@ class Occupants:
         self._mark(state, row)
 
     def _mark(self, state: ClusterState, row: int) -> None:
+        """Update which slots of a row a spent budget protects."""
         self._unmarked.discard(row)
         uids = self._uids[row]
         self._protected[: len(uids), row] = list(map(self._spent.cover, map(state.items.get, uids)))
 
     def _write(self, row: int, slots: list[tuple[int, Item]], levels: Mapping[Any, int]) -> None:
-        """Fill the slots of a row. `levels` has the PodGroups whose members go whole, by namespace and name."""
+        """Fill the slots of a row from (priority, item) pairs.
+
+        `levels` has the `Unit.level` of each PodGroup whose members are evicted together, by (namespace, name).
+        """
         slots.sort(key=lambda slot: slot[0])
         self._uids[row] = [item.uid for _, item in slots]
+        # All rows have the same number of slots, so a row with more items than any before grows every table.
         if (more := len(slots) - len(self._priority)) > 0:
             self._priority = np.pad(self._priority, ((0, more), (0, 0)), constant_values=_EMPTY)
             self._level = np.pad(self._level, ((0, more), (0, 0)))

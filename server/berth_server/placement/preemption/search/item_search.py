@@ -1,8 +1,19 @@
 """Chooses the candidate and the victims for an item without a group.
 
-Arithmetic gives every candidate a lower bound on its cost. The search reads the units of only those that can still win,
-the most promising first, and asks the filters only about victims that would be the best so far. On each of them it
-either reaches the bound or also tries kube-scheduler's victims, so it is never worse there.
+1. Arithmetic gives every *row* (candidate) a lower bound on its cost, and the rows are sorted by that bound.
+2. On each row in turn, the search lists the *covers*: the minimal sets of victims that free enough. The real filters
+   check only a cover that would be the best so far.
+3. If no cover reaches the row's bound, kube-scheduler's victims are tried there too, so Berth is never worse on a row.
+4. The search stops at the first row whose bound cannot beat the best solution. Rows that could only tie get a limited
+   amount of work, and `Harm` decides between equal costs.
+
+For example, Node a has the bound "two Pods of priority 0", and Node b "one Pod of priority 100". If two such Pods on a
+are really enough, the Pods of b are never read.
+
+Bounds are too low for groups that go whole, for victims that share a budget, and for victims that a filter requires. So
+if more rows can still win after MAX_SEARCHED, the search only samples the rest, as kube-scheduler does.
+
+Victims come in *units*: one item, or a group that is evicted whole.
 """
 
 from collections import Counter
@@ -30,11 +41,14 @@ from berth_server.state.view import Rows
 MAX_SEARCHED: Final = 20
 """On how many rows all covers are compared once a solution is known. If more can still win, the bounds mislead."""
 MAX_SAMPLE: Final = 100
-"""On how many further rows kube-scheduler's victims are then tried. It is its own minCandidateNodesAbsolute."""
+"""On how many further rows kube-scheduler's victims are then tried.
+
+It is kube-scheduler's minCandidateNodesAbsolute.
+"""
 
 
 class ItemSearch:
-    """One search for a problem with one step. Afterwards `best` has the result, and `exact` says if it is optimal."""
+    """One search for a single item. After `run`, `best` has the result, and `exact` says if it is proven optimal."""
 
     def __init__(self, problem: Problem) -> None:
         self.best: Solution | None = None
@@ -47,19 +61,24 @@ class ItemSearch:
         self._is_blocked = np.logical_or.reduce(~np.isin(shape.verdicts, [0, *shape.capacity_codes]))
         """For each row, whether something other than capacity rejects the item."""
         self._harm: Harm | None = None
-        """That of `best`. It takes runs of the filters, so it is computed at the first tie."""
-        self._tie_work = self._searched = 0
+        """The harm of `best`. It takes runs of the filters, so it is computed only at the first tie."""
+        self._tie_work = 0
+        """The work spent on ties since `best` last got cheaper. MAX_TIE_WORK limits it."""
+        self._searched = 0
+        """The number of rows that were searched since a solution is known."""
 
     async def run(self) -> None:
         """Search. Raises PluginError."""
         rows, bounds = await self._problem.least_costs(self._member)
+        # Rows are alike if their items come from the same templates. Only a few of each likeness are tried for a tie.
         alike: Counter[Hashable] = Counter()
         for position, row in enumerate(rows.tolist()):
             bound = Cost(*bounds[:, position].tolist())
             if not self._can_win(bound):
                 break
             if self.best is None:
-                # Likeness reads all items of a row. That would double the cost for an item that no eviction helps.
+                # Compute a row's likeness only once it has a solution. That reads all items of the row, which would
+                # double the cost for an item that no eviction helps.
                 await self._search(row, bound)
                 if self.best:
                     alike[self._problem.likeness(row)] += 1
@@ -74,21 +93,26 @@ class ItemSearch:
                 self._tie_work += STEP_WORK // 2
                 continue
             await self._search(row, bound)
+        # The first row has the lowest bound, so a solution that reaches that bound is optimal.
         self.exact = self.best is not None and self.best.cost <= tuple(bounds[:, 0].tolist())
 
     async def _sample(self, rows: Rows, bounds: Int64s) -> None:
-        """Try kube-scheduler's victims on rows that can win. Take them from all ranks, as its random sample does."""
+        """Try kube-scheduler's victims on up to MAX_SAMPLE rows that can win.
+
+        The rows are taken from all ranks, as in kube-scheduler's random sample.
+        """
         costs = map(Cost._make, bounds.T.tolist())
-        left = [(row, bound) for row, bound in zip(rows.tolist(), costs, strict=True) if self._is_cheaper(bound)]
-        stride = len(left) // MAX_SAMPLE + 1
+        can_win = [(row, bound) for row, bound in zip(rows.tolist(), costs, strict=True) if self._is_cheaper(bound)]
+        stride = len(can_win) // MAX_SAMPLE + 1
         solved = 0
-        for position in np.argsort(np.arange(len(left)) % stride, kind="stable").tolist():
-            row, bound = left[position]
-            if solved < MAX_SAMPLE and self._is_cheaper(bound) and await self._reprieve(row):
+        # With a stride of 3, the order is 0, 3, 6, ..., then 1, 4, 7, ..., and so on.
+        for position in np.argsort(np.arange(len(can_win)) % stride, kind="stable").tolist():
+            row, bound = can_win[position]
+            if solved < MAX_SAMPLE and self._is_cheaper(bound) and await self._try_upstream_victims(row):
                 solved += 1
 
     async def _search(self, row: int, bound: Cost) -> None:
-        """Try the covers of a row, one priority at a time."""
+        """Try the covers of a row, with victims up to the priority of its bound first, and then up to higher ones."""
         problem = self._problem
         here = self._placed_on(row)
         await self._scenario.context.pause()
@@ -99,20 +123,22 @@ class ItemSearch:
         local = self._units.on(here.candidate)
         blockers = await self._scenario.blockers(here.item, here.candidate) if is_blocked else ()
         priorities = {unit.priority for unit in (*local, *blockers) if unit.priority > bound.priority}
-        for level in some_levels([bound.priority, *sorted(priorities)]):
-            at_level = max(bound, Cost(bound.violations, level, min(bound.items, 1)))
-            if not self._can_win(at_level):
+        for priority in some_levels([bound.priority, *sorted(priorities)]):
+            bound_at_priority = max(bound, Cost(bound.violations, priority, min(bound.items, 1)))
+            if not self._can_win(bound_at_priority):
                 break
             await self._scenario.context.pause()
             if is_blocked:
-                covers, _, work = await problem.covers(self._member, row, level, None, (), ())
+                covers, _, work = await problem.covers(self._member, row, priority, None, (), ())
                 await self._offer_all(here, covers)
             else:
-                work = await self._free_capacity(row, [unit for unit in local if unit.priority <= level], at_level)
+                work = await self._free_capacity(
+                    row, [unit for unit in local if unit.priority <= priority], bound_at_priority
+                )
             if self._searched >= ROWS_PER_BATCH:  # ties among the first rows are compared however full these are
                 self._tie_work += work
         if self._is_cheaper(bound):
-            await self._reprieve(row)
+            await self._try_upstream_victims(row)
         if self.best is not None:
             self._searched += 1
 
@@ -127,13 +153,17 @@ class ItemSearch:
         await self._offer(here, largest, cost_of(self._units, largest))
         if self._searched >= MAX_SEARCHED:
             return 1 + len(units)
+        # If this row cannot beat the best solution in violations or priority, a cover with more items is useless.
         most = self.best.cost.items if self.best is not None and self.best.cost[:2] <= bound[:2] else inf
         covers = Covers(self._deficit(row), [(unit, capacity.freed_by(unit)[row]) for unit in reversed(units)], most)
         await self._offer_all(here, covers.minimal)
         return 1 + len(units) + covers.steps
 
-    async def _reprieve(self, row: int) -> bool:
-        """Try kube-scheduler's victims: remove all units, and spare those that can stay. Return whether any help."""
+    async def _try_upstream_victims(self, row: int) -> bool:
+        """Try kube-scheduler's victims on a row: remove all units, and spare those that can stay.
+
+        Return whether the item can fit there at all.
+        """
         scenario = self._scenario
         here = self._placed_on(row)
         await scenario.context.pause()
@@ -142,7 +172,8 @@ class ItemSearch:
         if victims is None:
             return False
         if not self._is_blocked[row]:
-            # Capacity alone decides here, unless a filter objects to the absence of these very victims.
+            # Capacity alone decides here, unless a filter objects to the absence of these very victims. If it does,
+            # `_offer` refuses them, and the slower way below runs the filters for each unit.
             await self._offer(here, victims, cost := cost_of(self._units, victims))
             if not (self._can_win(cost) and self._is_cheaper(cost)):
                 return True
@@ -155,7 +186,10 @@ class ItemSearch:
         return True
 
     def _spare(self, row: int, units: Sequence[Unit]) -> list[Unit] | None:
-        """Spare each unit, in order, that the capacity allows. Return the others, or None if all free too little."""
+        """Spare each unit, in order, that the row's capacity allows.
+
+        Return the others, or None if all free too little.
+        """
         capacity = self._problem.capacity
         freed = [capacity.freed_by(unit)[row] for unit in units]
         slack = [sum(amounts) - short for short, *amounts in zip(self._deficit(row), *freed, strict=True)]
@@ -170,7 +204,7 @@ class ItemSearch:
         return victims
 
     def _smallest_first(self, row: int, units: Sequence[Unit]) -> list[Unit]:
-        """Sort units so that `_spare` spares most: first of those that break a budget, and then of the others."""
+        """Sort units in the order in which to spare them: those that break a budget first, and then the smallest."""
         capacity = self._problem.capacity
         deficit = self._deficit(row)
         # Among equals, spare those with a budget: a later preemptor may need what it allows.
@@ -181,12 +215,13 @@ class ItemSearch:
         return sorted(ascending, key=lambda unit: not marks[unit])
 
     async def _offer_all(self, here: Placed, covers: Sequence[Sequence[Unit]]) -> None:
+        """Offer each cover as a solution, the cheapest first."""
         priced = [(cover, cost_of(self._units, cover)) for cover in covers]
         for cover, cost in sorted(priced, key=itemgetter(1)):
             await self._offer(here, cover, cost)
 
     async def _offer(self, here: Placed, victims: Sequence[Unit], cost: Cost) -> None:
-        """Make a solution the best one if it is better, and the filters agree."""
+        """Make a solution the best one if it is cheaper, or as cheap with less harm, and if the filters agree."""
         if not self._can_win(cost):
             return
         scenario = self._scenario
@@ -227,10 +262,14 @@ class ItemSearch:
         return cost == self.best.cost and cost.items > 0 and self._tie_work < MAX_TIE_WORK
 
     def _may_save_budgets(self, bound: Cost) -> bool:
-        """Like kube-scheduler, the search does not settle for breaking a budget while some row may break none."""
+        """Whether the best solution breaks a budget, and a row with this bound may break none.
+
+        Like kube-scheduler, the search does not stop while that is so.
+        """
         return self.best is not None and self.best.cost.violations > 0 and not bound.violations
 
     def _deficit(self, row: int) -> tuple[float, ...]:
+        """Return how much of each resource a row lacks for the item."""
         capacity = self._problem.capacity
         return capacity.deficit(capacity.amounts(self._member.item), row)
 

@@ -1,4 +1,18 @@
-"""The input of a search: the members to place, the rows that each may use, and the victims that a row requires."""
+"""The input of a search for victims: the members to place, and what each candidate offers them.
+
+`ItemSearch` and `VictimSearch` decide what to try next. A `Problem` gives them the facts:
+
+- `admit` sets the highest priority that victims may have.
+- `need`, `domains`, `ranked` and `least_costs` give lower bounds, by arithmetic on the index of the pool. A *need* is a
+  lower bound on the number of evicted items, and infinity means that no evictions are enough.
+- `covers` reads the real victims of one candidate. A *cover* is a minimal set of them with which a member fits there.
+- `harm` decides between solutions of equal cost.
+
+A *row* is a candidate, by its position in the pool's arrays. A *unit* is one item, or a group that is evicted whole. A
+*blocker* is a unit that keeps a member away by something other than capacity, such as a host port or anti-affinity.
+
+The searches limit their *work*, not their time, so that results are repeatable. Reading one unit is a work of 1.
+"""
 
 from collections.abc import Collection, Container, Hashable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
@@ -32,6 +46,7 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 _START: Final = np.zeros(1, np.intp)
+"""The `starts` for rows that all belong to one domain."""
 STEP_WORK: Final = 10
 """The work of choosing a row or a domain, which takes several array operations."""
 _ROWS_PER_STEP: Final = 1024
@@ -53,6 +68,7 @@ class RowCovers(NamedTuple):
 
     covers: list[Cover]
     complete: bool
+    """Whether `covers` certainly has every cover of the row."""
     work: int
 
 
@@ -60,9 +76,12 @@ class Harm(NamedTuple):
     """What decides between solutions of equal cost. Harms compare as tuples, and the lowest is best."""
 
     top_groups: tuple[tuple[int, int], ...]
-    """The `whole_groups` of the highest victim priority. A group of lower priority is no reason to evict a higher."""
+    """The `whole_groups` of the highest victim priority.
+
+    Lower priorities count only later, so that sparing a group of low priority never shifts the loss to a higher one.
+    """
     broken_gangs: int
-    """A gang below its minimum wastes its other members."""
+    """The gangs that fall below their minimum, which wastes their other members."""
     tied: int
     """The victims that cannot come back, not even on a new candidate."""
     ready: int
@@ -70,6 +89,7 @@ class Harm(NamedTuple):
     stranded: int
     """The victims that must wait, because no other candidate can take them now."""
     priorities: int
+    """The sum of the victims' priorities."""
     groups: tuple[tuple[int, int], ...]
     """The `whole_groups` of all priorities."""
     exempt: int
@@ -107,6 +127,7 @@ class Problem:
         self.shapes = shapes
         self.members = [step for step in steps if isinstance(step, MemberStep)]
         self.simple = all(shape.simple for shape in shapes.values())
+        """Whether only capacity can reject the members, so that the search needs no filters."""
         resources = resources_of(scenario.context, [member.item for member in self.members], view)
         profile = scenario.context.profile_of(self.members[0].item)
         self.capacity = FreeCapacity(profile, view, occupants, resources)
@@ -114,6 +135,10 @@ class Problem:
             NO_PRIORITY,
             *sorted(priority for priority in occupants.priorities if priority < scenario.units.priority),
         ]
+        """The highest victim priorities that a search can admit, ascending.
+
+        The first, NO_PRIORITY, admits no victim.
+        """
         size = len(self.members)
         self.ranking_work = len(view.columns) // _ROWS_PER_WORK
         """The work of ranking the rows for one member."""
@@ -123,12 +148,15 @@ class Problem:
         self.likeness = occupants.likeness
         self._view = view
         self._possible = np.logical_or.reduce([shape.possible for shape in set(shapes.values())])
+        """For each row, whether evictions could make any member fit there."""
+        # The caches of `_least_from`, `_rows_of`, `_domains_in` and `_for_capacity`.
         self._least: dict[SearchScope, Floats] = {}
         self._rows: dict[Region, Rows] = {}
         self._places: dict[tuple[SearchScope, Region], _Domains] = {}
+        self._covers: dict[Hashable, RowCovers] = {}
+
         in_domains = [member.item for member in self.members if member.scope.group is not None]
         self._fullness = Fullness(scenario.context, in_domains, view, occupants, scenario.units.priority)
-        self._covers: dict[Hashable, RowCovers] = {}
 
     @classmethod
     async def prepare(cls, scenario: Scenario, tree: Tree, wanted: Container[str], occupants: Occupants) -> "Problem":
@@ -147,11 +175,11 @@ class Problem:
         return np.array(self.capacity.amounts(item))
 
     def admit(self, priority: int, only: AbstractSet[Unit] | None) -> float:
-        """Admit the units up to a priority, and return a lower bound on the evicted items. Infinity means hopeless."""
+        """Allow victims up to a priority, and only among `only` if given. Return the need of all members together."""
         self.capacity.admit(priority, None if only is None else [unit for unit in only if unit.priority <= priority])
-        *_, whole = self.members[0].scope.outwards()
+        *_, whole_pool = self.members[0].scope.outwards()
         first = self.steps[0]
-        need = self._need(whole, 0)
+        need = self._need(whole_pool, 0)
         if not isinstance(first, SearchScope):
             return need
         domains = self._domains_in(first, ())
@@ -163,11 +191,11 @@ class Problem:
             return 0.0  # `ranked` gives the same bound
         scopes = zip(member.scope.outwards(), member.positions, strict=True)
         # A scope that has no more members left than the one inside it gives no better bound.
-        distinct = {len(scope.members) - at: (scope, at) for scope, at in reversed(list(scopes))}
-        return max(self._need(scope, at) for scope, at in distinct.values())
+        distinct = {len(scope.members) - position: (scope, position) for scope, position in reversed(list(scopes))}
+        return max(self._need(scope, position) for scope, position in distinct.values())
 
     def domains(self, scope: SearchScope) -> list[tuple[float, Region]]:
-        """Return the domains that could hold a group, with a lower bound on the evicted items, the lowest first."""
+        """Return (need, region) for each domain that could hold a group, the lowest need first."""
         assert scope.parent is not None
         domains = self._domains_in(scope, scope.parent.region)
         if domains is None:
@@ -175,12 +203,15 @@ class Problem:
         requests = self._least_from(scope, 0)
         count = len(scope.members)
         needs = self._needs_in(scope, domains)
-        levels = self.capacity.least_levels(requests, domains.rows, count, domains.starts)
+        unit_levels = self.capacity.least_levels(requests, domains.rows, count, domains.starts)
         # Only a few ties are compared, so the domains that would win one come first.
-        order = np.lexsort((-domains.fullness, levels, needs))
-        return [(needs.item(at), domains.regions[at]) for at in order.tolist() if needs[at] < inf]
+        order = np.lexsort((-domains.fullness, unit_levels, needs))
+        return [
+            (needs.item(position), domains.regions[position]) for position in order.tolist() if needs[position] < inf
+        ]
 
     def _needs_in(self, scope: SearchScope, domains: _Domains) -> Floats:
+        """Return the need of a group's members in each of its domains."""
         count = len(scope.members)
         return self.capacity.prospects(self._least_from(scope, 0), domains.rows, count).victims(count, domains.starts)
 
@@ -194,26 +225,33 @@ class Problem:
                 return None
             rows, starts = _joined([self._rows_of(region) for region in regions])
             # A row that the members cannot use still belongs to its domain.
-            fullness = self._fullness.of(scope.members, *_joined([context.rows(self._view, one) for one in regions]))
+            all_rows = [context.rows(self._view, region) for region in regions]
+            fullness = self._fullness.of(scope.members, *_joined(all_rows))
             self._places[scope, outer] = _Domains(regions, rows, starts, fullness)
         return self._places[scope, outer]
 
     def ranked(self, member: MemberStep) -> tuple[Rows, Floats]:
-        """Return the rows that could take a member, each with a lower bound on the evicted items, the lowest first."""
+        """Return the rows that could take a member, and the need of each, the lowest first.
+
+        Among equal rows, those on which single items free enough go before those that must lose a whole group.
+        """
         rows, price = self._priced(member)
-        levels = self.capacity.least_levels(self.requests_of(member.item), rows)
-        order = np.lexsort((levels, price))
+        unit_levels = self.capacity.least_levels(self.requests_of(member.item), rows)
+        order = np.lexsort((unit_levels, price))
         return rows[order], whole_items(price[order])
 
     def _priced(self, member: MemberStep) -> tuple[Rows, Floats]:
-        """Return the rows that could take a member, and the `Prospects.price` of each."""
+        """Return the rows that could take a member, and for each a lower bound on its victims, not yet rounded up."""
         rows = self._rows_of(member.scope.region)
         rows = rows[self.shapes[member.item.uid].possible[rows]]
         free, most, price = self.capacity.prospects(self.requests_of(member.item), rows, 1)
         return rows[most > 0], np.where(free > 0, 0.0, price)[most > 0]
 
     async def least_costs(self, member: MemberStep) -> tuple[Rows, Int64s]:
-        """Return the rows that could take the only member, the cheapest first, and lower bounds on their Costs."""
+        """Return the rows that could take the only member, the cheapest first, and lower bounds on their Costs.
+
+        The bounds are int64[3, rows], with one line for each field of `Cost`.
+        """
         self.capacity.admit(self.levels[-1])
         rows, price = self._priced(member)
         fits = ~self.shapes[member.item.uid].verdicts[:, rows].any(axis=0)
@@ -223,15 +261,17 @@ class Problem:
             part = slice(start, start + _ROWS_PER_STEP)
             bounds[:, part] = self.capacity.least_costs(requests, rows[part], self.levels[1:] or self.levels)
             await self.scenario.context.pause()
-        # A row that lacks no capacity still needs a victim if a filter rejects it.
+        # Correct the rows that lack no capacity. Such a row needs no victim, or at least one if a filter rejects it.
         _, priorities, items = bounds
         priorities[fits & (items == 0)] = NO_PRIORITY
         items[~fits & (items == 0)] = 1
         if self.capacity.top_level and len(rows):
-            # A lone item is no alternative to a group on a row where it has a higher priority than that group.
+            # For the order of ties, admit on each row only the priority of its bound. A single item of a higher
+            # priority is no alternative to evicting a group there.
             by_row = np.full(len(self.capacity.columns), NO_PRIORITY)
             by_row[rows] = priorities
             self.capacity.admit(by_row)
+        # `lexsort` sorts by its last key first: by cost, then single items before whole groups, then by price.
         order = np.lexsort((price, self.capacity.least_levels(requests, rows), *bounds[::-1]))
         return rows[order], bounds[:, order]
 
@@ -284,7 +324,14 @@ class Problem:
         victims: Collection[Unit],
         placed: Sequence[Placed],
     ) -> RowCovers:
-        """Return the minimal sets of further units, up to `priority`, with which a member fits a row."""
+        """Return the minimal sets of further units, up to `priority` and among `only`, with which a member fits a row.
+
+        `victims` and `placed` are what the search has evicted and placed so far. Unless the problem is `simple`:
+
+        1. Find the blockers that must go for the filters other than those of capacity.
+        2. Subtract what the blockers free from what the row lacks, and list the covers of the rest.
+        3. Check the smallest of these covers with all filters.
+        """
 
         def admitted(units: Collection[Unit]) -> list[Unit]:
             return [
@@ -302,7 +349,6 @@ class Problem:
         here = Placed(member.item, candidate)
         local = admitted(scenario.units.on(candidate))
         waived = self.shapes[member.item.uid].capacity_codes
-        # First find the victims that the other filters require. What they free then counts towards the capacity.
         blockers: list[Unit] | None = []
         if not await scenario.passes(victims, placed, here, waived):
             near = admitted(await scenario.blockers(member.item, candidate))
@@ -323,7 +369,10 @@ class Problem:
     async def _blockers(
         self, member: Placed, local: list[Unit], near: list[Unit], victims: Collection[Unit], placed: Sequence[Placed]
     ) -> list[Unit] | None:
-        """Return a minimal set of units without which only capacity rejects a member, or None if there is none."""
+        """Return a minimal set of units without which only capacity rejects a member, or None if none is found.
+
+        `local` has the units on the member's row, and `near` those that may block it by topology, wherever they run.
+        """
         scenario = self.scenario
         waived = self.shapes[member.item.uid].capacity_codes
 
@@ -336,7 +385,8 @@ class Problem:
         for units in filter(None, ({*local, *near}, likely)):
             if (why := await scenario.rejection([*victims, *units], placed, member, waived)) is None:
                 return await needed(scenario.units.reprieve_order(units), passes)
-        # If the row needs still more to go, such as a hold, it cannot help to keep a unit that runs only here.
+        # Last, try keeping one of the likely blockers at a time. But if the row needs still more to go, such as a hold,
+        # it cannot help to keep a unit that runs only here.
         needs_more = self._needs_more(member, why)
         for kept in local:
             may_help = kept in likely and (len(kept.items) > 1 or not needs_more)
@@ -359,9 +409,11 @@ class Problem:
         return self._needs_more(member, await scenario.rejection(local, (), member, shape.capacity_codes))
 
     def _needs_more(self, member: Placed, why: object) -> bool:
+        """Whether `why` is a rejection that removing further items could end."""
         return isinstance(why, Rejected) and why.code in self.scenario.context.profile_of(member.item).resolvable
 
     def _for_capacity(self, row: int, deficit: tuple[float, ...], units: list[Unit]) -> RowCovers:
+        """Return the sets among `units` that free a row's deficit. A cached result counts as a work of 1."""
         key = (row, deficit, *units)
         if key not in self._covers:
             covers = Covers(deficit, [(unit, self.capacity.freed_by(unit)[row]) for unit in reversed(units)])
@@ -370,6 +422,7 @@ class Problem:
         return self._covers[key]
 
     def _need(self, scope: SearchScope, start: int) -> float:
+        """Return the need of a scope's members from position `start` on, in the scope's current region."""
         rows = self._rows_of(scope.region)
         count = len(scope.members) - start
         if not len(rows):
@@ -377,7 +430,10 @@ class Problem:
         return float(self.capacity.prospects(self._least_from(scope, start), rows, count).victims(count, _START)[0])
 
     def _least_from(self, scope: SearchScope, start: int) -> Floats:
-        """Return the smallest request of each resource among a scope's members from `start` on."""
+        """Return the smallest request of each resource among a scope's members from `start` on.
+
+        The bounds assume that all those members are this small, so that they are never too high.
+        """
         if scope not in self._least:
             requests = np.array([self.capacity.amounts(item) for item in reversed(scope.members)])
             self._least[scope] = np.minimum.accumulate(requests)[::-1]
@@ -385,15 +441,16 @@ class Problem:
         return least
 
     def _rows_of(self, region: Region) -> Rows:
+        """Return the rows of a region on which evictions could make some member fit."""
         if region not in self._rows:
             rows = self.scenario.context.rows(self._view, region)
             self._rows[region] = rows[self._possible[rows]]
         return self._rows[region]
 
 
-def _joined(runs: Sequence[Rows]) -> tuple[Rows, Rows]:
-    """Return some runs of rows as one array, and the position at which each begins."""
-    return np.concatenate(runs), np.cumsum([0, *map(len, runs)])[:-1]
+def _joined(rows_by_domain: Sequence[Rows]) -> tuple[Rows, Rows]:
+    """Return the rows of several domains as one array, and the position at which each domain begins."""
+    return np.concatenate(rows_by_domain), np.cumsum([0, *map(len, rows_by_domain)])[:-1]
 
 
 def resources_of(context: PlacementContext, members: Sequence[Item], view: View) -> list[str]:

@@ -1,5 +1,8 @@
 """Chooses the victims for an assigned item whose resize is deferred, because its candidate lacks the capacity.
 
+For example, a running Pod grows from 2 to 4 cpu on a Node with 1 cpu free, so the victims must free 1 cpu there. The
+search lists the *covers*, the minimal sets of victims that do, and takes the cheapest.
+
 The item stays where it is, so no filter runs. Only the candidate's own count of its resources decides.
 """
 
@@ -17,7 +20,7 @@ from berth_server.state.cluster import ClusterState
 
 
 def shortage(state: ClusterState, item: Item) -> Counter[str]:
-    """Return what the item's candidate lacks of the resources that grow."""
+    """Return how much the item's candidate lacks of each resource that the item wants more of. Empty if it fits."""
     candidate = state.candidates.get(state.occupancy.assigned_to(item) or "")
     if candidate is None or item.resizing_from is None:
         return Counter()
@@ -35,13 +38,14 @@ def choose_for_resize(units: Units, item: Item) -> Preemption | None:
     leaving = [
         other for other in _occupants(state, candidate) if units.is_leaving(other) and units.rules.can_await(other)
     ]
-    # What is freed for a nominee stays its own. The kubelet may give it to the resize, but then the victims repay it.
+    # What is being freed for a nominee of equal or higher priority is not for the resize. The kubelet may give it to
+    # the resize all the same, so the victims must free that much more.
     nominees = state.holds.nominees_on(state.candidates[candidate]) if resources else []
     held = _granted(other for other in nominees if state.groups.priority_of(other) >= units.priority)
     lacking = shortage(state, item) + held - _granted(leaving)
 
     def frees(unit: Unit) -> list[float]:
-        here = _granted(member for member, at in zip(unit.items, unit.candidates, strict=True) if at == candidate)
+        here = _granted(member for member, home in zip(unit.items, unit.candidates, strict=True) if home == candidate)
         return [here[name] for name in resources]
 
     def rank(cover: Cover) -> tuple[object, ...]:
@@ -78,7 +82,10 @@ def _occupants(state: ClusterState, candidate: str) -> list[Item]:
 
 
 def _granted(items: Iterable[Item]) -> Counter[str]:
-    """Add up what the candidate has granted. Unlike the ledger, it does not count resizes that it has deferred."""
+    """Add up what the candidate has granted to these items.
+
+    Unlike in the ledger, a deferred resize has its old size.
+    """
     total = Counter[str]()
     for item in items:
         total.update(dict(item.requests if item.resizing_from is None else item.resizing_from))

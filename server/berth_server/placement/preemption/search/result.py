@@ -29,7 +29,10 @@ class BudgetUse(Frozen):
 
 
 class Preemption(Frozen):
-    """Once `victims` and `awaited` are gone, the preemptor passes every filter as `placed`. Both may be empty."""
+    """A plan: once `victims` and `awaited` are gone, the preemptor passes every filter as `placed`.
+
+    Both `victims` and `awaited` may be empty.
+    """
 
     priority: int
     """The preemptor's priority."""
@@ -49,16 +52,19 @@ class Preemption(Frozen):
         return [item for unit in self.victims for item in unit.items]
 
     def sparing_reserved(self) -> "Preemption":
-        """Return the plan in which the victims that are only reserved are awaited, and not evicted."""
+        """Return the plan with the victims that are only reserved moved to `awaited`.
+
+        The search treats a caller's reserved item as if it ran. But it only loses its reservation, and is not evicted.
+        """
         reserved = tuple(item for item in self.items if not item.assigned)
         if not reserved:
             return self
         victims = []
         for unit in self.victims:
-            runs = [item.assigned for item in unit.items]
-            if any(runs):
-                items = tuple(compress(unit.items, runs))
-                candidates = tuple(compress(unit.candidates, runs))
+            is_assigned = [item.assigned for item in unit.items]
+            if any(is_assigned):
+                items = tuple(compress(unit.items, is_assigned))
+                candidates = tuple(compress(unit.candidates, is_assigned))
                 victims.append(structs.replace(unit, items=items, candidates=candidates))
         return replace(self, victims=tuple(victims), awaited=(*self.awaited, *reserved))
 
@@ -84,4 +90,4 @@ class NoPreemption(Frozen):
     reason: Obstacle
     message: str
     is_paused: bool = False
-    """Whether the only victims run where a place was lost lately."""
+    """Whether the victims run where preemption is paused, because another scheduler took a freed place there."""

@@ -1,4 +1,8 @@
-"""Asks the real filters about hypothetical sets of victims. Every result of a search is confirmed here.
+"""Runs the real filters on the cluster as it would be without some victims. Every result of a search is confirmed here.
+
+A search works on requests alone, so it can be wrong. For example, two victims free enough CPU, but a third Pod has the
+host port that the preemptor needs, or a victim was the target of the preemptor's affinity. A `Scenario` removes the
+victims from a *trial*, an overlay of the state, places the preemptor's *members* there, and runs the filters.
 
 A scenario starts from the cluster without the preemptor's own nominations and without the items that are leaving
 anyway. It leaves the context's trial changed, so the caller must discard the trial afterwards.
@@ -6,7 +10,7 @@ anyway. It leaves the context's trial changed, so the caller must discard the tr
 
 from collections.abc import Awaitable, Callable, Collection, Container, Hashable, Iterable, Sequence
 from dataclasses import replace
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 import numpy as np
 
@@ -23,6 +27,14 @@ from berth_server.placement.preemption.search.units import Unit, Units
 T = TypeVar("T")
 
 
+class _CachedCycle(NamedTuple):
+    """The scheduling cycle of one member, with the generation of the state for which it was made."""
+
+    item: Item
+    generation: int
+    cycle: Cycle
+
+
 class Scenario:
     """Shows one set of victims at a time in a trial, and changes the trial only by the difference from the last."""
 
@@ -31,17 +43,19 @@ class Scenario:
         self.units = units
         self._gone: set[Unit] = set()
         self._placed: list[Placed] = []
-        self._asked: tuple[Item, int, Cycle] | None = None
-        """The last cycle of `passes`, with the state's generation. Any change of the trial drops it."""
+        self._cached: _CachedCycle | None = None
+        """The last cycle of `rejection`, to reuse for the next candidate. Any change of the trial drops it."""
         self._alternatives_of: dict[Hashable, tuple[set[str], set[str]]] = {}
+        """The cache of `_alternatives`, by template and namespace."""
         self._blocking: dict[Hashable, dict[str, dict[str | None, set[Unit]]]] = {}
+        """The cache of `blockers`: by a member's template, then by topology key, then by domain."""
 
     async def show(self, victims: Collection[Unit], placed: Sequence[Placed] = ()) -> None:
         """Make the trial show exactly these victims as gone, and these members as placed."""
         trial = self.context.trial
         wanted = set(victims)
         if wanted != self._gone or self._placed != list(placed):
-            self._asked = None
+            self._cached = None
         changes = ((unit, item) for unit in self._gone ^ wanted for item in unit.items)
         for count, (unit, item) in enumerate(changes, 1):
             (trial.remove if unit in wanted else trial.restore)(item.uid)
@@ -51,6 +65,7 @@ class Scenario:
                 trial.drop_checkpoints()
                 await self.context.pause()
         self._gone = wanted
+        # Keep the placements that both lists begin with, and replace the rest.
         while len(self._placed) > len(placed) or self._placed != list(placed[: len(self._placed)]):
             trial.unplace(self._placed.pop().item.uid)
         for member in placed[len(self._placed) :]:
@@ -59,7 +74,10 @@ class Scenario:
     async def passes(
         self, victims: Collection[Unit], before: Sequence[Placed], member: Placed, waived: Container[int] = ()
     ) -> bool:
-        """Whether a member passes all filters on its candidate, after the members in `before`."""
+        """Whether a member passes all filters on its candidate, without `victims` and after the members in `before`.
+
+        Rejections whose codes are in `waived` are ignored.
+        """
         return await self.rejection(victims, before, member, waived) is None
 
     async def rejection(
@@ -69,12 +87,12 @@ class Scenario:
         await self.context.pause()
         await self.show(victims, before)
         generation = self.units.state.generation
-        if self._asked is None or self._asked[0] is not member.item or self._asked[1] != generation:
-            self._asked = member.item, generation, self.context.cycle(member.item)
-        return refilter(self._asked[2], member.candidate, waived)
+        if self._cached is None or self._cached.item is not member.item or self._cached.generation != generation:
+            self._cached = _CachedCycle(member.item, generation, self.context.cycle(member.item))
+        return refilter(self._cached.cycle, member.candidate, waived)
 
     async def holds(self, victims: Collection[Unit], placed: Sequence[Placed]) -> bool:
-        """Whether all members, placed in order, pass all filters."""
+        """Whether all members, placed in order, pass all filters once `victims` are gone."""
         await self.show(victims)
         for member in placed:
             await self.context.pause()
@@ -85,22 +103,22 @@ class Scenario:
         return True
 
     async def spare(self, victims: Sequence[Unit], placed: Sequence[Placed], *, simple: bool) -> list[Unit]:
-        """Put back each unit, in order, that the placement does not need. Return the others.
+        """Put back each unit, in order, that the placement does not need. Return the units that must still be evicted.
 
-        `simple` says that only capacity can reject the members. The filters are then not asked.
+        `simple` says that only capacity can reject the members. The filters then do not run.
         """
         await self.show(victims)
         slack = _Slack(self, placed)
         if simple:
             return [unit for unit in victims if not slack.take([unit])]
 
-        async def can_stay(some: Sequence[Unit], gone: Collection[Unit]) -> bool:
+        async def can_stay(units: Sequence[Unit], gone: Collection[Unit]) -> bool:
             await self.context.pause()
-            if not slack.take(some):
+            if not slack.take(units):
                 return False
             if await self.holds(gone, placed):
                 return True
-            slack.give(some)
+            slack.give(units)
             return False
 
         # Sparing a unit can make another needless, for example by raising the minimum of a spread constraint.
@@ -114,7 +132,10 @@ class Scenario:
         return all(not item.terms and self.context.cycle(item).cycle_state.row_local for item in templates)
 
     async def blockers(self, item: Item, candidate: str) -> set[Unit]:
-        """Return the units that may keep an item off a candidate through topology, wherever they run."""
+        """Return the units that may keep an item off a candidate by anti-affinity or spreading, wherever they run.
+
+        For example, a Pod on another Node of the same zone may have an anti-affinity term that selects the item.
+        """
         key = item.template
         state = self.units.state
         rules = self.units.rules
@@ -122,9 +143,9 @@ class Scenario:
             by_domain = self._blocking[key] = {}
             item = self.context.profile_of(item).with_defaults(item, state.view(item))
             for home in rules.blocking_candidates(item, state.view(item)):
-                for other in filter(None, map(state.items.get, state.occupancy.ledger.items_on(home))):
-                    keys = rules.blocking_keys(other, item)
-                    if keys and (unit := self.units.of(other)) is not None:
+                for placed in filter(None, map(state.items.get, state.occupancy.ledger.items_on(home))):
+                    keys = rules.blocking_keys(placed, item)
+                    if keys and (unit := self.units.of(placed)) is not None:
                         for label in keys:
                             by_domain.setdefault(label, {}).setdefault(self._domain(home, label), set()).add(unit)
                 await self.context.pause()
@@ -132,7 +153,10 @@ class Scenario:
         return {unit for label, domains in by_label for unit in domains.get(self._domain(candidate, label), ())}
 
     def immobile(self, victims: Iterable[Unit]) -> tuple[int, int]:
-        """Count the victims that can run on no other candidate at all, and those that no other can take now."""
+        """Count the victims that could not move elsewhere, as (tied, stranded).
+
+        A *tied* victim can run on no other candidate at all, even after evictions. A *stranded* one fits no other now.
+        """
         tied = stranded = 0
         for unit in victims:
             for item, candidate in zip(unit.items, unit.candidates, strict=True):
@@ -147,7 +171,7 @@ class Scenario:
         return len(self._alternatives_of)
 
     def _alternatives(self, item: Item) -> tuple[set[str], set[str]]:
-        """Return candidates that could take the item's replacement after evictions, and some that can now.
+        """Return the UIDs of candidates that could take the item's replacement, as (after evictions, right now).
 
         Two of each are enough to tell whether there is one besides the item's own.
         """
@@ -155,7 +179,7 @@ class Scenario:
         if key not in self._alternatives_of:
             replacement = replacement_of(item)
             cycle = Cycle(self.context.profile_of(item), replacement, self.units.state.view(replacement))
-            # No score is needed, and those of a new template are not cached.
+            # Prepare only the filters. No score is needed, and the scores of a new template are not cached.
             filters = [plugin.NAME for plugin in cycle.profile.filters]
             cycle.cycle_state = assemble(cycle.profile, prepare_some(cycle.profile, replacement, cycle.view, filters))
             masks = (possible_rows(cycle), cycle.filter() == 0)
@@ -174,10 +198,13 @@ class Scenario:
         self._place(member, cycle if cycle.profile.reservers and not refilter(cycle, member.candidate) else None)
 
     def _place(self, member: Placed, passed: Cycle | None) -> None:
-        """Place a member. If it has `passed` the filters, it also takes its volumes and devices."""
+        """Place a member.
+
+        `passed` is the cycle in which it passed the filters, if it is to take volumes and devices.
+        """
         assumed = () if passed is None else passed.reserve(passed.view.columns.row_of_uid[member.candidate])
         self.context.trial.place(member.item, member.candidate, assumed)
-        self._asked = None
+        self._cached = None
         self._placed.append(member)
 
 
@@ -187,28 +214,33 @@ def replacement_of(item: Item) -> Item:
 
 
 async def needed(gone: Sequence[T], can_stay: Callable[[Sequence[T], Collection[T]], Awaitable[bool]]) -> list[T]:
-    """Try to put back each of `gone`, in order. Return those that must stay away.
+    """Try to put back each element of `gone`, in order. Return the elements that must stay away.
 
-    `can_stay` gets some of them and the ones that would then still be away. Runs of them are tried at once, and halved
-    if they cannot all stay, so a few needed ones among thousands take few calls.
+    `can_stay(batch, still_away)` says whether a batch can be put back while the others in `still_away` stay away. All
+    elements are tried as one batch first, and a batch that cannot stay is halved. So a few needed victims among
+    thousands take few calls.
     """
     away = dict.fromkeys(gone)
-    runs = [gone] if gone else []
-    while runs:
-        run = runs.pop()
-        if await can_stay(run, away.keys() - run):
-            for spared in run:
+    batches = [gone] if gone else []
+    while batches:
+        batch = batches.pop()
+        if await can_stay(batch, away.keys() - batch):
+            for spared in batch:
                 del away[spared]
-        elif len(run) > 1:
-            runs += [run[len(run) // 2 :], run[: len(run) // 2]]
+        elif len(batch) > 1:
+            batches += [batch[len(batch) // 2 :], batch[: len(batch) // 2]]
     return list(away)
 
 
 class _Slack:
-    """The capacity that a placement leaves on its candidates, for the resources that its members request there."""
+    """The capacity that a placement leaves on its candidates, for the resources that its members request there.
+
+    It rules out putting a unit back by arithmetic alone, before any filter runs.
+    """
 
     def __init__(self, scenario: Scenario, placed: Sequence[Placed]) -> None:
         self._left: dict[str, dict[str, int]] = {}
+        """What is left of each resource, by the candidate's UID."""
         free = {}
         for pool, item in {member.item.pool: member.item for member in placed}.items():
             view = scenario.context.trial.view(item)
@@ -233,6 +265,7 @@ class _Slack:
         self._add(units, 1)
 
     def _add(self, units: Sequence[Unit], sign: int) -> bool:
+        """Add the units' requests, times `sign`, to what is left. Return whether none of those amounts is negative."""
         enough = True
         for unit in units:
             for item, home in zip(unit.items, unit.candidates, strict=True):

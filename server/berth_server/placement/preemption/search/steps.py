@@ -1,4 +1,10 @@
-"""Turns a tree of groups into the steps of a search: choose a domain for a group, or a candidate for a member."""
+"""Turns a tree of groups into the steps of a search: choose a domain for a group, or a candidate for a member.
+
+For example, a PodGroup of two Pods that must share a rack has three steps: a `SearchScope` that chooses the rack, and a
+`MemberStep` for each Pod that chooses its Node. A PodGroup without a topology key has only the last two.
+
+The module also finds the *shape* of each member, which says on which rows (candidates) evictions could help it.
+"""
 
 from collections.abc import Container, Hashable, Iterator, Sequence
 from dataclasses import dataclass
@@ -22,16 +28,19 @@ Mask = NDArray[np.bool_]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class MemberShape:
-    """What members share if no filter can tell them apart."""
+    """The filters' view of a member before any eviction. Members that no filter can tell apart share one shape."""
 
     possible: Mask
-    """The rows that reject such a member for no reason that an eviction cannot remove."""
+    """For each row, whether evictions could make the member fit.
+
+    A taint rules a row out, and a lack of CPU does not.
+    """
     simple: bool
-    """Whether only capacity depends on the other items."""
+    """Whether other items can keep the member out only by their requests, so arithmetic can replace the filters."""
     capacity_codes: frozenset[int]
     """The rejection codes of the filters that read only the row itself."""
     verdicts: NDArray[np.uint8]
-    """`Cycle.verdicts` before anything is evicted."""
+    """The rejection code of each filter on each row, or 0, as uint8[filters, rows]."""
 
 
 class SearchScope(Mutable, eq=False):
@@ -56,8 +65,9 @@ class MemberStep(Frozen):
 
     item: Item
     scope: SearchScope
+    """The innermost scope around the member."""
     positions: tuple[int, ...]
-    """The member's index in each of `scope.outwards()`."""
+    """The member's index in the `members` of each scope of `scope.outwards()`."""
 
 
 def steps_of(tree: Tree, wanted: Container[str], scope: SearchScope) -> Iterator[SearchScope | MemberStep]:
@@ -65,12 +75,14 @@ def steps_of(tree: Tree, wanted: Container[str], scope: SearchScope) -> Iterator
     if tree.key:
         inner = SearchScope(tree, scope)
         below = list(_below(tree, wanted, inner))
+        # A group without a wanted member needs no domain.
         yield from [inner, *below] if below else ()
     else:
         yield from _below(tree, wanted, scope)
 
 
 def _below(tree: Tree, wanted: Container[str], scope: SearchScope) -> Iterator[SearchScope | MemberStep]:
+    """Yield the steps of a group's children or members, and add each member to `scope` and the scopes around it."""
     if not isinstance(tree, Leaf):
         for child in tree.children:
             yield from steps_of(child, wanted, scope)
@@ -113,7 +125,10 @@ async def shapes_of(context: PlacementContext, members: Sequence[Item], columns:
 
 
 def possible_rows(cycle: Cycle, *, has_siblings: bool = False) -> Mask:
-    """Return, for each row, whether every rejection there could end: by evictions, or by placing a sibling first."""
+    """Return, for each row, whether every rejection there could end by evictions.
+
+    With `has_siblings`, a rejection also counts that could end once another member is placed, as one by affinity can.
+    """
     return _possible(cycle, cycle.verdicts(), has_siblings=has_siblings)
 
 
@@ -124,6 +139,7 @@ def _possible(cycle: Cycle, verdicts: NDArray[np.uint8], *, has_siblings: bool) 
     for code, (_, reason) in enumerate(profile.reasons, 1):
         sibling_may_help = has_siblings and any(hint.kind is ChangeKind.TARGET_ADDED for hint in hints[reason])
         can_end.append(code in profile.resolvable or sibling_may_help)
+    # Look each code up, where 0 means that the filter has passed. A row is possible if that holds for all filters.
     possible: Mask = np.logical_and.reduce(np.array([True, *can_end])[verdicts])
     return possible
 
@@ -137,5 +153,5 @@ def _shape(cycle: Cycle, *, has_siblings: bool) -> MemberShape:
     codes = frozenset(code for code, (plugin, _) in enumerate(profile.reasons, 1) if plugin in local)
     simple = cycle.cycle_state.row_local and not item.terms
     if simple and any(resource not in cycle.view.columns.resources for resource, _ in profile.checked_requests(item)):
-        possible[:] = False
+        possible[:] = False  # no candidate has that resource at all
     return MemberShape(possible, simple, codes, verdicts)

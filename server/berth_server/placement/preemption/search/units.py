@@ -1,7 +1,11 @@
-"""Finds the victim units that a preemptor may evict, and the budgets that cover their items.
+"""Finds the victim units that a preemptor may evict, and the PodDisruptionBudgets that cover their items.
 
-A unit is one item, or all assigned members below the highest group whose disruption mode is `all`. Terminating items
-are never part of a unit, because their capacity becomes free without an eviction.
+A *unit* is one item, or all assigned members below the highest group whose disruption mode is `all`. For example,
+evicting one Pod of such a gang of eight costs eight evictions, on whatever Nodes they run. If one member may not be
+evicted, there is no unit. Terminating items are never part of a unit, because their capacity becomes free without an
+eviction.
+
+`PreemptionPlanner` creates one `Units` for each search, with the `VictimRules` that follow from its settings.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -40,7 +44,7 @@ class InFlight(Frozen):
     pre_binding: AbstractSet[str] = frozenset()
     """The UIDs of the reserved items that wait for their claims. Those of lower priority give way if needed."""
     revocable: Mapping[str, Reservation] = msgspec.field(default_factory=dict)
-    """The reservations of callers, by UID. Their items are chosen as if they ran, but only lose their place."""
+    """The reservations of callers, by the item's UID. Such an item is chosen as if it ran, but only loses its place."""
     waited_in_vain: AbstractSet[str] = frozenset()
     """The UIDs of the preemptors for which the devices or volumes of ended items were not released in time."""
     may_taint: bool = True
@@ -53,11 +57,11 @@ class VictimRules(Frozen):
     """What limits the choice of victims, besides priority."""
 
     blocking_keys: Callable[[Item, Item], Iterable[str]] = lambda _placed, _pending: ()
-    """Returns the label keys across whose domains a placed item may keep a pending one away."""
+    """Returns the topology keys of anti-affinity terms and spread constraints between a placed and a pending item."""
     blocking_candidates: Callable[[Item, View], Iterable[str]] = lambda _pending, view: view.columns.uids
-    """Returns the UIDs of the candidates that may have such a placed item."""
+    """Returns the UIDs of the candidates that may run an item with `blocking_keys` for the pending one."""
     blocking_filters: AbstractSet[str] = frozenset()
-    """The names of the filters whose rejections end only if such an item goes."""
+    """The names of the filters whose rejections end only if an item with `blocking_keys` goes."""
     can_evict: Callable[[Item], bool] = lambda _: True
     can_await: Callable[[Item], bool] = lambda _: True
     """Whether a plan may count on the capacity of an item that is leaving."""
@@ -74,7 +78,7 @@ class Unit(Struct, frozen=True, eq=False):
     """The UID of each item's candidate."""
     priority: int
     budgets: tuple[tuple[RelatedKey, ...], ...]
-    """For each item that has budgets, their keys."""
+    """For each item that a budget covers, the keys of its budgets."""
     group: Group | None
     """The group of mode `all` that makes the items a unit."""
     level: int
@@ -114,7 +118,10 @@ def level_of(root: Group | None) -> int:
 
 
 class Units:
-    """The units below one priority. Each is built on first use, and is the same object afterwards."""
+    """The units that a preemptor of one `priority` may evict.
+
+    Each unit is built on first use, and is the same object afterwards.
+    """
 
     def __init__(self, state: ClusterState, priority: int, rules: VictimRules) -> None:
         self.state = state
@@ -126,6 +133,7 @@ class Units:
         """The evictions that each budget still allows."""
         self._budgets_in: dict[tuple[str, str], list[Related]] = {}
         self._units: dict[str, Unit | None] = {}
+        """The units so far, by the UID of their item or group. None means that it may not be evicted."""
         self._on: dict[str, list[Unit]] = {}
 
     def on(self, candidate: str) -> list[Unit]:
@@ -157,7 +165,7 @@ class Units:
         return self._units[key]
 
     def _of_hold(self, root: str) -> Unit | None:
-        """The reservations of a tree end together, whatever its disruption mode."""
+        """Return the unit of a tree that a caller has reserved. Its reservations end together, whatever its mode."""
         if root not in self._units:
             state = self.state
             revocable = self.rules.in_flight.revocable
@@ -171,40 +179,43 @@ class Units:
         return item.terminating or item.uid in self.rules.in_flight.evicting
 
     def _members(self, group: Group) -> list[Item]:
+        """Return the assigned or reserved members below a group, except those that are leaving."""
         members = (self.state.items[uid] for uid in sorted(members_below(self.state, group)))
         return [member for member in members if seat_of(self.state, member) is not None and not self.is_leaving(member)]
 
     def _unit(self, items: list[Item], group: Group | None) -> Unit | None:
+        """Build the unit of these items, or return None if they may not all be evicted."""
         state = self.state
         priority = -(2**63)
         started = inf
-        homes = []
+        candidates = []
         budgets = []
         exempt = 0
         for item in items:
-            # Any other reserved item is being bound, so its unit is not complete yet.
-            is_seated = item.holds_capacity or item.uid in self.rules.in_flight.revocable
-            if not is_seated or not self.rules.can_evict(item):
+            # A reserved item that is not a caller's is being bound, so its unit is not complete yet.
+            has_place = item.holds_capacity or item.uid in self.rules.in_flight.revocable
+            if not has_place or not self.rules.can_evict(item):
                 return None
             priority = max(priority, state.groups.priority_of(item))
             started = min(started, item.started or item.arrival)
-            homes.append(seat_of(state, item) or "")
+            candidates.append(seat_of(state, item) or "")
             if covering := self.budgets_of(item):
                 budgets.append(covering)
             elif item.unready or item.phase == "Pending":
-                exempt += any(budget.value.selector.matches(item.labels) for budget in self._budgets_near(item))
+                exempt += any(budget.value.selector.matches(item.labels) for budget in self._budgets_in_namespace(item))
         if not items or priority >= self.priority:
             return None
-        unit = Unit(tuple(items), tuple(homes), priority, tuple(budgets), group, level_of(group), started, exempt)
+        unit = Unit(tuple(items), tuple(candidates), priority, tuple(budgets), group, level_of(group), started, exempt)
         return None if self.rules.hard_budgets and self.violations([unit]) else unit
 
     def budgets_of(self, item: Item) -> tuple[RelatedKey, ...]:
         """Return the budgets against which the eviction of an item counts."""
         if not item.assigned and item.uid in self.rules.in_flight.revocable:
+            # A caller's reserved item counts as if it ran.
             item = replace(item, phase="Running", unready=False)
-        return tuple(budget.key for budget in self._budgets_near(item) if budget.value.covers(item))
+        return tuple(budget.key for budget in self._budgets_in_namespace(item) if budget.value.covers(item))
 
-    def _budgets_near(self, item: Item) -> list[Related]:
+    def _budgets_in_namespace(self, item: Item) -> list[Related]:
         budgets = self._budgets_in.get((item.kind, item.namespace))
         if budgets is None:
             keys = sorted(self.state.references.keys_to(item.kind, BUDGET, item.namespace))
@@ -215,13 +226,14 @@ class Units:
         return budgets
 
     def _allowed_by(self, budget: Related) -> int:
+        """Return how many evictions a budget allows, less the recent ones that its status does not show yet."""
         allowed: int = budget.value.allowed
         return max(allowed - self.rules.in_flight.spent.get((budget.uid, budget.version), 0), 0)
 
     def spent_budgets(self, kind: str) -> dict[RelatedKey, Budget]:
         """Return the budgets that allow no further eviction, in the namespaces that have placed items of a kind."""
         state = self.state
-        namespaces = (namespace for of, namespace in state.occupancy.targets if of == kind)
+        namespaces = (namespace for target_kind, namespace in state.occupancy.targets if target_kind == kind)
         keys = (key for namespace in namespaces for key in state.references.keys_to(kind, BUDGET, namespace))
         return {key: budget.value for key in keys if not self._allowed_by(budget := state.related[key])}
 
@@ -231,7 +243,7 @@ class Units:
         return sum(self.charge(unit, spent) for unit in units if unit.budgets)
 
     def charge(self, unit: Unit, spent: dict[RelatedKey, int]) -> int:
-        """Add a unit's evictions to `spent`, and count those that exceed a budget."""
+        """Add a unit's evictions to `spent`, the count for each budget. Return how many of them exceed a budget."""
         beyond = 0
         for budgets in unit.budgets:
             exceeds = False

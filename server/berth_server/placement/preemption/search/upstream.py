@@ -1,6 +1,13 @@
 """kube-scheduler 1.38's choice of victims for a group. Berth keeps it whenever its own search finds nothing cheaper.
 
-It differs in two ways: terminating items count as gone, and every filter is asked again when a unit is spared.
+1. Remove every *unit* (an item, or a group that is evicted whole) that may be evicted, in the whole pool.
+2. Evaluate the tree on that emptied cluster, which chooses its topology domains.
+3. Place the members again in those domains, each on the candidate whose units cost least. Those units are then
+   *condemned*: they cost nothing more for later members.
+4. Put back, or *spare*, every unit that the placement does not need. The others are the victims.
+
+It differs from kube-scheduler in two ways: terminating items count as gone, and every filter runs again when a unit is
+spared. `marks` has, for each unit, its evictions beyond a budget if all units went in the order of importance.
 """
 
 from collections import Counter
@@ -32,23 +39,24 @@ _UNITS_PER_SORT: Final = 2048
 
 
 async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
-    """Place the tree on the cluster without any unit, preferring cheap candidates. Then spare those that can stay."""
+    """Return kube-scheduler's placement and victims for a tree, or None if it does not fit even without any unit."""
     context = scenario.context
     units = scenario.units
     pools = {item.pool for leaf in leaves(tree) for item in leaf.pending}
-    every: set[Unit] = set()
+    all_units: set[Unit] = set()
     for candidate in [known.uid for known in units.state.candidates.values() if known.pool in pools]:
         await context.pause()
-        every.update(units.on(candidate))
-    marks = await _marks(scenario, every)
-    await scenario.show(every)
+        all_units.update(units.on(candidate))
+    marks = await _marks(scenario, all_units)
+    await scenario.show(all_units)
     outcome = await evaluate(context, tree, search=False, skip=True, steer=False)
     if not outcome.fits:
         return None
     placed = await _ranked(scenario, outcome, marks) or outcome.placed
-    if not await scenario.holds(every, placed):
+    if not await scenario.holds(all_units, placed):
         return None
-    # Units far from the members come first, because they can usually all be spared at once.
+    # Only the units near the members can be in their way. If removing those is enough, all others are spared at once.
+    # Otherwise the far units are tried first, because they can usually all be spared together.
     near = {unit for member in placed for unit in units.on(member.candidate)}
     await scenario.show(())
     simple = scenario.is_simple(placed)
@@ -56,21 +64,25 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
         for member in placed:
             near |= await scenario.blockers(member.item, member.candidate)
     is_enough = simple or await scenario.holds(near, placed)
-    order = sorted((unit for unit in marks if unit in near or not is_enough), key=lambda u: (u in near, not marks[u]))
+    to_try = (unit for unit in marks if unit in near or not is_enough)
+    order = sorted(to_try, key=lambda unit: (unit in near, not marks[unit]))
     victims = await scenario.spare(order, placed, simple=simple)
     return Solution(placed, tuple(victims), cost_of(units, victims))
 
 
-async def _marks(scenario: Scenario, every: set[Unit]) -> dict[Unit, int]:
-    """Like `Units.marks` in the order of importance, but in short steps."""
-    runs = []
-    left = list(every)
-    for start in range(0, len(left), _UNITS_PER_SORT):
+async def _marks(scenario: Scenario, all_units: set[Unit]) -> dict[Unit, int]:
+    """Return each unit's evictions beyond a budget, the most important unit first.
+
+    Like `Units.marks`, in short steps.
+    """
+    sorted_parts = []
+    unsorted = list(all_units)
+    for start in range(0, len(unsorted), _UNITS_PER_SORT):
         await scenario.context.pause()
-        runs.append(sorted(left[start : start + _UNITS_PER_SORT], key=importance))
+        sorted_parts.append(sorted(unsorted[start : start + _UNITS_PER_SORT], key=importance))
     marks: dict[Unit, int] = {}
     spent: dict[RelatedKey, int] = {}
-    for count, unit in enumerate(merge(*runs, key=importance)):
+    for count, unit in enumerate(merge(*sorted_parts, key=importance)):
         marks[unit] = scenario.units.charge(unit, spent)
         if not count % CHUNK:
             await scenario.context.pause()
@@ -78,13 +90,14 @@ async def _marks(scenario: Scenario, every: set[Unit]) -> dict[Unit, int]:
 
 
 class _CandidateCost(NamedTuple):
-    """The units on one candidate that no earlier member has condemned."""
+    """The cost of the units on one candidate that no earlier member has condemned."""
 
     violations: int
     levels: tuple[tuple[int, int], ...]
-    """(priority, items), from the highest priority."""
+    """(priority, number of items) for each priority, the highest first."""
     items: int
     kinds: tuple[tuple[int, int], ...]
+    """(`Unit.level`, number of items) for each unit, the most important first."""
 
 
 def _cost_of(units: list[Unit], marks: Mapping[Unit, int]) -> _CandidateCost:
@@ -95,9 +108,15 @@ def _cost_of(units: list[Unit], marks: Mapping[Unit, int]) -> _CandidateCost:
     return _CandidateCost(sum(marks.get(unit, 0) for unit in units), tuple(levels.items()), levels.total(), kinds)
 
 
-def _compare(one: _CandidateCost, other: _CandidateCost) -> int:
-    shared = min(len(one.levels), len(other.levels))
-    left, right = ((cost.items > 0, cost.violations, cost.levels[:shared], cost[2:]) for cost in (one, other))
+def _compare(first: _CandidateCost, second: _CandidateCost) -> int:
+    """Return -1, 0 or 1 if the first cost is lower, equal or higher.
+
+    Only as many priorities are compared as both costs have, so this cannot be a sort key.
+    """
+    shared = min(len(first.levels), len(second.levels))
+    left, right = (
+        (cost.items > 0, cost.violations, cost.levels[:shared], cost.items, cost.kinds) for cost in (first, second)
+    )
     return (left > right) - (left < right)
 
 
@@ -132,7 +151,11 @@ class _Costs:
         self._condemned: set[Unit] = set()
         self._costs: dict[str, _CandidateCost] = {}
         self._heads: dict[int, tuple[Columns, Floats]] = {}
-        """For each layout, the first criteria of each row's cost as float64[3, N]. NaN means not computed."""
+        """The first criteria of each row's cost, by the identity of the pool's columns, to compare all rows at once.
+
+        They are the violations, the highest priority and its number of items, as float64[3, rows]. NaN means not
+        computed.
+        """
 
     async def condemn_cheapest(self, columns: Columns, rows: Rows) -> str:
         """Return the candidate with the cheapest cost, the earliest in `rows` among equals, and condemn its units."""
@@ -145,6 +168,7 @@ class _Costs:
             )
             heads[:, row] = (cost.violations, *cost.levels[0]) if cost.items else (-1, 0, 0)
             await self._scenario.context.pause()
+        # Keep the rows that are best by the first criteria. Only those are compared in full.
         for head in heads:
             rows = rows[head[rows] == head[rows].min()]
         distinct: dict[_CandidateCost, str] = {}
@@ -153,6 +177,7 @@ class _Costs:
         chosen = distinct[min(distinct, key=cmp_to_key(_compare))]
         newly = set(units.on(chosen)) - self._condemned
         self._condemned |= newly
+        # A condemned group also makes its other candidates cheaper, so their costs must be computed again.
         homes = {home for unit in newly for home in unit.candidates}
         for layout, known in self._heads.values():
             known[:, [layout.row_of_uid[home] for home in homes if home in layout.row_of_uid]] = np.nan
