@@ -1,44 +1,46 @@
 """Carries out preemptions, and holds the freed capacity until the preemptor is scheduled.
 
-    decide -> try the binding as a dry run -> write the nominations and taints -> announce the evictions
-           -> check again -> remove the victims -> wait
+`DefaultPreemption` passes each plan to `Actuator.start`. For example, a Pod needs a Node on which two victims run:
+
+1. `start` nominates the Pod in memory, which holds its place, and counts the victims as leaving.
+2. `_admit` waits for a dry run of the Pod's binding.
+3. `_try_writes` writes the nomination and the taints, and announces the eviction in each victim's status. It checks the
+   plan again, and only then removes the victims.
+4. `left` is called as each victim goes. The last one wakes the Pod, and its next attempt places it as usual.
+5. `updated` sees the bind, and ends the preemption.
 
 No victim is removed unless all the earlier steps have succeeded for all victims. A step that fails is retried a few
 times. If it keeps failing, or the plan no longer holds, the remaining evictions are called off.
+
+While a preemptor waits, changes of the cluster start a *review*, which ends the preemption if the place is lost. The
+*members* of a preemptor are the items that its plan places. A plan *awaits* items that are leaving anyway, such as the
+victims of an earlier plan.
 """
 
 import asyncio
-from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import InitVar, dataclass, field, replace
 from functools import partial
 from math import inf
 from typing import Final
 
-import msgspec
-
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import SECOND
-from berth_server.objects.frozen import Mutable
-from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.tasks import Tasks
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.rivals import is_foreign
 from berth_server.placement.preemption.bind_check import BindCheck
-from berth_server.placement.preemption.departures import BudgetCharge
 from berth_server.placement.preemption.evictor import Eviction, EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
 from berth_server.placement.preemption.lost_places import lost_place
-from berth_server.placement.preemption.marks import mark_of
+from berth_server.placement.preemption.ongoing import Ongoing, eviction_of, subject_of
 from berth_server.placement.preemption.search.result import Preemption
-from berth_server.placement.preemption.search.units import Unit
 from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.status.reporter import Reporter
@@ -49,70 +51,17 @@ from berth_server.state.reservations import End, State
 RETRY_SECONDS: Final = (0.2, 1.0, 3.0)
 """The pauses after a failed write. After the last, the preemptor gets a new plan instead."""
 HOLD_SECONDS: Final = 60.0
-"""How long capacity stays held after the last victim has gone, if the preemptor is not tried."""
+"""How long capacity stays held after the last victim has gone, if the preemptor does not use it."""
 GIVE_WAY_SECONDS: Final = 15.0
-"""Longer than the backoff of the higher priority that must plan first."""
+"""How long a key may not preempt after a higher priority has taken over its victims.
+
+It is longer than the backoff of that higher priority, which must plan first.
+"""
 DID_NOT_FIT: Final = "the freed capacity did not make it fit"
 _REVIEW_SHARE: Final = 0.02
 """The share of the time that reviews may take. In a busy cluster, nearly every event asks for one."""
 _HARMLESS: Final = frozenset({ChangeKind.CANDIDATE_AVAILABLE, ChangeKind.CAPACITY_RELEASED})
 """The changes that cannot cost a preemptor its place. A new candidate can, because it may add a topology domain."""
-
-
-def subject_of(preemptor: Item | ReadyTree) -> Item | Group:
-    """Return the item, or the root of the tree. Its UID is that of the queue key."""
-    return preemptor if isinstance(preemptor, Item) else preemptor.objects[preemptor.tree.uid]
-
-
-def eviction_of(
-    reader: Reader, unit: Unit, preemptor: Item | ReadyTree, plan: Preemption, cause: EvictionCause
-) -> Eviction:
-    """Return the eviction of one of a plan's victims."""
-    kind = reader.kind(unit.items[0])
-    is_unit = len(unit.items) > 1
-    member = next((member.item for member in plan.placed if member.item.kind == kind.name), None)
-    mark = mark_of(unit.items, reader.clock.wall()) if is_unit else ""
-    counts = Counter(key for keys in unit.budgets for key in keys)
-    versions = {use.budget.key: use.budget.version for use in plan.budgets} if counts else {}
-    charge = BudgetCharge({key: (versions[key], count) for key, count in counts.items()})
-    writes = kind.writes.eviction(member, subject_of(preemptor).kind.lower(), mark)
-    return Eviction({item.uid: item for item in unit.items}, writes, cause, charge, is_unit)
-
-
-class Ongoing(Mutable, eq=False):
-    """A preemption, from its decision until its members are scheduled or it is given up. The sets hold UIDs."""
-
-    preemptor: Item | ReadyTree
-    plan: Preemption
-    profile: str
-    waiting: set[str]
-    """The nominated members that are still pending."""
-    awaited: set[str]
-    """The victims and other items that are still leaving."""
-    had_to_wait: bool
-    tainted: frozenset[str] = frozenset()
-    """The candidates that must have a taint before a victim is touched."""
-    evictions: list[Eviction] = msgspec.field(default_factory=list)
-    intruders: dict[str, set[str]] = msgspec.field(default_factory=dict)
-    """The items of no higher priority that another scheduler has bound to its candidates, by candidate."""
-    is_writing: bool = False
-    """Whether the writes are under way, or will be retried."""
-    has_tried: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
-    """Set while no try of its writes is under way, from the end of the first on."""
-    failures: int = 0
-    has_victims: bool = False
-    """Whether its plan has victims, or continues a plan that had some. The metric counts only those."""
-    has_progress: bool = False
-    """Whether a member was scheduled."""
-    is_counted: bool = False
-    """Whether it has been counted against the limit on repeats."""
-    result: str = "displaced"
-    """The metric's label, if it ends with no member scheduled."""
-
-    @property
-    def uid(self) -> str:
-        """The UID of the preemptor's queue key."""
-        return subject_of(self.preemptor).uid
 
 
 @dataclass(eq=False)
@@ -133,9 +82,15 @@ class Actuator:
     ongoing: dict[str, Ongoing] = field(default_factory=dict)
     """By the UID of the preemptor's queue key."""
     _of_member: dict[str, Ongoing] = field(default_factory=dict)
+    """The preemption of each nominated member that still waits, by the member's UID."""
     _awaiting: dict[str, list[Ongoing]] = field(default_factory=dict)
+    """The preemptions that wait for each leaving item, by that item's UID."""
     _dry_runs: set[asyncio.Task[str]] = field(default_factory=set)
-    """Those in flight. Their preemptions hold capacity already, but no other may evict or lose its place for that."""
+    """The dry runs of bindings that are in flight. Each returns "" or why the binding would fail.
+
+    Their preemptions hold capacity already, but may yet be called off. So no other preemption may evict, or lose its
+    place, because of them.
+    """
 
     def __post_init__(self, context: ContextParts) -> None:
         self._reader = context.reader
@@ -154,28 +109,32 @@ class Actuator:
     def start(
         self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, message: str, cause: EvictionCause
     ) -> Ongoing:
-        """Hold the capacity and condemn the victims at once, and start the writes. `message` is for the members."""
+        """Begin a preemption: hold the capacity and count the victims as leaving at once, and start the writes.
+
+        This replaces any earlier preemption of the same members. `message` is for the status of the members.
+        """
         state = self._reader.state
         pending = pending_of(preemptor)
-        names = {member.item.uid: state.candidates[member.candidate].name for member in plan.placed}
+        candidate_names = {member.item.uid: state.candidates[member.candidate].name for member in plan.placed}
         has_victims = bool(plan.victims)
         # The members of a tree's own earlier preemption may all be reserved by now, and so not among the pending ones.
         earlier = [self.ongoing.get(subject_of(preemptor).uid), *(self._of_member.get(item.uid) for item in pending)]
-        for other in dict.fromkeys(filter(None, earlier)):
-            is_own = other.uid == subject_of(preemptor).uid
+        for replaced in dict.fromkeys(filter(None, earlier)):
+            is_own = replaced.uid == subject_of(preemptor).uid
             if is_own and not plan.victims:
                 # This plan continues the earlier one, so the metric counts the two once.
-                has_victims = other.has_victims
-                other.has_victims = False
-            self.end(other, DID_NOT_FIT if is_own else "its group has changed")
+                has_victims = replaced.has_victims
+                replaced.has_victims = False
+            self.end(replaced, DID_NOT_FIT if is_own else "its group has changed")
         is_callers = subject_of(preemptor).uid in self._reader.waiters
         for item in pending:
             if is_callers:
-                # The plan replaces what was kept between two calls. If that outlasted a plan that is called off, it
-                # would call off the plans that count on these victims too, and all would start again for ever.
+                # The plan replaces the place that was kept for the caller between two of its calls. Suppose that hold
+                # stayed, and this plan were called off: the hold would then call off the other plans that count on
+                # these victims too, and all would start again for ever.
                 state.remove_related(Hold("").related(item).key)
-            if item.uid in names:
-                self._reporter.nominate(item.uid, names[item.uid], message)
+            if item.uid in candidate_names:
+                self._reporter.nominate(item.uid, candidate_names[item.uid], message)
             else:
                 self._reporter.withdraw(item.uid, message)
         evictions = [eviction_of(self._reader, unit, preemptor, plan, cause) for unit in plan.victims]
@@ -193,7 +152,7 @@ class Actuator:
         return ongoing
 
     def follow(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str) -> Ongoing:
-        """Wait for the victims and the awaited items of a plan whose members are nominated."""
+        """Take over a preemption of an earlier leader: its members are nominated, and only have to wait."""
         for member in plan.placed:
             self._ingest.put_own(Hold(member.item.nominated, HoldCause.PREEMPTION).related(member.item))
         ongoing = self._track(preemptor, plan, profile)
@@ -215,6 +174,7 @@ class Actuator:
             self._tainter.want(ongoing.tainted)
 
     def _track(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str) -> Ongoing:
+        """Create the record of a preemption, and index it by its members and by the items that it waits for."""
         awaited = set(filter(self._departures.is_leaving, (item.uid for item in (*plan.items, *plan.awaited))))
         ongoing = Ongoing(preemptor, plan, profile, {member.item.uid for member in plan.placed}, awaited, bool(awaited))
         self.ongoing[ongoing.uid] = ongoing
@@ -225,7 +185,11 @@ class Actuator:
         return ongoing
 
     def end(self, ongoing: Ongoing, why: str, result: str = "") -> None:
-        """Stop holding capacity for a preemption. Its remaining evictions are called off."""
+        """Stop holding capacity for a preemption, and call off its remaining evictions.
+
+        `why` goes to the log and to the status of the members. `result` overrides the metric's label, unless a member
+        was scheduled.
+        """
         if not self._is_current(ongoing):
             return
         del self.ongoing[ongoing.uid]
@@ -252,34 +216,41 @@ class Actuator:
         self._telemetry.log.info("preemption ended", preemptor=title, result=label, reason=why)
 
     def _is_current(self, ongoing: Ongoing) -> bool:
+        """Whether a preemption has neither ended nor been replaced. Either can happen at any await."""
         return self.ongoing.get(ongoing.uid) is ongoing
 
     # --- the writes -----------------------------------------------------------------------------------------------
 
     async def _write(self, ongoing: Ongoing, dry_runs: Sequence[asyncio.Task[str]] = ()) -> None:
+        """Make one try of a preemption's writes. Only the first try gets `dry_runs`, with its own dry run first."""
         try:
             why = await self._admit(ongoing, *dry_runs) if dry_runs else ""
             if why == "":
                 why = await self._try_writes(ongoing)
         except Exception:
-            self._written(ongoing, "internal error")
+            self._after_writes(ongoing, "internal error")
             raise
         finally:
             ongoing.has_tried.set()
-        self._written(ongoing, why)
+        self._after_writes(ongoing, why)
 
-    async def _admit(self, ongoing: Ongoing, own: asyncio.Task[str], *earlier: asyncio.Task[str]) -> str | None:
-        """Wait for the dry runs, and return as `_try_writes` does."""
+    async def _admit(self, ongoing: Ongoing, own_dry_run: asyncio.Task[str], *earlier: asyncio.Task[str]) -> str | None:
+        """Wait for this preemption's dry run, and for the `earlier` ones that were in flight when it started.
+
+        Return "" if the writes may begin, None if the preemption has ended meanwhile, or else why it must be called
+        off.
+        """
         try:
-            why = await own
+            why = await own_dry_run
         finally:
-            self._dry_runs.discard(own)
+            self._dry_runs.discard(own_dry_run)
             self._review_soon()
         # The plan counts on the victims of the earlier preemptions, and avoids their places.
         if not why and ongoing.evictions and any([await other for other in earlier]):
             why = "it was planned beside a preemption that was called off"
         if not why and ongoing.evictions and (lower := self._displaceable(ongoing)):
-            # If this plan displaces one of them, that spares victims on which this plan counts.
+            # This plan awaits the victims of preemptions of lower priority. If it takes the place of one of those, that
+            # one is called off and spares its victims. So settle them first, and then check this plan again.
             for other in lower:
                 await other.has_tried.wait()
                 await self._call_off_if_displaced(other)
@@ -288,14 +259,17 @@ class Actuator:
             return None
         if not why:
             self._taint(ongoing)
+            # Reservations of lower priority that wait for their claims give way now. Those of callers end only after
+            # the last check, in `_try_writes`.
             of_drivers = [held for held in self._validator.yielding(ongoing.plan) if not held.is_callers]
             self._reservations.drop_all(of_drivers, End.YIELDED)
         return why
 
     async def _call_off_if_displaced(self, ongoing: Ongoing) -> None:
-        """Check a preemption that waits to retry a failed write, as that retry would.
+        """If a preemption waits to retry a failed write, check its plan now, and call it off if that no longer holds.
 
-        Otherwise a higher priority would evict its own victims now, learn later that these stay, and evict again.
+        Otherwise a higher priority would evict its own victims now, learn only at that retry that the victims of this
+        preemption stay, and evict again.
         """
 
         def waits_to_retry() -> bool:
@@ -303,7 +277,7 @@ class Actuator:
 
         if waits_to_retry() and (why := await self._objection(ongoing)) and waits_to_retry():
             self._timers.cancel(ongoing.uid)
-            self._written(ongoing, why)
+            self._after_writes(ongoing, why)
 
     def _displaceable(self, ongoing: Ongoing) -> set[Ongoing]:
         """Return the preemptions of lower priority that have yet to remove an item that this one awaits."""
@@ -311,7 +285,10 @@ class Actuator:
         return {other for other in sharing if other.is_writing and other.plan.priority < ongoing.plan.priority}
 
     async def _try_writes(self, ongoing: Ongoing) -> str | None:
-        """Return "" if all writes have succeeded, None if one has failed, or else why the plan no longer holds."""
+        """Write the nominations, the taints and the announcements, check the plan again, and remove the victims.
+
+        Return "" if all writes have succeeded, None if one has failed, or else why the plan no longer holds.
+        """
         evictions = ongoing.evictions
         if ongoing.failures and (why := await self._objection(ongoing)):
             return why
@@ -329,11 +306,11 @@ class Actuator:
 
     async def _remove_victims(self, ongoing: Ongoing) -> bool:
         """Evict the victims for as long as the preemptor needs all of them. Return whether all writes succeeded."""
-        size = len(ongoing.waiting)
+        member_count = len(ongoing.waiting)
 
         def is_wanted() -> bool:
             is_refused = ongoing.result == "failed"
-            return self._is_current(ongoing) and len(ongoing.waiting) == size and not is_refused
+            return self._is_current(ongoing) and len(ongoing.waiting) == member_count and not is_refused
 
         async def remove(eviction: Eviction) -> bool:
             is_done = await self._evictor.remove(eviction, is_wanted)
@@ -344,14 +321,19 @@ class Actuator:
         return await for_each(ongoing.evictions, remove)
 
     async def _objection(self, ongoing: Ongoing) -> str:
+        """Return why a preemption's plan no longer holds, or ""."""
         pause = ShortSteps(self._reader.clock)
         is_begun = not ongoing.is_writing or any(eviction.is_committed for eviction in ongoing.evictions)
         return await self._validator.objection(
             ongoing.preemptor, ongoing.plan, ongoing.profile, pause, is_begun=is_begun
         )
 
-    def _written(self, ongoing: Ongoing, why: str | None) -> None:
-        """Retry, call off or await a preemption. `why` is the result of `_try_writes`."""
+    def _after_writes(self, ongoing: Ongoing, why: str | None) -> None:
+        """Decide after a try of the writes: retry them, call the preemption off, or wait for the victims to go.
+
+        `why` is the result of `_try_writes`: "" for success, None for a failed write, or else why the plan no longer
+        holds. A preemption that has already evicted is not ended here, so that it keeps what it has freed.
+        """
         is_refused = any(eviction.is_refused for eviction in ongoing.evictions)
         has_evicted = any(eviction.is_committed for eviction in ongoing.evictions)
         if is_refused or has_evicted:
@@ -360,7 +342,7 @@ class Actuator:
             self._set_timer(ongoing, RETRY_SECONDS[ongoing.failures])
             ongoing.failures += 1
             return
-        if why and not has_evicted and self._is_ahead_of_heir(ongoing):
+        if why and not has_evicted and self._is_ahead_of_higher_priority(ongoing):
             self.giving_way.set(ongoing.uid, self._reader.clock.monotonic() + GIVE_WAY_SECONDS)
         self._conclude(ongoing)
         if not self._is_current(ongoing):
@@ -387,17 +369,21 @@ class Actuator:
         if ongoing.uid in self._reader.state.items or self._reader.state.groups.get(ongoing.uid):
             self._limits.count_repeat(ongoing.uid, self._reader.clock.monotonic())
 
-    def _is_ahead_of_heir(self, ongoing: Ongoing) -> bool:
-        """Whether a higher priority counts on its victims, but is behind it in the queue.
+    def _is_ahead_of_higher_priority(self, ongoing: Ongoing) -> bool:
+        """Whether a higher priority counts on this preemption's victims, but is behind it in the queue.
 
-        A partly bound gang goes first. Both are now called off, and in that order would repeat their plans for ever.
+        That can happen because a partly bound gang goes before all other keys. Both preemptions are now called off, and
+        in that order they would repeat their plans for ever.
         """
         sharing = (other for item in ongoing.plan.items for other in self._awaiting.get(item.uid, ()))
-        heirs = (self._queue.key(other.uid) for other in sharing if other.plan.priority > ongoing.plan.priority)
-        own = self._queue.key(ongoing.uid)
-        return own is not None and any(heir is not None and own.order < heir.order for heir in heirs)
+        higher_keys = (self._queue.key(other.uid) for other in sharing if other.plan.priority > ongoing.plan.priority)
+        own_key = self._queue.key(ongoing.uid)
+        return own_key is not None and any(
+            higher is not None and own_key.order < higher.order for higher in higher_keys
+        )
 
     def _conclude(self, ongoing: Ongoing) -> None:
+        """End a preemption's writes: complete or call off each eviction, and refund the spared victims to the rate."""
         evictions = ongoing.evictions
         ongoing.evictions = []
         self._limits.give_back(sum(map(self._evictor.conclude, evictions)))
@@ -411,6 +397,7 @@ class Actuator:
             nominee for nominee in self._nominees(placed) if state.groups.priority_of(nominee) < ongoing.plan.priority
         ]
         for item in lower:
+            # A nominee with a preemption of its own is left to the review.
             if item.uid not in self._of_member and self._reader.kind(item).eligibility.is_ours(item):
                 self._reporter.withdraw(item.uid, "preemption: a higher priority took its nominated place")
                 self._wake(item.uid)
@@ -424,6 +411,7 @@ class Actuator:
     # --- reviews --------------------------------------------------------------------------------------------------
 
     def _review_soon(self) -> None:
+        """Schedule a review, as soon as _REVIEW_SHARE allows."""
         self._reviews.set_earliest("review preemptions", max(self._reader.clock.monotonic(), self._next_review))
 
     def _start_review(self, name: str) -> None:
@@ -443,13 +431,18 @@ class Actuator:
             why = await self._validator.lost_place(ongoing.preemptor, ongoing.plan, ongoing.profile, pause)
             if why:
                 await self.pause_lost_places(ongoing, pause)
-            if why and self._is_current(ongoing) and not self._dry_runs:  # each asks for a review when it ends
+            # The place may be lost to a preemption whose dry run will fail. Each dry run asks for a review at its end.
+            if why and self._is_current(ongoing) and not self._dry_runs:
                 self.end(ongoing, why)
                 self._wake(ongoing.uid, skip_backoff=bool(ongoing.awaited))
         self._next_review = began + (clock.monotonic() - began) / _REVIEW_SHARE
 
     async def pause_lost_places(self, ongoing: Ongoing, pause: Pause) -> None:
-        """Pause preemption on each candidate on which the members would still fit, but for the intruders."""
+        """Pause preemption on each candidate on which another scheduler has taken what this preemption freed.
+
+        That is so if the members no longer fit there, but would without the *intruders*, the items that the other
+        scheduler has bound there.
+        """
         clock = self._reader.clock
         seconds = self._limits.config.repeat_pause
         for uid, intruders in list(ongoing.intruders.items()):
@@ -495,6 +488,7 @@ class Actuator:
                 self._wake(ongoing.uid)
 
     def _note_intruder(self, item: Item) -> None:
+        """Record that another scheduler has bound an item to a candidate that is held for a preemptor."""
         state = self._reader.state
         candidate = state.candidate_named(item.pool, item.assigned_name)
         if candidate is None:
@@ -506,6 +500,7 @@ class Actuator:
                 ongoing.intruders.setdefault(candidate.uid, set()).add(item.uid)
 
     def _stopped_waiting(self, uid: str, item: Item | None) -> None:
+        """Handle an update after which an item is not waiting. `item` is None if it was deleted."""
         self._bind_check.forget(uid)
         if item is None or item.resizing_from is None:  # otherwise it is still a preemptor; see `resizes`
             self._limits.forget(uid)
@@ -529,6 +524,7 @@ class Actuator:
             self._wake_if_drained(ongoing)
 
     def _wake_if_drained(self, ongoing: Ongoing) -> None:
+        """If the writes are done and the last awaited item has gone, wake the preemptor and start HOLD_SECONDS."""
         if not ongoing.awaited and not ongoing.is_writing:
             self._set_timer(ongoing, HOLD_SECONDS)
             if ongoing.had_to_wait:
@@ -541,6 +537,7 @@ class Actuator:
         self._timers.set(ongoing.uid, self._reader.clock.monotonic() + seconds)
 
     def _retry_or_end(self, uid: str) -> None:
+        """Handle a preemption's timer: retry its writes, or end it because HOLD_SECONDS have passed."""
         ongoing = self.ongoing[uid]
         if ongoing.is_writing:
             ongoing.has_tried.clear()

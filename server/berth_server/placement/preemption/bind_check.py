@@ -1,7 +1,10 @@
 """Finds out whether a preemptor could be bound, so that nobody is evicted for an item that the API server refuses.
 
+For example, a webhook may refuse every binding in a namespace. So `Actuator` sends a preemptor's binding as a dry run
+before it evicts. For a gang, one member stands for all.
+
 A dry run of a binding passes through authorization and admission, so a webhook can make it hang. It must never be
-awaited in a scheduling cycle, which only reads the last result.
+awaited in a scheduling cycle, which only reads the last result, with `objection`.
 """
 
 import asyncio
@@ -26,7 +29,7 @@ HOLD_SECONDS: Final = 2.0
 
 @dataclass(eq=False)
 class BindCheck:
-    """Tries the binding of one member of each plan."""
+    """Sends the dry runs, and remembers their results. An argument `preemptor` is the UID of a key of the queue."""
 
     _reader: Reader
     _dispatcher: Dispatcher
@@ -35,11 +38,14 @@ class BindCheck:
     _failed: dict[str, str] = field(default_factory=dict)
     """Why the last dry run of a waiting item failed, by its UID."""
     _admitted: dict[str, int] = field(default_factory=dict)
-    """The items whose dry run has succeeded, each with its number of failed binds then. Another failure voids it."""
+    """For each item whose dry run has succeeded, by UID: how many of its real binds had failed until then.
+
+    Another failed bind changes that number, so the success no longer counts.
+    """
     _running: dict[str, asyncio.Event] = field(default_factory=dict)
     """The dry runs in flight, by the UID of the item. The event is set by the answer, or after HOLD_SECONDS."""
     _late: dict[str, str] = field(default_factory=dict)
-    """The namespace of each of those that has taken longer."""
+    """For each dry run in flight that has exceeded HOLD_SECONDS, by the item's UID: the item's namespace."""
 
     def objection(self, preemptor: str, plan: Preemption) -> str:
         """Return why the plan's members are not expected to be bound, or "".
@@ -49,14 +55,15 @@ class BindCheck:
         """
         member = self._most_doubtful(plan)
         failures = self._health.failures(member.item.uid)
-        # A dry run tells nothing about claims, and other assignments have none. So their history must decide.
+        # A dry run says nothing about failures of claims, and an assignment that is no binding has no dry run. In those
+        # cases the history of real binds decides.
         if failures.is_persistent and (failures.in_pre_bind or not self._target(member)):
             return f"the last {failures.count} binds of {member.item.title} have failed"
         item = member.item
         # While one dry run of a namespace fails or hangs, its other preemptors must not hold the capacity in turns.
-        troubled = filter(None, map(self._reader.state.items.get, self._failed))
+        failed_items = filter(None, map(self._reader.state.items.get, self._failed))
         is_doubtful = item.namespace in self._late.values() or any(
-            other.namespace == item.namespace for other in troubled
+            other.namespace == item.namespace for other in failed_items
         )
         if not is_doubtful or self._is_admitted(member):
             return ""
@@ -76,10 +83,12 @@ class BindCheck:
         self._admitted.pop(uid, None)
 
     def _is_admitted(self, member: Placed) -> bool:
+        """Whether a member's dry run has succeeded and still counts, or the member needs none."""
         uid = member.item.uid
         return not self._target(member) or self._admitted.get(uid) == self._health.failures(uid).count
 
     def _start(self, preemptor: str, member: Placed) -> asyncio.Event:
+        """Start a member's dry run, unless one is in flight. Return the event to wait for."""
         item = member.item
         if item.uid not in self._running:
             self._running[item.uid] = asyncio.Event()
@@ -87,6 +96,8 @@ class BindCheck:
         return self._running[item.uid]
 
     async def _run(self, preemptor: str, item: Item, target: str) -> None:
+        """Send one dry run and record its result. A success wakes a preemptor that had to wait for it."""
+
         def stop_waiting() -> None:
             self._late[item.uid] = item.namespace
             self._running[item.uid].set()
@@ -103,7 +114,7 @@ class BindCheck:
 
         self.forget(item.uid)
         if not is_waiting(self._reader.state.items.get(item.uid)):
-            return  # nothing would forget the result
+            return  # `forget` will not be called for this item again, so a stored result would stay for ever
         if why:
             self._failed[item.uid] = why
             return
@@ -112,6 +123,7 @@ class BindCheck:
             self._queue.activate(preemptor, clock.monotonic(), reset=True)
 
     async def _send(self, item: Item, target: str) -> str:
+        """Return "" if the API server accepts the dry run, or else why not."""
         try:
             await self._dispatcher.send(try_bind(item, target), Lane.BIND)
         except KubeError as error:
@@ -120,6 +132,8 @@ class BindCheck:
         return ""
 
     def _most_doubtful(self, plan: Preemption) -> Placed:
+        """Return the member whose bind is likeliest to fail: one whose dry run has failed, or else by failed binds."""
+
         def doubt(member: Placed) -> tuple[bool, int]:
             return member.item.uid in self._failed, self._health.failures(member.item.uid).count
 

@@ -1,7 +1,19 @@
-"""Finds out whether another scheduler would take the capacity that a plan frees, and steers the search away from it.
+"""Predicts whether another scheduler would take the capacity that a plan frees, and steers the search away from it.
 
-It reads only the state: the rivals that are pending or being bound, the victims that a controller would replace, and
-the places that were lost lately. A rival that takes a part of the preemptor's place is an *intruder*.
+kube-scheduler ignores Berth's nominations. For example, Berth evicts a Pod of a Deployment, and kube-scheduler binds
+its replacement to the freed place before the preemptor gets there. That eviction was in vain.
+
+A *rival* is a Pod that another scheduler will place, and one that would take a part of the preemptor's place is an
+*intruder*. A *guard* keeps rivals away: Berth's extender, or the taint of a preemption. The planner repeats these
+steps:
+
+1. It searches for a plan among the victims that `Contest.allows`.
+2. `Contest.is_lost` plays the plan on a trial. It removes the victims, and places the rivals that are being bound, the
+   victims' replacements, and the pending rivals. Then it checks that the preemptor still fits.
+3. If it does not, `allows` rules out those victims or candidates from then on.
+
+A plan is also lost if it evicts where a place was really taken lately (`lost_places`). This module only reads the
+state.
 """
 
 from collections.abc import Collection, Hashable, Sequence
@@ -27,12 +39,12 @@ from berth_server.state.trial import Trial
 ROUNDS: Final = 6
 """How many plans are tried. Each costs a whole search."""
 _NARROW_ROUNDS: Final = 3
-"""After this many lost plans, the search avoids every candidate that the intruders could use, not only theirs."""
+"""After this many lost plans, the search avoids every candidate that an intruder could use, not only one."""
 
 
 @dataclass(eq=False)
 class Contest:
-    """One preemptor against the other schedulers. With `taints`, its candidates will be tainted."""
+    """What one preemptor has learnt about other schedulers. With `taints`, its candidates will be tainted."""
 
     _reader: Reader
     _rivals: Rivals
@@ -49,6 +61,7 @@ class Contest:
     _spared: set[str] = field(default_factory=set)
     """The UIDs of the victims whose replacements have intruded."""
     _fits_now: dict[Hashable, bool] = field(default_factory=dict)
+    """The cache of `_fits_somewhere`."""
 
     def allows(self, victim: Item) -> bool:
         """Whether the next plan may evict an item."""
@@ -56,7 +69,8 @@ class Contest:
             return False
         if self.paused_until and paused_until(self._reader.state, victim):
             return False
-        # Once one replacement has intruded, others that fit nowhere will too. Until then, save their evaluation.
+        # Once one replacement has intruded, any other that fits nowhere now will too, so rule those victims out as
+        # well. Until then, skip that costly check.
         return not (self._spared and self._is_replaced(victim)) or self._fits_somewhere(self._replacement(victim))
 
     async def is_lost(self, plan: Preemption) -> bool:
@@ -64,8 +78,8 @@ class Contest:
         if self._is_paused(plan):
             return True
         replaced = [victim for victim in plan.items if self._is_replaced(victim)]
-        pending = self._pending(plan)
-        binding = self._binding(plan)
+        pending = self._pending_rivals(plan)
+        binding = self._rivals_being_bound(plan)
         if not (replaced or pending or binding):
             return False
         trial = Trial(self._reader.state)
@@ -78,10 +92,10 @@ class Contest:
 
         for rival in binding:
             trial.place(rival.item, rival.candidate)
-        landed = [*binding, *await self._replace(trial, plan, replaced, candidates | held)]
+        landed = [*binding, *await self._place_replacements(trial, plan, replaced, candidates | held)]
         for alike in pending:
-            landed += await self._fill(trial, alike, candidates)
-        # A replacement that lands in the place of another preemptor makes that one's evictions vain.
+            landed += await self._place_pending(trial, alike, candidates)
+        # A replacement that lands in the place of another preemptor wastes the evictions of that preemptor.
         intruders = [rival for rival in landed if rival.candidate in held]
         intruders = intruders or await self._intruders(trial, plan, landed)
         if intruders:
@@ -96,11 +110,19 @@ class Contest:
             self.paused_until = max(ends)
         return bool(ends)
 
-    async def _replace(self, trial: Trial, plan: Preemption, victims: list[Item], feared: set[str]) -> list[Placed]:
-        """Place the victims' replacements in a trial without the victims. Each victim stands for its replacement."""
+    async def _place_replacements(
+        self, trial: Trial, plan: Preemption, victims: list[Item], feared: set[str]
+    ) -> list[Placed]:
+        """Place the replacements of `victims` in a trial that lacks the plan's victims, and return where they land.
+
+        Each result has the victim in place of its replacement. `feared` has the candidates that Berth wants for its own
+        items. The replacements that come at once, as those of a ReplicaSet do, are placed while the victims still
+        terminate. The others are placed after the victims have gone.
+        """
         reader = self._reader
         landed = list[Placed]()
-        # A terminating item uses its resources, but no longer counts in the spreading of its workload.
+        # A terminating item uses its resources, but no longer counts in the spreading of its workload. So it is put
+        # back without its labels.
         terminating = [*plan.items, *plan.awaited] if victims else []
         for item in terminating:
             await self._pause()
@@ -123,7 +145,7 @@ class Contest:
         return landed
 
     async def _intruders(self, trial: Trial, plan: Preemption, landed: Sequence[Placed]) -> list[Placed]:
-        """Return the rivals of a trial that are on the plan's candidates, if they displace a member."""
+        """Return the rivals that have `landed` on the candidate of the first member that no longer fits, if any."""
         invaded = {rival.candidate for rival in landed}
         mark = trial.mark()
         members = [member for member in plan.placed if member.candidate in invaded]
@@ -135,10 +157,11 @@ class Contest:
         trial.undo(mark)
         return []
 
-    def _binding(self, plan: Preemption) -> list[Placed]:
+    def _rivals_being_bound(self, plan: Preemption) -> list[Placed]:
         """Return the rivals whose scheduler has chosen one of the plan's candidates already. No taint stops those.
 
-        kube-scheduler nominates an item while it writes its claims. A nominee that waits for victims is filtered again.
+        kube-scheduler nominates an item while it writes the item's claims. A nominee that waits for terminating victims
+        does not count, because it will be filtered again.
         """
         reader = self._reader
         state = self._reader.state
@@ -160,18 +183,20 @@ class Contest:
         nominees = ((uid, item) for uid in nominated for item in state.holds.nominees_on(state.candidates[uid]))
         return {uid for uid, item in nominees if reader.kind(item).eligibility.is_ours(item)}
 
-    def _pending(self, plan: Preemption) -> list[list[Item]]:
-        """Return the pending rivals that no guard would keep away, by template."""
+    def _pending_rivals(self, plan: Preemption) -> list[list[Item]]:
+        """Return the pending rivals that no guard would keep away, as one list for each template, in queue order."""
         state = self._reader.state
         pools = {member.item.pool: None for member in plan.placed}
         templates = (alike for pool in pools for alike in self._rivals.pending(pool))
         unguarded = (alike for alike in templates if self._is_unguarded(next(iter(alike))))
-        # A simulation may have removed some. The order must not depend on when this process saw them.
-        known = (sorted((rival for rival in alike if rival.uid in state.items), key=_turn) for alike in unguarded)
-        return sorted(filter(None, known), key=lambda alike: _turn(alike[0]))
+        # A simulation may have removed some rivals. The order must not depend on when this process saw them.
+        known = (
+            sorted((rival for rival in alike if rival.uid in state.items), key=_queue_order) for alike in unguarded
+        )
+        return sorted(filter(None, known), key=lambda alike: _queue_order(alike[0]))
 
-    async def _fill(self, trial: Trial, alike: Collection[Item], candidates: set[str]) -> list[Placed]:
-        """Place pending rivals of one template on the candidates, until one does not fit."""
+    async def _place_pending(self, trial: Trial, alike: Collection[Item], candidates: set[str]) -> list[Placed]:
+        """Place pending rivals of one template on the candidates, until one does not fit. Return where they land."""
         landed = []
         for item in alike:
             await self._pause()
@@ -180,16 +205,17 @@ class Contest:
             if candidate is None:
                 break
             if self._fits_somewhere(item):
-                trial.undo(mark)  # it is being bound, or waits for something other than capacity
+                trial.undo(mark)  # it fits already, so it is being bound or waits for something other than capacity
                 break
             landed.append(Placed(item, candidate))
         return landed
 
     def _learn(self, intruders: Sequence[Placed]) -> None:
+        """Rule out, for the next search, the victims or candidates that let these intruders in."""
         self.lost += 1
         candidates = self._reader.state.candidates
         for intruder in intruders:
-            if intruder.item.assigned:
+            if intruder.item.assigned:  # a victim, which stands for its replacement
                 self._spared.add(intruder.item.uid)
             elif self.lost < _NARROW_ROUNDS and intruder.candidate in candidates:
                 self._avoided.add(candidates[intruder.candidate].name)
@@ -205,6 +231,7 @@ class Contest:
         return is_theirs and self._is_unguarded(victim)
 
     def _is_unguarded(self, rival: Item) -> bool:
+        """Whether neither the extender nor the taint would keep a rival away."""
         state = self._reader.state
         if has_extender(state, rival.kind) and state.groups.priority_of(rival) <= self._priority:
             return False
@@ -214,6 +241,7 @@ class Contest:
         return self._reader.kind(victim).simulation.recreated(victim)
 
     def _fits_somewhere(self, rival: Item) -> bool:
+        """Whether a rival fits on some candidate now, without any eviction."""
         key = rival.namespace, rival.template, rival.uid
         if key not in self._fits_now:
             try:
@@ -223,5 +251,5 @@ class Contest:
         return self._fits_now[key]
 
 
-def _turn(rival: Item) -> tuple[int, int, str]:
+def _queue_order(rival: Item) -> tuple[int, int, str]:
     return -rival.priority, rival.arrival, rival.uid

@@ -1,7 +1,14 @@
 """The PostFilter that preempts: decides whether an unschedulable item or tree may evict now, and whom.
 
-The rules of eligibility and the messages are those of kube-scheduler 1.38. `planner` chooses the victims, and
-`actuator` evicts them. It exists only if preemption is enabled.
+It runs after each attempt of a driver in which the filters found no place, if preemption is enabled:
+
+1. If the preemptor has evicted already, and its victims are still leaving, it goes on waiting (`_waits`).
+2. Otherwise `planner` chooses the victims and the placement (`_preempt`).
+3. The plan must pass the limits on evictions, and a last check against the current state (`_start_if_allowed`).
+4. `actuator` carries the plan out in the background (`_start`).
+
+The attempt fails in any case. The result only says why the key waits, and when to try it again. The rules of
+eligibility and the messages are those of kube-scheduler 1.38.
 """
 
 import asyncio
@@ -28,12 +35,13 @@ from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.left_to_callers import caller_wait
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.cycle.quota import Quota
-from berth_server.placement.preemption.actuator import DID_NOT_FIT, Actuator, Ongoing, subject_of
+from berth_server.placement.preemption.actuator import DID_NOT_FIT, Actuator
 from berth_server.placement.preemption.bind_check import BindCheck
 from berth_server.placement.preemption.departures import Departures
 from berth_server.placement.preemption.evicted_priority import evicted_priority
 from berth_server.placement.preemption.evictor import EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
+from berth_server.placement.preemption.ongoing import Ongoing, subject_of
 from berth_server.placement.preemption.planner import POLICY_NEVER, PreemptionPlanner
 from berth_server.placement.preemption.resize_reporter import ResizeReporter
 from berth_server.placement.preemption.resizes import Resizes
@@ -51,6 +59,7 @@ from berth_server.queue.wait import PREEMPTION_LEAD, WaitReason
 MAX_VIEW_AGE_SECONDS: Final = 60.0
 """Nothing is evicted on an older view of the cluster. An idle watch is renewed about every 30 s."""
 SOON_SECONDS: Final = 1.0
+"""When to plan again if the obstacle passes by itself within moments, such as a change of the cluster."""
 RECHECK_SECONDS: Final = 15.0
 """When to plan again if time, a budget's status or the end of a rival can make a victim available."""
 LATER_SECONDS: Final = 300.0
@@ -63,14 +72,15 @@ _AWAITS_VOLUMES: Final = "not eligible while volumes of preempted pods on the no
 _NEVER: Final = "not eligible due to preemptionPolicy=Never."
 
 
-class _Ending(Frozen):
-    """What preemption adds to a wait. With `own`, it applies to this preemptor alone."""
+class _PreemptionWait(Frozen):
+    """What preemption adds to the wait of a rejected key. `text` is appended to the filters' message."""
 
     text: str
     reason: WaitReason = WaitReason.UNSCHEDULABLE
     seconds: float | None = None
     """When to plan again even without an event."""
     own: bool = False
+    """Whether this applies to this preemptor alone. Otherwise the queue applies it to all equal keys too."""
 
 
 class DefaultPreemption(PostFilter):
@@ -96,7 +106,7 @@ class DefaultPreemption(PostFilter):
         timers = context.timers
         self._tainter = tainter
         self._lock = asyncio.Lock()
-        """Held from planning until the victims are condemned, so that each plan sees the earlier ones."""
+        """Held from planning until the victims count as leaving, so that each plan sees the earlier ones."""
         self._dispatcher = dispatcher = writes.dispatcher
         tasks = dispatcher.tasks
         self._bind_check = BindCheck(reader, dispatcher, health, context.queue)
@@ -133,6 +143,7 @@ class DefaultPreemption(PostFilter):
         )
 
     def _objection_to_resize(self, kind: str) -> str:
+        """Return why nothing may be evicted now for the resize of an item of this kind, or ""."""
         self.resume()
         return self._lacking_knowledge([kind]) if self._ingest.synced else _OLD_VIEW
 
@@ -152,7 +163,11 @@ class DefaultPreemption(PostFilter):
 
     @override
     def class_key(self, uid: str) -> Hashable:
-        """The signature of a tree has its priority already."""
+        """Return what decides whether a key may preempt, so that only keys that agree in it share a result.
+
+        For an item, that is its priority and its policy. For a tree it is only the policy, because the signature of a
+        tree has its priority already.
+        """
         state = self._reader.state
         if (item := state.items.get(uid)) is not None:
             return item.priority, item.preempts and self._reader.profile_of(item).preempts
@@ -175,12 +190,15 @@ class DefaultPreemption(PostFilter):
     # --- eligibility ----------------------------------------------------------------------------------------------
 
     def _is_wanted(self, preemptor: Item | ReadyTree) -> bool:
-        """Nothing is evicted for what is left to a caller, unless that caller waits for it now."""
+        """Whether anything may be evicted for the preemptor.
+
+        If it is left to a caller, that caller must be waiting now.
+        """
         groups = () if isinstance(preemptor, Item) else preemptor.objects.values()
         return not caller_wait(self._reader, [*groups, *pending_of(preemptor)], only_present=True)
 
-    async def _waits(self, request: PostFilterRequest) -> _Ending | None:
-        """Return a verdict if the preemptor must wait for earlier victims. Otherwise it must plan."""
+    async def _waits(self, request: PostFilterRequest) -> _PreemptionWait | None:
+        """Return the wait of a preemptor whose place is still being freed, or None if it must plan."""
         preemptor = request.preemptor
         ongoing = self.actuator.ongoing.get(subject_of(preemptor).uid)
         if ongoing is None and (plan := self._inherited(preemptor)) is not None:
@@ -194,13 +212,14 @@ class DefaultPreemption(PostFilter):
         if isinstance(preemptor, Item) and self._is_unresolvable(waiting[0], request.profile):
             self.actuator.end(ongoing, "its nominated place no longer accepts it", "cancelled")
             return None
+        # Even after the victims have gone, their devices or volumes may not be released yet: they *linger*.
         if not (is_draining or await self._validator.lingers(preemptor, ongoing.plan, request.profile, request.pause)):
             return None
         if not isinstance(preemptor, Item):
-            return _while(ongoing, "ongoing preemption on nominated nodes")
+            return _wait_for_place(ongoing, "ongoing preemption on nominated nodes")
         if is_draining:
-            return _while(ongoing, "not eligible due to a terminating pod on the nominated node.")
-        return _while(ongoing, self._explain_lingering(request, ongoing, waiting[0]))
+            return _wait_for_place(ongoing, "not eligible due to a terminating pod on the nominated node.")
+        return _wait_for_place(ongoing, self._explain_lingering(request, ongoing, waiting[0]))
 
     def _explain_lingering(self, request: PostFilterRequest, ongoing: Ongoing, placed: Placed) -> str:
         """Return what an item waits for now that its victims have gone, and show that in its status."""
@@ -213,10 +232,10 @@ class DefaultPreemption(PostFilter):
             self.actuator.explain(item, request.message + _suffix(request, text))
         return text
 
-    async def _plan_again(self, request: PostFilterRequest) -> _Ending | None:
-        """Plan, and only then end an earlier preemption, so that its hold has no gap.
+    async def _plan_again(self, request: PostFilterRequest) -> _PreemptionWait | None:
+        """Plan, and only then end the preemptor's earlier preemption, if any, so that its hold has no gap.
 
-        The new plan is often the same place, where the victims of a later preemptor have yet to go.
+        The new plan often has the same place, from which the victims of a later preemptor have yet to go.
         """
         earlier = self.actuator.ongoing.get(subject_of(request.preemptor).uid)
         if earlier is not None:
@@ -227,7 +246,10 @@ class DefaultPreemption(PostFilter):
         return verdict
 
     def _inherited(self, preemptor: Item | ReadyTree) -> Preemption | None:
-        """Reconstruct a preemption of an earlier leader from nominations on candidates that items are leaving."""
+        """Reconstruct a preemption of an earlier leader, or return None if there is no trace of one.
+
+        The trace is a member that is nominated to a candidate from which items are leaving. The plan only awaits those.
+        """
         state = self._reader.state
         priority = subject_of(preemptor).priority
         members = (state.items.get(item.uid) for item in pending_of(preemptor))
@@ -242,8 +264,8 @@ class DefaultPreemption(PostFilter):
 
     def _is_unresolvable(self, placed: Placed, profile: str) -> bool:
         """Whether a member's nominated candidate rejects it for a reason that no eviction lifts."""
-        plugins, code = self._rejection(placed, profile)
-        return code in plugins.unresolvable
+        member_profile, code = self._rejection(placed, profile)
+        return code in member_profile.unresolvable
 
     def _rejection(self, placed: Placed, profile: str) -> tuple[Profile, int]:
         """Return a member's profile, and the code with which its nominated candidate rejects it now, or 0."""
@@ -259,13 +281,18 @@ class DefaultPreemption(PostFilter):
         state = self._reader.state
         priority = subject_of(request.preemptor).priority
         kinds = {item.kind for item in pending_of(request.preemptor)}
+        # Items that are evicted by unassigning them, that is Runs, are victims only with `preemption.runs`.
         kinds = {name for name in kinds if self._config.runs or not self._reader.kinds[name].writes.can_unassign}
-        if any(kind in kinds and other < priority for kind, other in state.occupancy.priorities):
+        if any(kind in kinds and placed_priority < priority for kind, placed_priority in state.occupancy.priorities):
             return True
         return bool(kinds) and any(group.priority < priority for group in state.groups)
 
     def _protects(self, item: Item) -> bool:
-        """Whether an item cannot be evicted: that was refused before, or it may be in an `all` unit that is unknown."""
+        """Whether an item must not be a victim.
+
+        That is so if the API server has lately refused to evict it. It is also so if Berth cannot read a group above
+        the item: that group may have the mode `all`, and evicting one member would then split it.
+        """
         if self._evictor.is_protected(item.uid):
             return True
         kind = POD_GROUP
@@ -273,6 +300,7 @@ class DefaultPreemption(PostFilter):
         for _ in range(MAX_DEPTH if name else 0):
             group = self._reader.state.groups.named(kind, item.namespace, name or "")
             if group is None:
+                # If Berth watches this kind, the group really does not exist.
                 return kind not in self._ingest.views or self._ingest.views[kind].absent is not None
             if is_unreadable(self._reader.state.related, group.source) and not group.all_together:
                 return True
@@ -284,7 +312,8 @@ class DefaultPreemption(PostFilter):
 
     # --- the decision ---------------------------------------------------------------------------------------------
 
-    async def _preempt(self, request: PostFilterRequest) -> _Ending | None:
+    async def _preempt(self, request: PostFilterRequest) -> _PreemptionWait | None:
+        """Plan a preemption and start it. Return None if there is nothing to add to the filters' rejection."""
         if not self._has_lower_priority(request):
             return None
         preemptor = request.preemptor
@@ -292,30 +321,33 @@ class DefaultPreemption(PostFilter):
         profile = request.profile
         pause = request.pause
         if why := self._lacking_knowledge({item.kind for item in pending_of(preemptor)}):
-            return _Ending(why, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS)
+            return _PreemptionWait(why, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS)
         if isinstance(preemptor, Item):
             plan = await planner.for_item(preemptor, profile=profile, pause=pause)
         else:
             plan = await planner.for_tree(preemptor, profile=profile, pause=pause)
         if isinstance(plan, NoPreemption):
-            return self._no_plan(request, plan)
+            return self._wait_without_plan(request, plan)
         return await self._start_if_allowed(request, plan)
 
-    async def _start_if_allowed(self, request: PostFilterRequest, plan: Preemption) -> _Ending | None:
+    async def _start_if_allowed(self, request: PostFilterRequest, plan: Preemption) -> _PreemptionWait | None:
         """Start a plan, unless a limit forbids it or the cluster has changed while it was made."""
         preemptor = request.preemptor
-        # A plan that takes over another's victims makes that one call them off, and must then evict them itself.
+        # A plan that awaits the victims of another plan counts as evicting. It can make that other plan call its
+        # evictions off, and must then evict those victims itself.
         evicts = plan.victims or not self._departures.evicting.isdisjoint(item.uid for item in plan.awaited)
         if (evicts or self._validator.revoked(plan)) and (limited := self._limited(request)):
             return limited
         if refusal := self._bind_check.objection(subject_of(preemptor).uid, plan):
-            return _Ending(refusal, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, own=True)
+            return _PreemptionWait(refusal, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, own=True)
         generation = self._reader.state.generation
         why = await self._validator.objection(preemptor, plan, request.profile, request.pause)
         if why or not self._reader.replica.leader or not self._is_available(plan) or not self._is_wanted(preemptor):
-            return _Ending(why or "the cluster has changed", WaitReason.PREEMPTION_BLOCKED, SOON_SECONDS, own=True)
+            return _PreemptionWait(
+                why or "the cluster has changed", WaitReason.PREEMPTION_BLOCKED, SOON_SECONDS, own=True
+            )
         if excess := self._quota.refusal_in_line(subject_of(preemptor).uid, [member.item for member in plan.placed]):
-            return _Ending(excess.message, WaitReason.PREEMPTION_LIMITED, RECHECK_SECONDS, own=True)
+            return _PreemptionWait(excess.message, WaitReason.PREEMPTION_LIMITED, RECHECK_SECONDS, own=True)
         return self._start(request, plan, is_exact=generation == self._reader.state.generation)
 
     def _is_available(self, plan: Preemption) -> bool:
@@ -328,44 +360,50 @@ class DefaultPreemption(PostFilter):
             for member in plan.placed
         )
 
-    def _no_plan(self, request: PostFilterRequest, plan: NoPreemption) -> _Ending:
+    def _wait_without_plan(self, request: PostFilterRequest, plan: NoPreemption) -> _PreemptionWait:
+        """Return why there is no plan, and when it is worth planning again."""
         if plan.reason is Obstacle.NEVER:
-            return _Ending(_NEVER if plan is POLICY_NEVER else plan.message)
+            return _PreemptionWait(_NEVER if plan is POLICY_NEVER else plan.message)
         if plan.reason is Obstacle.NAMESPACE_TERMINATING:
-            return _Ending(f"not eligible, because {plan.message}.", own=True)
+            return _PreemptionWait(f"not eligible, because {plan.message}.", own=True)
         if plan.reason is Obstacle.CLUSTER_CHANGED:
-            return _Ending(plan.message, WaitReason.PREEMPTION_BLOCKED, SOON_SECONDS, own=True)
+            return _PreemptionWait(plan.message, WaitReason.PREEMPTION_BLOCKED, SOON_SECONDS, own=True)
         if plan.is_paused:
             self._telemetry.metrics.preemptions_limited["lost_place"].inc()
-            return _Ending(plan.message, WaitReason.PREEMPTION_CONTESTED, RECHECK_SECONDS)
+            return _PreemptionWait(plan.message, WaitReason.PREEMPTION_CONTESTED, RECHECK_SECONDS)
         state = self._reader.state
         priority = subject_of(request.preemptor).priority
         may_change = self._config.hard_budgets or self._config.min_run_time or plan.reason is Obstacle.CONTESTED
         lacks_a_list = any(view.overdue for view in self._ingest.views.values())
         seconds = RECHECK_SECONDS if may_change or lacks_a_list else LATER_SECONDS
-        binding = state.reserved.keys() - self._reservations.of_callers()
-        if any(state.groups.priority_of(state.items[uid]) < priority for uid in binding if uid in state.items):
-            seconds = SOON_SECONDS  # an item that is being bound is no candidate yet, and its bind wakes nobody
+        being_bound = state.reserved.keys() - self._reservations.of_callers()
+        if any(state.groups.priority_of(state.items[uid]) < priority for uid in being_bound if uid in state.items):
+            seconds = SOON_SECONDS  # an item that is being bound cannot be a victim yet, and its bind wakes nobody
         what = "pod" if isinstance(request.preemptor, Item) else "preemptor"
         reason = WaitReason.PREEMPTION_CONTESTED if plan.reason is Obstacle.CONTESTED else WaitReason.UNSCHEDULABLE
-        return _Ending(f"No preemption victims found for incoming {what}: {plan.message}", reason, seconds)
+        return _PreemptionWait(f"No preemption victims found for incoming {what}: {plan.message}", reason, seconds)
 
-    def _limited(self, request: PostFilterRequest) -> _Ending | None:
+    def _limited(self, request: PostFilterRequest) -> _PreemptionWait | None:
+        """Return the wait if a limit keeps the preemptor from evicting now, or else None."""
         uid = subject_of(request.preemptor).uid
         now = self._reader.clock.monotonic()
         if uid in self.actuator.giving_way:
             text = "a higher priority has taken over its victims, and plans first"
-            return _Ending(text, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, own=True)
+            return _PreemptionWait(text, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, own=True)
         text = self._limits.objection(uid, now)
-        if (at := self._limits.repeat_allowed_at(uid)) > now:
+        if (allowed_at := self._limits.repeat_allowed_at(uid)) > now:
             self._telemetry.metrics.preemptions_limited["repeats"].inc()
-            return _Ending(text, WaitReason.PREEMPTION_LIMITED, at - now, own=True)
-        if (at := self._limits.rate_allows_at()) > now:
+            return _PreemptionWait(text, WaitReason.PREEMPTION_LIMITED, allowed_at - now, own=True)
+        if (allowed_at := self._limits.rate_allows_at()) > now:
             self._telemetry.metrics.preemptions_limited["rate"].inc()
-            return _Ending(text, WaitReason.PREEMPTION_LIMITED, at - now)
+            return _PreemptionWait(text, WaitReason.PREEMPTION_LIMITED, allowed_at - now)
         return None
 
-    def _start(self, request: PostFilterRequest, plan: Preemption, *, is_exact: bool) -> _Ending:
+    def _start(self, request: PostFilterRequest, plan: Preemption, *, is_exact: bool) -> _PreemptionWait:
+        """Record the decision and hand the plan to the actuator.
+
+        `is_exact`: the state is as it was at the last check.
+        """
         subject = subject_of(request.preemptor)
         state = self._reader.state
         what = subject.kind.lower()
@@ -388,7 +426,7 @@ class DefaultPreemption(PostFilter):
             self._telemetry.log.info(
                 "preempting", preemptor=subject.title, victims=len(plan.items), decision_id=decision_id
             )
-        return _while(ongoing, text)
+        return _wait_for_place(ongoing, text)
 
     def _victim_note(self, request: PostFilterRequest, plan: Preemption) -> str:
         """Return the note that a later transfer reads. Only a single item whose caller waits in line needs one."""
@@ -400,6 +438,7 @@ class DefaultPreemption(PostFilter):
         return "" if priority is None else str(VictimNote(candidate.name, priority))
 
     def _described(self, request: PostFilterRequest, plan: Preemption) -> Preempted:
+        """Return the plan for the history of decisions."""
         candidates = self._reader.state.candidates
         nominations = tuple(
             Placement(
@@ -414,14 +453,17 @@ class DefaultPreemption(PostFilter):
         return Preempted(nominations, victims, tuple(sorted(others)))
 
 
-def _while(ongoing: Ongoing, text: str) -> _Ending:
+def _wait_for_place(ongoing: Ongoing, text: str) -> _PreemptionWait:
     """Return the wait of a preemptor that has a place. The actuator ends it when the last victim has gone."""
     if ongoing.awaited:
-        return _Ending(text, WaitReason.PREEMPTING, LATER_SECONDS, own=True)
+        return _PreemptionWait(text, WaitReason.PREEMPTING, LATER_SECONDS, own=True)
     # Without victims nothing wakes the key. A pause keeps it from spinning if its next attempt fails again.
-    return _Ending(text, WaitReason.NOMINATED, SOON_SECONDS if ongoing.is_writing else RECHECK_SECONDS, own=True)
+    return _PreemptionWait(
+        text, WaitReason.NOMINATED, SOON_SECONDS if ongoing.is_writing else RECHECK_SECONDS, own=True
+    )
 
 
 def _suffix(request: PostFilterRequest, text: str) -> str:
+    """Return `text` as the end of the filters' message, with kube-scheduler's separator."""
     separator = ". " if isinstance(request.preemptor, Item) else ", pod group "
     return f"{separator}{PREEMPTION_LEAD}{text}"

@@ -1,8 +1,13 @@
 """Tracks the items whose capacity is about to become free: victims that are being evicted, and terminating items.
 
-An item is *leaving* from the moment that it is chosen as a victim, or is seen to terminate, until it holds no capacity.
-A terminating item becomes *stuck* instead if it outlasts its grace period by the termination timeout. Times are
-monotonic seconds.
+A plan may count on the capacity of such items, and must not evict them again. An item goes through these states:
+
+- *evicting*: it was chosen as a victim, but the watch does not show it as terminating yet.
+- *terminating*: the watch shows its deletion, whoever caused that.
+- *stuck*: it has outlasted its grace period by the termination timeout. No plan waits for it any more.
+
+In the first two states it is *leaving*. The module also counts recent evictions against their PodDisruptionBudgets,
+whose status lags behind. Times are monotonic seconds.
 """
 
 from collections import Counter
@@ -29,6 +34,7 @@ class BudgetCharge(Mutable, eq=False):
     budgets: Mapping[RelatedKey, tuple[int, int]]
     """For each budget, its version when the victims were chosen and the number of evictions."""
     evicted_at: float = inf
+    """When a victim of the unit was last removed. It is infinite until then."""
 
 
 class Departures:
@@ -82,6 +88,7 @@ class Departures:
                 self._forget(before.uid)
 
     def _expect(self, uid: str, grace: float) -> None:
+        """Expect an item to be gone after `grace` seconds plus the termination timeout."""
         self._deadlines.set(uid, self._reader.clock.monotonic() + grace + self._timeout)
 
     def _forget(self, uid: str) -> None:
@@ -91,6 +98,7 @@ class Departures:
         self._left(uid)
 
     def _overdue(self, uid: str) -> None:
+        """Stop waiting for an item whose time is up."""
         if uid in self.evicting:
             self.evicting.discard(uid)  # the eviction was undone, for example by a restore of etcd
         else:

@@ -1,4 +1,8 @@
-"""Finds the highest priority that preemption has evicted so that an item gets a place. A transfer must not lend it."""
+"""Finds the highest priority that preemption has evicted so that an item gets a place.
+
+A caller can transfer a reservation to another item. But a place that was won by evicting priority 100 must not pass to
+an item of priority 50, which could not have evicted those victims itself.
+"""
 
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.result import Preemption
@@ -9,7 +13,8 @@ from berth_server.state.cluster import ClusterState
 def evicted_priority(state: ClusterState, item: Item, candidate_uid: str, plan: Preemption | None) -> int | None:
     """Return the highest priority that is evicted for the item on this candidate, or None if nothing is.
 
-    `plan` is the item's current preemption. The item's status has the result of earlier ones, also of another leader.
+    `plan` is the item's current preemption. A note in the item's status has the result of earlier preemptions,
+    including those of another leader.
     """
     priorities = []
     if plan is not None and any(member.candidate == candidate_uid for member in plan.placed):

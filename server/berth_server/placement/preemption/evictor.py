@@ -1,7 +1,12 @@
 """Evicts victim units in two steps: it announces the eviction in each victim's status, then removes the victims.
 
-An eviction can be called off until its first removal may have been applied. From then on it is *committed*: the other
-members of a unit of mode `all` follow, whatever happens to the preemptor. `marks` carries that across a failover.
+A *unit* is one item, or all members of a group of disruption mode `all`. For a Pod, the announcement is the condition
+`DisruptionTarget`, and the removal is its deletion. `Actuator` and `Resizes` call `begin`, `announce`, `remove` and
+`conclude`, in that order.
+
+An eviction can be called off until its first removal may have been applied. The announcements are then withdrawn. After
+that removal it is *committed*: the other members of the unit follow, whatever happens to the preemptor. `marks` carries
+that across a failover.
 """
 
 from collections.abc import Callable, Iterable
@@ -29,6 +34,7 @@ from berth_server.queue.backoff import backoff
 PROTECTION_SECONDS: Final = 600.0
 """An item whose eviction the API server has refused is not chosen again for this long."""
 _LATE_SECONDS: Final = 10.0
+"""The margin after its timeout in which a write of unknown outcome is assumed to be still possible."""
 
 
 class EvictionCause(Frozen):
@@ -50,12 +56,15 @@ class Eviction(Mutable, eq=False):
     is_unit: bool
     """Whether the items must all go once one has gone."""
     announced: set[str] = msgspec.field(default_factory=set)
+    """The items that need no further announcement."""
     touched: set[str] = msgspec.field(default_factory=set)
     """The items on which the announcement may have been written."""
     unsure: set[str] = msgspec.field(default_factory=set)
     """The items whose removal had an unknown outcome."""
     is_committed: bool = False
+    """Whether a removal has been applied, or may have been."""
     is_refused: bool = False
+    """Whether the API server has forbidden one of the writes."""
 
 
 class Evictor:
@@ -74,9 +83,12 @@ class Evictor:
         self._telemetry = telemetry
         self._departures = departures
         self._owners: dict[str, Eviction] = {}
-        """The latest eviction of each item. Only that one writes to it."""
+        """The latest eviction of each item, by its UID.
+
+        An earlier one must not withdraw the announcement of a later.
+        """
         self._refused: dict[str, float] = {}
-        """When the protection of each item ends, in the order in which it does."""
+        """When the protection of each item ends, by its UID. The dict is ordered by that time."""
         self._retries = timers.deadlines(self._retry)
         self._clean_ups: dict[int, Callable[[], None]] = {}
         """What to retry, by serial number."""
@@ -140,6 +152,7 @@ class Evictor:
     # --- one write ------------------------------------------------------------------------------------------------
 
     async def _announce(self, eviction: Eviction, uid: str) -> bool:
+        """Announce the eviction to one victim. Return False if the write has failed."""
         is_written, error = await self._send(eviction, uid, eviction.writes.announce)
         if is_written or isinstance(error, OutcomeUnknownError):
             eviction.touched.add(uid)
@@ -148,16 +161,19 @@ class Evictor:
         return error is None
 
     async def _remove(self, eviction: Eviction, uid: str, is_wanted: Callable[[], bool] = lambda: True) -> bool:
+        """Remove one victim. Return True if it is gone or leaving, and False if it stays for now."""
+
         def may_remove(item: Item) -> bool:
             return is_wanted() and self._reader.kind(item).eligibility.can_evict(item)
 
         is_written, error = await self._send(eviction, uid, eviction.writes.remove, may_remove)
         if not (is_written or error) and self._victim(eviction, uid) is not None:
-            return False  # it is spared
+            return False  # `may_remove` has said no, so the victim is spared
         if isinstance(error, OutcomeUnknownError):
             eviction.unsure.add(uid)
             self._commit(eviction)
-        # A conflict usually means that the name now has another UID, but only the watch can confirm that.
+        # Only "not found" proves that the victim is gone. A conflict usually means that its name now has another UID,
+        # but only the watch can confirm that.
         if error is not None and not isinstance(error, NotFoundError):
             return False
         victim = eviction.left.pop(uid)
@@ -169,6 +185,8 @@ class Evictor:
         return True
 
     async def _withdraw(self, eviction: Eviction, uid: str) -> bool:
+        """Take the announcement back from one victim. Return False if the write has failed."""
+
         def is_needed(_: Item) -> bool:
             return uid in eviction.touched and self._owners.get(uid) is eviction
 
@@ -214,6 +232,7 @@ class Evictor:
             return False, error
 
     def _protect(self, uid: str) -> None:
+        """Keep an item from being chosen for PROTECTION_SECONDS, and drop the protections that have ended."""
         self._refused.pop(uid, None)
         self._refused[uid] = self._reader.clock.monotonic() + PROTECTION_SECONDS
         while not self.is_protected(oldest := next(iter(self._refused))):
@@ -224,6 +243,7 @@ class Evictor:
         eviction.charge.evicted_at = self._reader.clock.monotonic()
 
     def _report(self, item: Item, cause: EvictionCause) -> None:
+        """Count and log the eviction of an item, and record its Event."""
         self._telemetry.metrics.evictions.inc()
         self._telemetry.log.info("evicted", item=item.title, run_uid=item.uid, decision_id=cause.decision_id)
         self._telemetry.recorder.record(
@@ -233,6 +253,7 @@ class Evictor:
     # --- after the preemption -------------------------------------------------------------------------------------
 
     def _spare(self, eviction: Eviction) -> int:
+        """Stop treating the remaining victims as leaving. Return how many of them were certainly not removed."""
         if not eviction.is_committed:
             self._departures.refund(eviction.charge)
         for uid in eviction.left:
@@ -246,7 +267,10 @@ class Evictor:
                 del self._owners[uid]
 
     def _clean_up(self, eviction: Eviction, *, completes: bool, failures: int, until: float) -> None:
-        """Remove the remaining victims or withdraw their announcement. Retry until the mark expires."""
+        """In the background, remove the remaining victims if `completes`, or else withdraw their announcements.
+
+        Failed writes are retried with a backoff up to the monotonic time `until`, when the unit's mark expires.
+        """
 
         async def work() -> None:
             if completes:

@@ -13,10 +13,14 @@ _MAX_DOUBLINGS: Final = 10
 
 
 class EvictionLimits:
-    """The rate limit is a token bucket that holds one minute's evictions.
+    """The two limits: `maxRepeats` for each preemptor, and `evictionsPerMinute` for all together.
 
-    A preemption may start while one token is left, and overdraws the bucket if it needs more. So a large preemption is
-    neither cut short nor starved by small ones.
+    A preemptor that has evicted `maxRepeats` times without being scheduled pauses for `repeatPause`. Each further
+    repeat doubles the pause.
+
+    The rate limit is a token bucket that holds one minute's evictions. A preemption may start while one token is left,
+    and overdraws the bucket if it needs more. So a large preemption is neither cut short nor starved by small ones. For
+    example, at 60 a minute, a preemption with 120 victims starts at once, and the next waits for about a minute.
     """
 
     def __init__(self, config: PreemptionConfig) -> None:
@@ -43,14 +47,16 @@ class EvictionLimits:
 
     def repeats(self, uid: str) -> int:
         """Count the preemptions by a preemptor since it was last scheduled."""
-        return self._repeats.get(uid, (0, 0.0))[0]
+        count, _ = self._repeats.get(uid, (0, 0.0))
+        return count
 
     def repeat_allowed_at(self, uid: str) -> float:
         """Return when a preemptor may evict again."""
         beyond = self.repeats(uid) - self.config.max_repeats
         if beyond < 0:
             return -inf
-        return self._repeats[uid][1] + self.config.repeat_pause * 2.0 ** min(beyond, _MAX_DOUBLINGS)
+        _, latest_at = self._repeats[uid]
+        return latest_at + self.config.repeat_pause * 2.0 ** min(beyond, _MAX_DOUBLINGS)
 
     def objection(self, uid: str, now: float) -> str:
         """Describe the limit that keeps a preemptor from evicting now, or return ""."""

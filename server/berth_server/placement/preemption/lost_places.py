@@ -1,6 +1,7 @@
-"""The candidates on which another scheduler has taken what a preemption freed. Nobody is evicted there for a while.
+"""Records the candidates on which another scheduler has taken what a preemption freed: the *lost places*.
 
-Each is a related object, so previews, simulations and dumps know it too.
+Evicting there again would probably be in vain too, so nobody is evicted there for `repeatPause`. `Actuator` stores the
+record, and `Contest` reads it. It is a related object in the state, so previews, simulations and dumps know it too.
 """
 
 from typing import Final

@@ -1,7 +1,11 @@
-"""The marks from which a new leader learns that the eviction of a unit of mode `all` was interrupted.
+"""The marks from which a new leader learns that the eviction of a group of disruption mode `all` was interrupted.
 
-Every member gets a mark before the first is deleted. The mark has the time and a digest of all members' UIDs. If the
-members that are left have another digest, the unit has lost one, and the others must follow.
+Such a group, a *unit*, must be evicted whole. Every member gets a mark in its status before the first is deleted. The
+mark has the time and a digest of all members' UIDs.
+
+For example, Pods a, b and c are marked, and the leader crashes after deleting a. The new leader finds b and c, whose
+digest differs from the mark. So the unit is *split*, and it deletes them too. Had it found all three, it would withdraw
+the marks.
 """
 
 from collections import defaultdict
@@ -22,7 +26,10 @@ LIFETIME_SECONDS: Final = 3600
 
 
 class Interrupted(Frozen):
-    """The items to evict if `is_split`, and otherwise the items whose mark must be withdrawn."""
+    """A unit whose eviction was interrupted.
+
+    If it `is_split`, `items` must be evicted. Otherwise their mark must be withdrawn.
+    """
 
     items: list[Item]
     mark: str
@@ -48,7 +55,7 @@ def interrupted(state: ClusterState, wall: int) -> Iterator[Interrupted]:
             group = disruption_root(state, item)
             by_group["" if group is None else group.uid].append(item)
     for uid, marked in by_group.items():
-        mark = max(item.eviction_mark for item in marked)
+        mark = max(item.eviction_mark for item in marked)  # the latest, because a mark begins with its time
         group = state.groups.get(uid)
         (seconds, _, digest) = mark.partition("-")
         if group is None or abs(wall // SECOND - int(seconds)) > LIFETIME_SECONDS:

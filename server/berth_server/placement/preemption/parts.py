@@ -5,8 +5,8 @@ from dataclasses import replace
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.rivals import Rivals
-from berth_server.placement.preemption.actuator import Ongoing
 from berth_server.placement.preemption.default_preemption import DefaultPreemption
+from berth_server.placement.preemption.ongoing import Ongoing
 from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.search.units import InFlight
 from berth_server.placement.preemption.tainter import Tainter
@@ -15,7 +15,10 @@ from berth_server.placement.writes.parts import WriteParts
 
 
 class PreemptionParts:
-    """Previews use the planner, and the tainter removes what an earlier leader has left."""
+    """The objects of preemption. `post_filter` is None unless preemption is enabled.
+
+    The others exist in any case: previews use the planner, and the tainter removes the taints of an earlier leader.
+    """
 
     def __init__(
         self, context: ContextParts, writes: WriteParts, reporter: Reporter, health: BindHealth, rivals: Rivals
@@ -44,6 +47,7 @@ class PreemptionParts:
         return None if self.post_filter is None else self.post_filter.actuator.ongoing.get(uid)
 
     def _in_flight(self) -> InFlight:
+        """Return what a new plan must allow for: the preemptions in progress, and the reservations that can yield."""
         flight = self.post_filter.in_flight() if self.post_filter else InFlight()
         reservations = self._reservations
         return replace(flight, pre_binding=reservations.pre_binding(), revocable=reservations.of_callers())

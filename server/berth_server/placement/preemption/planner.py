@@ -1,5 +1,13 @@
 """Plans a preemption: the victims and the placement for one waiting item or tree of groups. It changes nothing.
 
+The `search` package finds the cheapest victims. This module decides who may be a victim (`_rules`), and repeats the
+search if its result is not good enough. Each of these methods calls the next:
+
+1. `_plan` checks that the preemptor may evict at all.
+2. `_uncontested` searches again, with fewer possible victims, if another scheduler would take the freed capacity.
+3. `_quickest` searches again if a victim would take very long to go, such as one with a grace period of an hour.
+4. `_search` runs one search, and repeats it if a change of the cluster has invalidated it.
+
 Previews and real preemptions both use this planner, with the same config, so a preview shows what Berth would do. A
 plan is computed in short steps, so the cluster can change before the caller acts on it.
 """
@@ -76,10 +84,11 @@ class PreemptionPlanner:
     reader: Reader
     config: PreemptionConfig = field(default_factory=PreemptionConfig)
     in_flight: Callable[[], InFlight] = InFlight
+    """Returns the effects of earlier preemptions that the watches do not show yet."""
     now: int | None = None
     """The wall microseconds at which run times are measured, if not the clock's."""
     rivals: Rivals | None = None
-    """Without them, the plans ignore other schedulers."""
+    """The pending Pods of other schedulers. If this is None, the plans ignore other schedulers."""
 
     async def for_item(self, item: Item, *, profile: str = "", pause: Pause | None = None) -> Preemption | NoPreemption:
         """Plan for a pending item that is in no group. The item needs a UID."""
@@ -126,7 +135,10 @@ class PreemptionPlanner:
         return (kind, FORBIDDEN, "", BUDGET) not in self.reader.state.related
 
     def _policy_allows(self, root: Group | None, members: Iterable[Item]) -> bool:
-        """The root's policy applies. If it has none, one member with the policy Never stops all."""
+        """Whether `preemptionPolicy` allows evictions.
+
+        The root's policy applies, or else any member's Never stops all.
+        """
         if root is not None and root.preemption_policy:
             return root.preemption_policy != "Never"
         return all(item.preempts for item in members)
@@ -144,8 +156,8 @@ class PreemptionPlanner:
             return NoPreemption(Obstacle.BUDGETS_UNKNOWN, message)
         if not self._has_lower_priority(kinds, request.priority):
             return NoPreemption(Obstacle.NO_VICTIMS, f"nothing runs with a priority below {request.priority}")
-        # A preview can be for another scheduler's item, and that scheduler respects its own nominations.
-        # Every scheduler counts the new size of a resize.
+        # Other schedulers are no threat in two cases. A preview can be for another scheduler's item, and that scheduler
+        # respects its own nominations. And every scheduler already counts the new size of a resize.
         is_ours = all(self.reader.kind(item).eligibility.is_ours(item) for item in pending)
         if self.rivals is not None and is_ours and request.resizing is None:
             plan = await self._uncontested(request, self.rivals)
@@ -160,7 +172,10 @@ class PreemptionPlanner:
         return all(member.candidate in self.reader.state.candidates for member in plan.placed)
 
     async def _uncontested(self, request: _Request, rivals: Rivals) -> Preemption | NoPreemption | None:
-        """Return a plan whose freed capacity no other scheduler would take."""
+        """Return a plan whose freed capacity no other scheduler would take, or why there is none.
+
+        Return None if no victims would help, whatever other schedulers do.
+        """
         taints = self.config.taint_nodes and self.in_flight().may_taint
         contest = Contest(self.reader, rivals, request.priority, request.profile, request.pause, taints)
         for _ in range(ROUNDS):
@@ -187,7 +202,11 @@ class PreemptionPlanner:
         return NoPreemption(Obstacle.CONTESTED, f"another scheduler would take the freed capacity{advice}")
 
     async def _quickest(self, request: _Request, limits: _Limits) -> Preemption | NoPreemption | None:
-        """Search. While the plan takes long, prefer one that takes at most half as long and breaks no more budgets."""
+        """Search for a plan. While it takes over LONG_WAIT_SECONDS, look for one that takes at most half as long.
+
+        The quicker plan wins unless it places fewer members or breaks more budgets, or a long grace period would shift
+        the eviction to a higher priority.
+        """
         plan = await self._search(request, limits)
         if not isinstance(plan, Preemption):
             return plan
@@ -203,7 +222,7 @@ class PreemptionPlanner:
         return plan
 
     async def _search(self, request: _Request, limits: _Limits) -> Preemption | NoPreemption | None:
-        """Return None if no victims within the limits help."""
+        """Return the cheapest plan within the limits, or why the search has failed. Return None if no victims help."""
         state = self.reader.state
         for _ in range(TRIES):
             departed = self._departed(request)
@@ -213,6 +232,8 @@ class PreemptionPlanner:
             try:
                 context = await self._context(request, departed)
                 preemption = await choose(context, units, request.tree, alone=request.alone)
+                # The search has assumed that ended items release their devices and volumes. Record that in the plan
+                # only if the placement depends on it.
                 if preemption and departed is not None and await self._needs_release(request, preemption):
                     preemption = replace(preemption, departed=departed)
             except ClusterChangedError:
@@ -224,13 +245,16 @@ class PreemptionPlanner:
         return NoPreemption(Obstacle.CLUSTER_CHANGED, f"the cluster changed during each of {TRIES} searches")
 
     def _departed(self, request: _Request) -> Departed:
-        """Nobody is evicted for what ended items are about to release, unless the preemptor has waited for it once."""
+        """Return the ended items whose devices and volumes the search may treat as released, or None.
+
+        So nobody is evicted for what is about to be released, unless the preemptor has waited for that in vain once.
+        """
         members = [item for leaf in leaves(request.tree) for item in leaf.pending]
         uid = members[0].uid if request.alone else request.tree.uid
         return None if uid in self.in_flight().waited_in_vain else departed_for(self.reader, members)
 
     async def _needs_release(self, request: _Request, plan: Preemption) -> bool:
-        """Whether the placement fails as long as nothing that ended items have left is released."""
+        """Whether the plan's placement fails until the devices or volumes of ended items are released."""
         context = await self._context(request, None)
         members = [item for leaf in leaves(request.tree) for item in leaf.pending]
         for items in chunks([*members, *plan.awaited]):
@@ -270,6 +294,7 @@ class PreemptionPlanner:
         return max(map(self._seconds_to_go, items), default=0)
 
     def _rules(self, request: _Request, limits: _Limits) -> VictimRules:
+        """Return the rules that say which items the search may evict, and which it may wait for."""
         kinds = self.reader.kinds
         config = self.config
         flight = self.in_flight()
@@ -278,6 +303,7 @@ class PreemptionPlanner:
         priority = request.priority
         # A kubelet grants a resize without regard to reservations.
         revocable = flight.revocable if request.resizing is None else {}
+        # A reserved item of lower priority that still waits for its claims gives way, so it counts as leaving.
         yielding = {uid for uid in flight.pre_binding if state.groups.priority_of(state.items[uid]) < priority}
         latest_start = now - config.min_run_time * SECOND
 
@@ -290,7 +316,7 @@ class PreemptionPlanner:
         def can_evict(item: Item) -> bool:
             kind = kinds.of(item)
             if kind.writes.can_unassign and not config.runs:
-                return False
+                return False  # Runs are victims only with `preemption.runs`
             if is_young(item) or (item.assigned and not kind.eligibility.can_evict(item)) or flight.protects(item):
                 return False
             if item.grace_seconds > limits.seconds or not limits.allows(item):
@@ -322,11 +348,15 @@ class PreemptionPlanner:
         return group is not None and group.has_priority
 
     def _has_lower_priority(self, kinds: AbstractSet[str], priority: int) -> bool:
+        """Whether any placed item of these kinds, or any group, has a lower priority."""
         state = self.reader.state
-        has_item = any(kind in kinds and other < priority for kind, other in state.occupancy.priorities)
+        has_item = any(
+            kind in kinds and placed_priority < priority for kind, placed_priority in state.occupancy.priorities
+        )
         return has_item or any(group.priority < priority for group in state.groups)
 
     def _not_helpful(self, kinds: AbstractSet[str], priority: int) -> NoPreemption:
+        """Return the result if no evictions help. Its message names the settings that have limited the victims."""
         config = self.config
         has_runs = any(self.reader.kinds[name].writes.can_unassign for name in kinds)
         limits = [

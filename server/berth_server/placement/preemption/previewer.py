@@ -1,4 +1,8 @@
-"""Implements PreviewPreemption. It follows the scheduler's order: place what fits, then preempt for the rest."""
+"""PreviewPreemption: shows whom Berth would evict for an item or a tree of groups, and evicts nobody.
+
+It follows the scheduler's order: place the members that fit now, then plan a preemption for the rest. It uses the same
+planner as real preemptions, and also works while preemption is off.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -32,6 +36,7 @@ from berth_server.placement.preemption.search.result import NoPreemption, Obstac
 from berth_server.placement.preemption.summary import NO_BUDGETS, EvictionSummary
 
 _MANIFEST: Final = "item.manifest"
+"""The field of the request that errors about a single manifest name."""
 _NEW: Final = "preview:manifest"
 """The UID of a preemptor that exists only as a manifest."""
 
@@ -50,11 +55,13 @@ class Previewer:
 
     async def preview(self, what: ItemRef | GroupRef | InlineGroup) -> PreviewResult:
         """Return the preemption that Berth would make. A manifest's unresolved PriorityClass is among the caveats."""
+        # This call only validates: it raises an error if the profile is unknown.
         self._reader.engines_of(self._read.profile)
         if isinstance(what, ExistingItem | HypotheticalItem):
             item = await self._reader.locate_for_cycle(what, self._read)
             if not item.group:
                 return _with_caveats(await self._of_item(item), item.admitted.caveats if item.admitted else ())
+            # The item is a member of a group, so the preview is for its whole tree.
             if isinstance(what, HypotheticalItem):
                 what = InlineGroup(what.namespace, (InlineObject(_MANIFEST, what),))
         ready, draft = await self._trees.resolved(what, self._read, self._steps)
@@ -68,6 +75,7 @@ class Previewer:
         return _with_caveats(await self._of_tree(ready, title), draft.caveats())
 
     async def _of_item(self, item: Item) -> PreviewResult:
+        """Return the preview for an item without a group."""
         reader = self._reader
         profile = self._read.profile
         result = self._result(item.title, item.priority)
@@ -85,6 +93,7 @@ class Previewer:
         return await self._described(replace(result, verdict=verdict), [item], (), plan)
 
     async def _of_tree(self, ready: ReadyTree | IncompleteTree | InvalidTree, title: str) -> PreviewResult:
+        """Return the preview for a tree of groups."""
         groups = GroupPlanner(self._reader, self._trees)
         if not isinstance(ready, ReadyTree):
             return _unevaluated(self._result(title, 0), groups.not_evaluated(ready).verdict)
@@ -104,6 +113,7 @@ class Previewer:
         return await self._described(replace(result, verdict=verdict), members, outcome.placed, plan)
 
     def _result(self, title: str, priority: int) -> PreviewResult:
+        """Return an empty result, for the other methods to fill in."""
         return PreviewResult(self._reader.snapshot_of_all(), title, PreviewOutcome.NOT_EVALUATED, priority=priority)
 
     async def _described(
@@ -142,7 +152,7 @@ class Previewer:
         return replace(result, caveats=list(caveats), notes=notes)
 
     def _notes(self, members: Sequence[Item]) -> list[str]:
-        """Say why the victims would not be evicted as shown."""
+        """Return why the victims would not really be evicted as shown, if there is such a reason."""
         kind = self._reader.kind
         if any(member.gates for member in members):
             return ["Nothing is evicted for it while it has scheduling gates."]

@@ -1,5 +1,8 @@
 """Shows the result of evaluating a deferred resize, as kube-scheduler 1.38 does.
 
+The kubelet *defers* the in-place resize of a running Pod while its Node lacks the capacity. `Resizes` preempts for such
+a Pod, and reports here.
+
 A resize that fits gets the condition SchedulerEvaluationCompleted, which the kubelet removes when it has looked at the
 resize again. A resize that does not fit gets the Event FailedScheduling. The Pod runs, so PodScheduled stays True.
 """
@@ -42,6 +45,7 @@ class ResizeReporter(Frozen):
         self.reconciler.reconcile((_WHAT, uid), partial(self._desired, uid), Lane.CONDITION)
 
     def _desired(self, uid: str) -> WriteRequest[int | None] | None:
+        """Return the write of the condition, or None if it is not due. The reconciler calls this before each try."""
         state = self.reader.state
         item = state.items.get(uid)
         if item is None or item.resizing_from is None or not (self.reader.replica.leader and self.ingest.synced):

@@ -1,7 +1,11 @@
 """Preempts for running items whose resize is deferred, as kube-scheduler 1.38 does.
 
-Such an item is not queued and gets no nomination. The ledger already counts its new size, which holds what the victims
-free, and the kubelet retries the resize when they have gone. `resize_reporter` shows the result.
+For example, a running Pod grows from 2 to 4 cpu, and the kubelet defers the resize because the Node is full. Berth then
+evicts Pods of lower priority on that Node.
+
+Such an item is not queued and gets no nomination, so a timer drives its attempts. The ledger already counts its new
+size, which holds what the victims free, and the kubelet retries the resize when they have gone. `resize_reporter` shows
+the result.
 """
 
 import asyncio
@@ -14,9 +18,9 @@ from berth_server.objects.tasks import Tasks
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
-from berth_server.placement.preemption.actuator import eviction_of
 from berth_server.placement.preemption.evictor import Eviction, EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
+from berth_server.placement.preemption.ongoing import eviction_of
 from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.resize_reporter import ResizeReporter
 from berth_server.placement.preemption.search.resize import shortage
@@ -40,17 +44,19 @@ class Resizes:
     _validator: Validator
     _limits: EvictionLimits
     _lock: asyncio.Lock
-    """The lock of all plans."""
+    """The lock that all preemptors hold while they plan, so that each plan sees the victims of the earlier ones."""
     _objection: Callable[[str], str]
     """Returns why the leader may not evict items of a kind now, or ""."""
     timers: InitVar[Timers]
     _running: set[str] = field(default_factory=set)
+    """The UIDs of the items for which an attempt is under way."""
     _deferred: dict[str, set[str]] = field(default_factory=dict)
     """The UIDs of the items whose resize is deferred, by the name of their candidate."""
 
     def __post_init__(self, timers: Timers) -> None:
         self._reader = self._planner.reader
         self._due = timers.deadlines(self._start)
+        """When each deferred resize is looked at next, by the item's UID."""
 
     def updated(self, change: Update) -> None:
         """Follow the items whose resize is deferred."""
@@ -87,13 +93,14 @@ class Resizes:
             self._tasks.start(self._attempt(uid), f"preempt for the resize of {uid}")
 
     async def _attempt(self, uid: str) -> None:
+        """Plan and carry out one preemption for the resize of an item."""
         evictions: list[Eviction] = []
         try:
             async with self._lock:
                 plan = await self._plan(uid)
                 if plan is None:
                     return
-                evictions = self._condemn(plan)
+                evictions = self._begin_evictions(plan)
             await self._evict(plan, evictions)
         finally:
             self._running.discard(uid)
@@ -117,7 +124,7 @@ class Resizes:
         self._reporter.lacks_capacity(item, f"preempting {len(plan.items)} victims")
         return plan
 
-    def _condemn(self, plan: Preemption) -> list[Eviction]:
+    def _begin_evictions(self, plan: Preemption) -> list[Eviction]:
         item = plan.placed[0].item
         cause = EvictionCause(f"Preempted by {item.kind.lower()} {item.uid} on node {item.assigned_name}")
         evictions = [eviction_of(self._reader, unit, item, plan, cause) for unit in plan.victims]
@@ -128,11 +135,14 @@ class Resizes:
         return evictions
 
     async def _evict(self, plan: Preemption, evictions: list[Eviction]) -> None:
-        """Whatever is left undone is called off, and the next attempt plans anew."""
+        """Announce the evictions, check the victims again, and remove them while the resize still needs that.
+
+        Nothing is retried here. `_attempt` calls off whatever is left undone, and the next attempt plans anew.
+        """
         item = plan.placed[0].item
         if not await for_each(evictions, self._evictor.announce) or self._validator.victim_objection(plan):
             if any(eviction.is_refused for eviction in evictions):
-                self._count(item)
+                self._count_repeat(item)
             return
 
         def is_wanted() -> bool:
@@ -145,14 +155,15 @@ class Resizes:
         if any(eviction.is_committed for eviction in evictions):
             self._telemetry.metrics.preemption_budget_violations.inc(plan.cost.violations)
         if any(eviction.is_committed or eviction.is_refused for eviction in evictions):
-            self._count(item)
+            self._count_repeat(item)
 
     def _is_leaving(self, item: Item) -> bool:
-        """The item may be the victim of another preemptor."""
+        """Whether the resizing item is itself going, for example as the victim of another preemptor."""
         return item.terminating or self._validator.departures.is_leaving(item.uid)
 
-    def _count(self, item: Item) -> None:
-        if item.uid in self._due:  # otherwise nothing would forget the count
+    def _count_repeat(self, item: Item) -> None:
+        """Count a preemption against the item's `maxRepeats`."""
+        if item.uid in self._due:  # otherwise the resize is over, and the count would stay for ever
             self._limits.count_repeat(item.uid, self._reader.clock.monotonic())
 
 

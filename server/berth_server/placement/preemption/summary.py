@@ -1,4 +1,8 @@
-"""Adds up the victims and budgets of one or more planned preemptions, and describes them for a response."""
+"""Adds up the victims and budgets of one or more planned preemptions, and describes them for a response.
+
+A preview adds one plan. A simulation adds one for each copy of a Pod that has to preempt. The result has the lists of
+victims and broken budgets, and a message such as "Preemption would evict 2 Pods, 1 of them beyond a budget."
+"""
 
 from collections import Counter
 from dataclasses import replace
@@ -23,9 +27,11 @@ class EvictionSummary:
         """Why the last preemption was not possible, if it was not."""
         self._victims: list[Victim] = []
         self._awaited: list[Victim] = []
+        """The items that the plans wait for without evicting them."""
         self._only_terminating = True
         """False if an awaited item is one that would give up its reservation."""
         self._awaits_release = False
+        """Whether a plan waits for the devices or volumes of Pods that have ended."""
         self._budgets: dict[str, BudgetUse] = {}
         self._violations = 0
 
@@ -82,6 +88,7 @@ class EvictionSummary:
 
 
 def _victim(state: ClusterState, item: Item, unit: str) -> Victim:
+    """Describe an item. `unit` names the group with which it is evicted, such as "PodGroup/train", or is empty."""
     priority = state.groups.priority_of(item)
     owner = controller_name(item) if item.owners else ""
     return Victim(item.namespace, item.name, item.kind, item.uid, item.assigned_name, priority, unit, owner)
@@ -92,5 +99,6 @@ def _by_name(victim: Victim) -> tuple[str, str]:
 
 
 def _counted(items: list[Victim], adjective: str = "") -> str:
+    """Return words such as "2 terminating Pods and 1 terminating Run"."""
     kinds = sorted(Counter(item.kind for item in items).items())
     return " and ".join(f"{count} {adjective}{kind}{'' if count == 1 else 's'}" for kind, count in kinds)

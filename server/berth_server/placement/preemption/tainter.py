@@ -47,7 +47,7 @@ class Tainter:
         self._wanted = Counter[str]()
         """The number of preemptions that want each candidate tainted."""
         self._written: dict[str, tuple[int, bool]] = {}
-        """The version after the last write to a candidate, and whether that added the taint."""
+        """By candidate: its resourceVersion after Berth's last write, and whether that write added the taint."""
         self._refused_until = -inf
         self._has_resumed = self._is_stopping = False
         ingest.subscribe(self._updated)
@@ -62,7 +62,7 @@ class Tainter:
         """Keep the candidates tainted until they are released."""
         for uid in candidates:
             self._wanted[uid] += 1
-            self._check_in(uid, 0.0)
+            self._reconcile_later(uid, 0.0)
 
     def release(self, candidates: Iterable[str]) -> None:
         """Undo `want`."""
@@ -70,8 +70,8 @@ class Tainter:
             self._wanted[uid] -= 1
             if not self._wanted[uid]:
                 del self._wanted[uid]
-                self._reconciler.forget((_WHAT, uid))  # an earlier check would cut the time short
-                self._check_in(uid, LINGER_SECONDS)
+                self._reconciler.forget((_WHAT, uid))  # a check that is due earlier would cut LINGER_SECONDS short
+                self._reconcile_later(uid, LINGER_SECONDS)
 
     async def confirm(self, candidates: Iterable[str]) -> bool:
         """Taint the candidates that are wanted, and return whether all have the taint now."""
@@ -83,7 +83,7 @@ class Tainter:
             self._has_resumed = True
             for uid in self._tainted():
                 if uid not in self._wanted:
-                    self._check_in(uid, ADOPTION_SECONDS)
+                    self._reconcile_later(uid, ADOPTION_SECONDS)
 
     async def remove_all(self) -> None:
         """Remove every taint before the process ends, because there may be no next leader."""
@@ -97,9 +97,11 @@ class Tainter:
                 return
 
     def _tainted(self) -> list[str]:
+        """Return the UIDs of the candidates on which the watch shows the taint."""
         return [uid for uid in self._reader.state.candidates if self._patch(uid, present=False)]
 
     def _updated(self, change: Update) -> None:
+        """Schedule a write for each changed candidate whose taint is not as wanted."""
         for event in change.events:
             uid = event.subject
             if event.change is ChangeKind.CANDIDATE_REMOVED:
@@ -108,12 +110,16 @@ class Tainter:
                 self._has_resumed and event.change in _MAY_TAINT and not self._reconciler.is_scheduled((_WHAT, uid))
             )
             if may_differ and self._patch(uid, present=uid in self._wanted):
-                self._check_in(uid, 0.0)
+                self._reconcile_later(uid, 0.0)
 
-    def _check_in(self, uid: str, seconds: float) -> None:
+    def _reconcile_later(self, uid: str, seconds: float) -> None:
         self._reconciler.reconcile((_WHAT, uid), partial(self._desired, uid), Lane.EVICT, seconds)
 
     def _patch(self, uid: str, *, present: bool) -> PatchObject | None:
+        """Return the patch that adds the taint if `present`, or else removes it.
+
+        Return None if nothing would change.
+        """
         candidate = self._reader.state.candidates.get(uid)
         if candidate is None or candidate.pool != NODES:
             return None
@@ -124,12 +130,13 @@ class Tainter:
         return await self._reconciler.confirm((_WHAT, uid), partial(self._desired, uid)) and self._is_as_wanted(uid)
 
     def _desired(self, uid: str) -> WriteRequest[Identity] | None:
+        """Return the write that a candidate needs now, or None. The reconciler calls this before each try."""
         if self._is_as_wanted(uid) or not self._reader.replica.leader:
             return None
         is_wanted = self._is_wanted(uid)
         patch = self._patch(uid, present=is_wanted)
-        if patch is None or self._lags(uid):
-            self._check_in(uid, LINGER_SECONDS)  # a patch would conflict until the watch shows the last one
+        if patch is None or self._watch_lags(uid):
+            self._reconcile_later(uid, LINGER_SECONDS)  # a patch would conflict until the watch shows the last one
             return None
 
         def written(candidate: Identity) -> None:
@@ -145,12 +152,14 @@ class Tainter:
         return uid in self._wanted and not self._is_stopping
 
     def _is_as_wanted(self, uid: str) -> bool:
-        if self._lags(uid):
+        """Whether a candidate has the taint exactly if it should. While the watch lags, the last write decides."""
+        if self._watch_lags(uid):
             _, was_added = self._written[uid]
             return was_added == self._is_wanted(uid)
         return self._patch(uid, present=self._is_wanted(uid)) is None
 
-    def _lags(self, uid: str) -> bool:
+    def _watch_lags(self, uid: str) -> bool:
+        """Whether the watch has yet to show Berth's last write to a candidate."""
         candidate = self._reader.state.candidates.get(uid)
         version, _ = self._written.get(uid, (0, False))
         return candidate is not None and candidate.version < version

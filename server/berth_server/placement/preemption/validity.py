@@ -1,6 +1,13 @@
-"""Checks that a plan still holds: its victims may be evicted, and the preemptor then fits.
+"""Checks that a plan of preemption still holds: its victims may be evicted, and the preemptor then fits.
 
-The check runs when the plan is adopted, and again just before the victims are removed.
+The cluster changes while a plan is made and carried out. For example, a victim ends by itself, the preemptor is
+deleted, or another Pod takes its place. `Validator` has three checks:
+
+- `objection` runs when the plan is adopted, and again just before the victims are removed.
+- `lost_place` runs while the preemptor waits for its victims to go.
+- `lingers` runs when they have gone, but the preemptor still does not fit.
+
+The *members* are the items that the plan places. The first two checks return a reason in words, or "" if all is well.
 """
 
 from collections import Counter
@@ -36,10 +43,13 @@ def pending_of(preemptor: Item | ReadyTree) -> list[Item]:
 
 
 def departed_for(reader: Reader, members: Iterable[Item]) -> Departed:
-    """Return what a plan for these members may assume to be released soon."""
+    """Return the ended items whose devices and volumes a plan for these members may treat as released.
+
+    Return None if the members need neither devices nor volumes.
+    """
     templates = {item.template: item for item in members}.values()
-    answers = [released_soon(item, reader.state) for item in templates]
-    known = [uids for uids in answers if uids is not None]
+    by_template = [released_soon(item, reader.state) for item in templates]
+    known = [uids for uids in by_template if uids is not None]
     return frozenset[str]().union(*known) if known else None
 
 
@@ -56,9 +66,9 @@ async def misfit(
     With `departed`, the devices and attach slots of items that have ended count as released.
     """
     trial = Trial(reader.state, departed=departed)
-    for some in chunks(list(gone)):
+    for chunk in chunks(list(gone)):
         await pause()
-        for uid in some:
+        for uid in chunk:
             trial.remove(uid)
     for member in placed:
         await pause()
@@ -85,7 +95,11 @@ class Validator(Frozen):
     hard_budgets: bool
 
     def gone(self, preemptor: Item | ReadyTree, plan: Preemption) -> set[str]:
-        """Return the UIDs of the items that do not count when the plan's placement is checked."""
+        """Return the UIDs of the items to remove from a trial before the plan's placement is checked.
+
+        Those are the victims, the items that are leaving or giving way, and the preemptor's own waiting members, whose
+        nominations must not count against them.
+        """
         state = self.reader.state
         # Another preemptor may have been nominated to the same candidates since, together with victims of its own.
         leaving = self.departures.on(member.candidate for member in plan.placed)
@@ -101,7 +115,7 @@ class Validator(Frozen):
         return list(filter(self.reservations.is_revocable, lasting))
 
     def revoked(self, plan: Preemption) -> list[Reservation]:
-        """Return those of `yielding` that belong to callers. They get every check that protects a victim."""
+        """Return the `yielding` reservations that belong to callers. They get every check that protects a victim."""
         return [held for held in self.yielding(plan) if held.is_callers]
 
     async def objection(
@@ -109,7 +123,8 @@ class Validator(Frozen):
     ) -> str:
         """Return why the plan must not be carried out, or "" if it holds.
 
-        Unless the removal of victims `is_begun`, it is also an objection that another plan may be cheaper by now.
+        `is_begun` means that a victim may have been removed already. Until then, it is also an objection that a cheaper
+        plan may exist by now: the members fit without the victims, or a victim has left by itself.
         """
         if isinstance(preemptor, ReadyTree) and not await self._has_same_needs(preemptor, plan, pause):
             return "the group has changed"
@@ -127,7 +142,7 @@ class Validator(Frozen):
         ):
             return "the victims are no longer in the way"
         why = await misfit(self.reader, profile, waiting, gone, pause, plan.departed)
-        # Nothing below pauses, so these answers are still true when the caller acts.
+        # Nothing below pauses, so these results are still true when the caller acts.
         return why or self._changed_member(plan) or self.victim_objection(plan, is_begun=is_begun)
 
     def victim_objection(self, plan: Preemption, *, is_begun: bool = False) -> str:
@@ -169,6 +184,7 @@ class Validator(Frozen):
         return ended.union(item.uid for item in expected if item is not None and is_waiting(item))
 
     def _still_waiting(self, plan: Preemption) -> list[Placed]:
+        """Return the placements of the members that are neither assigned nor reserved, with their current versions."""
         state = self.reader.state
         items = (state.items.get(member.item.uid) for member in plan.placed)
         return [
@@ -178,7 +194,10 @@ class Validator(Frozen):
         ]
 
     async def _has_same_needs(self, then: ReadyTree, plan: Preemption, pause: Pause) -> bool:
-        """Whether the plan's members still bring each group as close to its minimum as they did."""
+        """Whether the tree's groups are unchanged, and the plan's members bring each as close to its minimum as before.
+
+        `then` is the tree as it was when the plan was made.
+        """
         placed = {member.item.uid for member in plan.placed}
         members = (uid for run in then.runs for uid in run)
         of_run = next((uid for uid in members if uid in placed), "")
@@ -186,6 +205,7 @@ class Validator(Frozen):
         if not isinstance(now, ReadyTree) or _specs(now) != _specs(then):
             return False
 
+        # Counts, by PodGroup UID, the members that would still be missing once the plan's members are placed.
         def lacking(ready: ReadyTree) -> Counter[str]:
             return Counter(
                 {
@@ -194,9 +214,12 @@ class Validator(Frozen):
                 }
             )
 
-        return not +lacking(now) - +lacking(then)
+        # Unary plus and the subtraction of Counters both drop the entries that are not positive.
+        newly_lacking = +lacking(now) - +lacking(then)
+        return not newly_lacking
 
     def _changed_member(self, plan: Preemption) -> str:
+        """Return why a member no longer wants its planned place, or ""."""
         state = self.reader.state
         for member in plan.placed:
             item = state.items.get(member.item.uid)
@@ -204,8 +227,13 @@ class Validator(Frozen):
                 return f"{member.item.title} has changed or is gone"
             if is_doomed(item, state):
                 return f"the namespace of {item.title} is terminating"
-            seat = seat_of(state, item)
-            if not (is_waiting(item) if seat is None else seat == member.candidate and not item.terminating):
+            # A member may be reserved or assigned already, but only where the plan has it.
+            placed_on = seat_of(state, item)
+            if placed_on is None:
+                is_as_planned = is_waiting(item)
+            else:
+                is_as_planned = placed_on == member.candidate and not item.terminating
+            if not is_as_planned:
                 return f"{member.item.title} no longer waits"
         return ""
 
@@ -214,6 +242,7 @@ class Validator(Frozen):
         return "" if is_same else "a victim has changed"
 
     def _is_same(self, unit: Unit, priority: int, *, is_begun: bool) -> bool:
+        """Whether a victim unit may still be evicted as chosen: same items, same candidates, and a lower priority."""
         state = self.reader.state
         for chosen in unit.items:
             item = state.items.get(chosen.uid)
@@ -228,10 +257,12 @@ class Validator(Frozen):
                 return False
         if unit.group is None:
             return True
+        # A member that has joined the group since would survive, and the group must go whole.
         others = {member.uid for member in running_members(state, unit.group)} - {item.uid for item in unit.items}
         return all(map(self.departures.is_leaving, others))
 
     def _exceeded_budget(self, plan: Preemption) -> str:
+        """With `hardBudgets`, return an objection if the evictions would now exceed a budget. Otherwise return ""."""
         if not self.hard_budgets:
             return ""
         state = self.reader.state
@@ -243,4 +274,5 @@ class Validator(Frozen):
 
 
 def _specs(ready: ReadyTree) -> object:
+    """Return a tree's groups without their resourceVersions, for comparison."""
     return {uid: replace(group, version=0) for uid, group in ready.objects.items()}

@@ -1,6 +1,7 @@
 """Creates, moves and ends standing reservations: capacity that is kept, as it is freed, for a key that has waited long.
 
-The *owner* of a reservation is a key of the queue: an item or a tree of groups. A reservation has two forms:
+Here a *reservation* always means a standing one. Its *owner* is a key of the queue: an item or a tree of groups. A
+reservation has two forms:
 
 - The *hard* form blocks other items. An owner gets it after `reserveAfter`, if it could fit on Nodes that no autoscaler
   counts.
@@ -66,7 +67,7 @@ class _Prospect(NamedTuple):
     wait: float
     """The seconds until the plan's capacity is free by declared run times, or infinity if that is not known."""
     missing: float
-    """The share of that capacity that is still in use. At 0, the owner fits now."""
+    """The share of that capacity that is still in use. At 0, all of it is free."""
 
 
 _NO_PROSPECT: Final = _Prospect(inf, inf)
@@ -272,8 +273,7 @@ class StandingKeeper:
         has_advanced = missing < progress.least_missing or since < progress.promised < inf
         progress.least_missing = min(progress.least_missing, missing)
         if standing.is_soft:
-            # The soft form blocks nobody, so no candidate is charged. Its time counts only to give the next gang a
-            # turn.
+            # The soft form blocks nobody, so no candidate is charged. It is timed only to give the next gang a turn.
             progress.counted_until = now if has_advanced else since
             return now - progress.counted_until
         progress.counted_until = now
