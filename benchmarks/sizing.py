@@ -1,4 +1,4 @@
-"""Memory and CPU of one replica on clusters of several sizes: prints the table of docs/reference/sizing.md.
+"""Memory and CPU of one replica on clusters of several sizes: prints a table of docs/reference/performance.md.
 
 `berth-server` runs as a process against a real API server. Every figure is memory or CPU time of that process, so none
 depends much on other load on the machine. Sizes may be given as arguments.

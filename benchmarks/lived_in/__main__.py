@@ -1,4 +1,4 @@
-"""Berth and kube-scheduler on lived-in clusters. Looks for cliffs, and prints the table of the sizing page."""
+"""Berth and kube-scheduler on lived-in clusters. Looks for cliffs, and prints the table for sizing."""
 
 import argparse
 import sys

@@ -186,7 +186,7 @@ rbac:
   # -- Create a FlowSchema that gives Berth's requests kube-scheduler's priority level, `workload-high`: `true`, `false` or `auto` (if Berth binds Pods and `leaderElection.flowSchema` is on).
   flowSchema: auto
 
-# -- Resources of the server; docs/reference/sizing.md has measurements.
+# -- Resources of the server; docs/reference/performance.md has measurements.
 resources:
   requests: {cpu: 100m, memory: 256Mi}
   limits: {memory: 1Gi}

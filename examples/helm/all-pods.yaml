@@ -13,7 +13,8 @@ preemption:
   enabled: true
   taintNodes: true  # keeps exempt Pods, such as placeholders in kube-system, out of the capacity that a preemption frees
 
-# 5,000 Nodes and 150,000 Pods, the most that Kubernetes supports, take under half of this. See docs/reference/sizing.md.
+# 5,000 Nodes and 150,000 Pods, the most that Kubernetes supports, take under half of this.
+# See docs/reference/performance.md.
 resources:
   limits: {memory: 4Gi}
 

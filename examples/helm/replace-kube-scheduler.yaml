@@ -19,7 +19,8 @@ kinds:
 preemption:
   enabled: true
 
-# 5,000 Nodes and 150,000 Pods, the most that Kubernetes supports, take under half of this. See docs/reference/sizing.md.
+# 5,000 Nodes and 150,000 Pods, the most that Kubernetes supports, take under half of this.
+# See docs/reference/performance.md.
 resources:
   limits: {memory: 4Gi}
 

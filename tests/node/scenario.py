@@ -103,7 +103,7 @@ async def test_helm_test() -> None:
 
 
 async def test_the_replicas_fit_their_memory_request(release: Release) -> None:
-    """Also prints the figures for docs/reference/sizing.md."""
+    """Also prints the figures for docs/reference/performance.md."""
     pids = dict(line.split()[:2] for line in (await sh("ctr tasks list")).splitlines())
     pods = {int(pids[container_id(pod)]): pod for pod in (await release.replicas()).values()}
     before, window = {pid: usage_of(pid) for pid in pods}, 5

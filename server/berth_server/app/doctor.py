@@ -49,7 +49,7 @@ ALIVE_SECONDS: Final = 60.0
 ENDS_SOON_DAYS: Final = 14
 _BASE_BYTES: Final = 160 * 2**20
 _BYTES_FOR_EACH_POD: Final = 11 * 2**10
-"""With its share of Nodes, volumes and controllers. Both figures follow from docs/reference/sizing.md."""
+"""With its share of Nodes, volumes and controllers. Both figures follow from docs/reference/performance.md."""
 _NO_WORKLOAD_API: Final = Finding(
     "gangs",
     State.OK,
