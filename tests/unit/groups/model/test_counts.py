@@ -173,6 +173,12 @@ def test_of_overlapping_runs_one_is_evaluated_and_needs_a_minimum_of_its_own(mem
     assert [sorted(run) for run in ready.runs] == [["a0", "a1", "a2"], ["b0", "b1", "b2"]]
 
 
+@pytest.mark.parametrize(("placed", "want"), [("x", {"a0"}), ("xy", set())])
+def test_the_placed_members_of_an_overlapping_run_count_for_its_minimum(placed, want):
+    things = *run_of("a", 0), *running(placed, "CronJob/c > Job/a"), *run_of("b", 9)
+    assert assembled(gang_group(2), *things, member="a0").tree.required == want
+
+
 @pytest.mark.parametrize(
     ("node", "own_key", "key", "want_domains"),
     [

@@ -288,6 +288,11 @@ def test_a_wave_may_grow_if_an_operator_may_be_creating_its_pods(owners, placed,
     assert wave.may_grow(4) is want
 
 
+def test_different_workloads_that_name_one_pod_group_are_one_wave():
+    [wave] = waves(gang_group(), job("Job/a"), job("Job/b", at=9), gang_pod("a", "Job/a"), gang_pod("b", "Job/b"))
+    assert len(wave.live) == 2
+
+
 def test_the_bound_of_deleted_members_counts_the_record_and_each_job_once():
     state = state_of(job(done=3), job("Job/other", done=1), OF_JOB)
     assert (most_done(state, TWO), most_done(state, DECLARED)) == (6, 3)

@@ -183,3 +183,17 @@ def test_a_run_keeps_its_founder(before, now, want):
     runs = [GangRun(starts=list(starts)) for starts in now]
     earlier = {founder: GangRun(starts=list(starts)) for founder, starts in before.items()}
     assert by_founder(runs, earlier) == dict(zip(want, runs, strict=True))
+
+
+@pytest.mark.parametrize(
+    ("fields", "want_waits", "want_placed"),
+    [
+        pytest.param({}, True, False, id="pending"),
+        pytest.param({"phase": "Running"}, False, True, id="running"),
+        pytest.param({"phase": "Running", "terminating": True}, False, False, id="terminating"),
+        pytest.param({"phase": "Failed"}, False, False, id="ended"),
+    ],
+)
+def test_only_a_live_member_waits_or_is_placed(fields, want_waits, want_placed):
+    member = membership(**fields)
+    assert (member.waits, member.is_placed) == (want_waits, want_placed)

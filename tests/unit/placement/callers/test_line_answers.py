@@ -5,10 +5,12 @@ import asyncio
 import pytest
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.api.requests import ReadOptions, WaitRequest
+from berth_server.api.requests import ReadOptions, ReleaseGroupRequest, ReserveGroupRequest, WaitRequest
+from berth_server.config.reservations import ReservationsConfig
 from berth_server.placement.context.reader import ANSWER_SECONDS
+from testkit.fakes.clock import rest
 from testkit.group_objects import composite, member_pod, pod_group
-from testkit.holders import ME, MINE, Gang, OnePod, error_of, full, waiting
+from testkit.holders import ME, MINE, Gang, OnePod, error_of, full, running, waiting
 from testkit.pods import named, node_json, node_of, pod_json
 from testkit.preempting import Preempting
 
@@ -17,6 +19,12 @@ async def started(*things):
     h = await Preempting(node_json(), *things).start()
     await h.drive()
     return h
+
+
+async def refusal_of(call):
+    """Unlike awaiting the call, this fails at once if the call goes on waiting."""
+    await rest()
+    return call.exception()
 
 
 def described(error):
@@ -36,7 +44,7 @@ def described(error):
     ],
 )
 async def test_a_wait_that_could_never_be_served_is_refused(things, want_message, want_why):
-    error = await error_of(await waiting(await started(*things)))
+    error = await refusal_of(await waiting(await started(*things)))
     assert described(error) == (Reason.NOT_ELIGIBLE, want_message, {"why": want_why})
 
 
@@ -51,12 +59,12 @@ async def test_a_server_without_a_driver_says_what_to_do_instead():
 async def test_the_errors_of_a_wait_name_what_it_is_for(holder, kind, name):
     h = await full(holder())
     call = await waiting(h)
-    error = await error_of(await waiting(h, owner="user:other"))
+    error = await refusal_of(await waiting(h, owner="user:other"))
     assert described(error) == (Reason.RESERVED_BY_OTHER, f"another call waits for {kind} ns/{name}.", {})
     await h.delete(kind, name)
     await h.run_for(1)
     metadata = {"kind": kind, "namespace": "ns", "name": name}
-    assert described(await error_of(call)) == (Reason.UNKNOWN_ITEM, f"{kind} ns/{name} was deleted.", metadata)
+    assert described(await refusal_of(call)) == (Reason.UNKNOWN_ITEM, f"{kind} ns/{name} was deleted.", metadata)
     assert not h.service.reader.waiters
 
 
@@ -78,7 +86,8 @@ async def test_each_answer_starts_the_term_that_its_call_asks_for(caller):
         call = asyncio.create_task(h.service.wait_for_reservation(WaitRequest(named("mine"), ME, 5, hold=term)))
         await h.rest()
         await h.drive()
-        assert [held.id for held in (await call).reservations] == [held.id for held in h.reservations]
+        await h.rest()
+        assert [held.id for held in call.result().reservations] == [held.id for held in h.reservations]
         assert {(held.term, held.held_until - h.clock.monotonic()) for held in h.reservations} == {(term, term)}
 
 
@@ -109,7 +118,7 @@ async def test_what_was_reserved_just_as_the_call_ended_is_released(is_labelled,
 
 
 async def test_a_wait_for_an_item_that_runs_is_refused():
-    error = await error_of(await waiting(await started(pod_json("mine", on="n1", **MINE))))
+    error = await refusal_of(await waiting(await started(pod_json("mine", on="n1", **MINE))))
     assert (error.reason, error.metadata["why"]) == (Reason.NOT_ELIGIBLE, "AlreadyAssigned")
     assert "Pod ns/mine" in error.message
 
@@ -133,3 +142,28 @@ async def test_a_wait_counts_the_members_that_join_its_gang():
     await h.rest()
     [waiter] = h.service.reader.waiters.present.values()
     assert sorted(item.name for item in waiter.items) == ["mine", "peer", "third"]
+
+
+async def test_a_gang_that_was_scaled_below_its_minimum_counts_as_placed():
+    members = [member_pod(name, on="n1", **MINE) for name in ("mine", "peer")]
+    for member in members:
+        member["metadata"]["ownerReferences"] = [{"kind": "RayCluster", "name": "r", "uid": "r", "controller": True}]
+    error = await refusal_of(await waiting(await started(pod_group("g", 4, priority=10), *members)))
+    assert error.metadata == {"why": "AlreadyAssigned"}
+
+
+async def test_a_repeated_call_does_not_count_the_call_that_it_replaces(caller):
+    limits = ReservationsConfig(max_per_caller=1)
+    h = await Preempting(node_json(), running(10), *caller.objects(), reservations=limits).start()
+    await h.drive()
+    first = await waiting(h)
+    second = await waiting(h)
+    assert ((await refusal_of(first)).reason, second.done()) == (Reason.RESERVED_BY_OTHER, False)
+
+
+async def test_a_hold_is_still_found_by_the_running_member_that_named_it_and_was_deleted():
+    h = await Preempting(node_json(cpu="4"), *Gang().objects(), member_pod("old", on="n1", **MINE)).start()
+    await h.service.reserve_group(ReserveGroupRequest(named("old"), ME))
+    await h.delete("Pod", "old")
+    h.pump()
+    assert (await h.service.release_group(ReleaseGroupRequest(named("old"), ME)), h.reservations) == (2, [])

@@ -7,7 +7,7 @@ import pytest
 from berth_server.api.requests import MAX_HOLD
 from berth_server.kinds.pod.writes import RECORD_PREFIX
 from berth_server.placement.callers.inheritance import RETURN_SECONDS
-from testkit.devices import device_claim, device_class, device_slice, uses
+from testkit.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.holders import ME, MINE, Gang, OnePod, error_of, hold_on, holding, successor
 from testkit.pods import node_json, pod_json
 from testkit.preempting import Preempting
@@ -101,6 +101,19 @@ async def test_a_node_that_was_recreated_between_two_leaders_is_named_as_the_cau
     assert f"its reservation has ended: its Node or Runtime Pod is gone (reservation {caller.id})" in shown
     error = await error_of(caller.renew(await successor(h)))
     assert error.message == "there is no reservation any more: its Node or Runtime Pod is gone."
+
+
+@pytest.mark.parametrize(("is_gone", "want"), [(True, "NoLongerFits"), (False, "Taken")], ids=["gone", "allocated"])
+async def test_no_other_device_stands_in_for_one_that_was_lost_between_two_leaders(is_gone, want):
+    things = device_class(), device_slice("n1", 2), device_claim("gpu")
+    h = await holding(caller := OnePod(), *things, spec={"resourceClaims": uses("gpu")})
+    await h.run_for(2)
+    assert [device["name"] for device in record_of(h)["devices"]] == ["d0"]
+    if is_gone:
+        await h.change("ResourceSlice", "n1", {"spec": {"devices": [{"name": "d1"}]}}, "")
+    else:
+        h.put(allocated(device_claim("theirs"), "n1"))
+    assert (await error_of(caller.renew(await successor(h)))).metadata["cause"] == want
 
 
 async def test_a_leader_that_stops_writes_the_records_that_are_not_due_yet(caller):

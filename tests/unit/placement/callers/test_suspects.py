@@ -8,6 +8,7 @@ import pytest
 from berth_server.api.requests import Renewal, RenewBatchRequest, RenewRequest
 from berth_server.state.reservations import UNCHECKED
 from testkit.devices import device_claim, device_class, device_slice, taint_rule, uses
+from testkit.group_objects import pod_group
 from testkit.holders import ME, MINE, Gang, OnePod, add, avoiding, hold_on, holding
 from testkit.pods import class_json, node_json, pod_json
 from testkit.volumes import free_volume, mounts, waiting_claim
@@ -122,3 +123,10 @@ async def test_a_batch_extends_each_hold_by_its_own_term_and_goes_on_after_a_fai
     await h.service.renew(RenewRequest(z, "local", 60))
     left = {held.item.name: held.held_until - h.clock.monotonic() for held in h.reservations}
     assert left == {"x": 50, "y": 30, "z": 60, "mine": 40} | ({"peer": 40} if isinstance(caller, Gang) else {})
+
+
+async def test_a_change_of_another_group_marks_no_hold():
+    h, _ = await beside_other_holds(Gang())
+    h.put(pod_group("other"))
+    h.pump()
+    assert UNCHECKED not in {held.checked_generation for held in h.reservations}

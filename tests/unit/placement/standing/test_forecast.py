@@ -116,5 +116,6 @@ async def test_a_pod_frees_only_the_resources_that_it_has(node, want_wait):
     gpus["status"]["allocatable"]["gpu.example.com/gpu"] = "1"
     trainer = running("trainer", on="gpus", limit=20)
     trainer["spec"]["containers"][0]["resources"]["requests"]["gpu.example.com/gpu"] = "1"
-    _, state, _ = await cluster(gpus, trainer, running("web", on=node, limit=10))
+    _, state, forecast = await cluster(gpus, trainer, running("web", on=node, limit=10))
+    assert forecast.by_use().times()[-1] >= 1, "the only GPU is all of that Node"
     assert await prospect(state, {f"node/{node}": (("gpu.example.com/gpu", 1),)}, NOW, None, never) == (want_wait, 1)

@@ -159,11 +159,12 @@ async def test_an_owner_blocks_others_from_the_moment_that_it_has_waited_long_en
     assert (await checked(harness, 1)).service.state.holds.standings
 
 
-async def test_an_owner_that_fits_no_node_is_looked_at_again_after_a_while():
-    harness = await started(*nodes("a", cpu="2"), BIG)
-    harness.api.load([*nodes("b"), on("b")])
-    assert not places(await checked(harness, HOPELESS_SECONDS - 1))
-    assert places(await checked(harness, 1)) == {"big": ["b"]}
+@pytest.mark.parametrize(("owner", "config"), [([BIG], ON), (gang(2, "big", "2"), SOFT)], ids=["hard", "soft"])
+async def test_an_owner_that_fits_no_node_is_looked_at_again_after_a_while(owner, config):
+    harness = await started(*nodes("a", cpu="1"), *owner, config=config)
+    harness.api.load([*nodes("b"), on("b", cpu="3")])
+    assert not places(await checked(harness, HOPELESS_SECONDS - 1, config))
+    assert places(await checked(harness, 1, config)) == {"big": ["b"]}
 
 
 async def test_the_end_of_a_reservation_gives_hopeless_owners_another_try_but_its_beginning_does_not():
