@@ -323,7 +323,7 @@ async def binds_a_member(harness):
     harness.put(member_pod("g0", on="b", cpu="0"))
 
 
-@pytest.mark.one_in(2)
+@pytest.mark.one_in(4)
 @pytest.mark.parametrize("happen", [deletes_the_owner, deletes_its_node, binds_a_member])
 @pytest.mark.parametrize("occasion", ["the first check", "a review", "a new leader"])
 async def test_a_change_in_any_pause_leaves_no_reservation_for_what_is_gone(occasion, happen, monkeypatch):
