@@ -187,11 +187,14 @@ def _queued(queue: "inspection_pb.QueuePlace", pool: "pb.Pool") -> Iterator[str]
             yield f"in backoff{wait}"
         case messages.PENDING_STATE_RETRY_DELAY:
             yield f"in retry delay{wait}"
-        case state:
-            where = "in the queue" if state == messages.PENDING_STATE_ACTIVE else "waiting"
-            of = f"for runtime {pool.runtime}" if pool.runtime else "for nodes"
-            in_pool = f" ({item.pool_position} of {queue.pool_of} {of})" if queue.pool_of != queue.of else ""
-            yield f"position {item.position} of {queue.of} {where}{in_pool}"
+        case messages.PENDING_STATE_ACTIVE:
+            yield f"position {item.position} of {queue.of} in the queue"
+        case _ if 0 < item.pool_position <= queue.pool_of:
+            # Count only the item's rivals. Twelve Runs that wait for Runtime Pods do not delay a Pod.
+            wanted = f"runtime {pool.runtime}" if pool.runtime else "a Node"
+            yield f"position {item.pool_position} of {queue.pool_of} waiting for {wanted}"
+        case _:
+            yield f"position {item.position} of {queue.of} waiting"
 
 
 def reasons_of(diagnosis: "pb.Diagnosis") -> Iterator[str]:

@@ -278,7 +278,7 @@ def test_as_data(tmp_path: Path) -> None:
     ("queue", "want"),
     [
         pytest.param(
-            {"item": {"state": "PENDING_STATE_ACTIVE", "position": 2, "poolPosition": 2}, "of": 9, "poolOf": 9},
+            {"item": {"state": "PENDING_STATE_ACTIVE", "position": 2, "poolPosition": 1}, "of": 9, "poolOf": 4},
             "not tried yet, position 2 of 9 in the queue",
             id="active",
         ),
@@ -288,7 +288,7 @@ def test_as_data(tmp_path: Path) -> None:
                 "of": 41,
                 "poolOf": 5,
             },
-            "attempt 9, position 3 of 41 waiting (1 of 5 for runtime gpu)",
+            "attempt 9, position 1 of 5 waiting for runtime gpu",
             id="unschedulable",
         ),
         pytest.param(
@@ -318,6 +318,13 @@ def test_says_where_it_stands_in_the_queue(queue: dict[str, Any], want: str) -> 
     """Covers each queue state, including the remaining backoff."""
     told = explained(queue=queue)
     assert list(paragraph(told))[-1] == f"Status: Pending, created 4m12s ago, {want}"
+
+
+def test_the_position_of_a_pod_counts_only_what_waits_for_a_node() -> None:
+    item = {"state": "PENDING_STATE_UNSCHEDULABLE", "position": 12, "poolPosition": 1, "attempts": 1}
+    told = explained(queue={"item": item, "of": 14, "poolOf": 2})
+    told.plan.ClearField("pool")
+    assert list(paragraph(told))[-1].endswith("attempt 1, position 1 of 2 waiting for a Node")
 
 
 @pytest.mark.parametrize(
