@@ -18,12 +18,13 @@ from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.model.affinity import TermRole
 from berth_server.kinds.pod.model.node import NODES, facts_of
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.model.spec import ClaimUse, NewClaim, needs_of
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import NO_SCHEDULE, PREEMPTING, Taint, tolerated
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kinds.pod.plugins.inter_pod_affinity import InterPodAffinity
 from berth_server.kinds.pod.plugins.pod_topology_spread import PodTopologySpread
 from berth_server.kinds.pod.related import NAMESPACE, TERMINATING
+from berth_server.kinds.pod.volumes.taken_slots import VOLUME_TERMS
 from berth_server.objects.budget import BUDGET, Budget
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.faults import Faults
@@ -65,14 +66,14 @@ def released_soon(pending: Item, state: ClusterState) -> Departed:
     The controller manager frees the devices of a Pod that has ended, and detaches its volumes. The result is:
 
     - for a Pod that may need devices, the UIDs of the ended or deleted Pods for which claims are still reserved;
-    - for a Pod that only has volume claims, an empty set, which still means "assume the release";
+    - for a Pod that only has claims or inline disks, an empty set, which still means "assume the release";
     - None if the Pod needs neither.
     """
     if pending.kind != POD:
         return None
     needs = needs_of(pending)
     if not (needs.resource_claims or needs.extended):
-        return frozenset() if any(isinstance(term, ClaimUse | NewClaim) for term in pending.terms) else None
+        return frozenset() if any(isinstance(term, VOLUME_TERMS) for term in pending.terms) else None
     consumers = (user for claim in state.indexes.get(DeviceIndex).claims.values() for user in claim.consumers)
     pods = {consumer.uid for consumer in consumers if consumer.resource == "pods"}
     return frozenset(uid for uid in pods if uid not in state.items or state.items[uid].stage is Stage.TERMINAL)

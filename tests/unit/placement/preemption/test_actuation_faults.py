@@ -55,16 +55,25 @@ async def test_it_preempts_again_only_if_its_place_is_lost(preemptor, fails_over
     assert h.evicted == ["v0", "v1"]
 
 
-async def test_it_waits_for_its_victims_volume_to_be_detached():
-    def with_volume(name, **more):
-        volume = storage_json("PersistentVolume", name, spec={"csi": {"driver": "disk", "volumeHandle": name}})
-        claims = [{"name": "v", "persistentVolumeClaim": {"claimName": name}}]
-        return [volume | {"apiVersion": "v1"}, claim_json(name, name), pod_json(name, volumes=claims, **more)]
+EBS = "ebs.csi.aws.com"
 
-    things = with_volume("high", priority=9)
+
+def with_volume(name, **more):
+    volume = storage_json("PersistentVolume", name, spec={"csi": {"driver": EBS, "volumeHandle": name}})
+    claims = [{"name": "v", "persistentVolumeClaim": {"claimName": name}}]
+    return [volume | {"apiVersion": "v1"}, claim_json(name, name), pod_json(name, volumes=claims, **more)]
+
+
+def with_inline_disk(name, **more):
+    return [pod_json(name, volumes=[{"name": "v", "awsElasticBlockStore": {"volumeID": name}}], **more)]
+
+
+@pytest.mark.parametrize("preemptor", [with_volume, with_inline_disk])
+async def test_it_waits_for_its_victims_volume_to_be_detached(preemptor):
+    things = preemptor("high", priority=9)
     for i in range(2):
-        drivers = {"drivers": [{"name": "disk", "nodeID": "id", "allocatable": {"count": 1}}]}
-        attached = {"attacher": "disk", "nodeName": f"n{i}", "source": {"persistentVolumeName": f"v{i}"}}
+        drivers = {"drivers": [{"name": EBS, "nodeID": "id", "allocatable": {"count": 1}}]}
+        attached = {"attacher": EBS, "nodeName": f"n{i}", "source": {"persistentVolumeName": f"v{i}"}}
         things += [node_json(f"n{i}"), storage_json("CSINode", f"n{i}", spec=drivers)]
         things += [
             *with_volume(f"v{i}", on=f"n{i}", priority=i),
