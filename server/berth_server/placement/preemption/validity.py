@@ -155,7 +155,10 @@ class Validator(Frozen):
         """Return why the waiting members will not fit once their victims and the items `without` are gone, or ""."""
         waiting = self._still_waiting(plan)
         gone = (self.gone(preemptor, plan) - self.departures.stuck).union(without)
-        return await misfit(self.reader, profile, waiting, gone, pause, self._departed(plan))
+        why = await misfit(self.reader, profile, waiting, gone, pause)
+        # `_departed` reads all claims of the cluster, and most reviews find that the members fit without it.
+        departed = self._departed(plan) if why else None
+        return why if departed is None else await misfit(self.reader, profile, waiting, gone, pause, departed)
 
     async def lingers(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause) -> bool:
         """Whether the members are kept out only by what victims release after they have gone, such as devices.

@@ -1,7 +1,10 @@
 """The time between the end of a preemptor's victims and the release of their devices."""
 
+from unittest.mock import Mock
+
 import pytest
 
+from berth_server.placement.preemption import validity
 from berth_server.placement.preemption.actuator import HOLD_SECONDS
 from testkit.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.group_objects import member_pod, pod_group
@@ -57,6 +60,17 @@ async def test_a_preemptor_waits_for_the_devices_of_its_victims(preemptor):
     await harness.delete("ResourceClaim", "low1", "ns")
     await harness.run_for(2)
     assert node_of(harness, "high") == "n1"
+
+
+@any_preemptor
+async def test_no_review_reads_all_claims_while_the_victims_terminate(preemptor, monkeypatch):
+    harness = await Preempting(*CLUSTER, *preemptor).start()
+    await harness.run_for(1)
+    scans = Mock(wraps=validity.released_soon)
+    monkeypatch.setattr(validity, "released_soon", scans)
+    harness.put(node_json("n3"))
+    await harness.run_for(3)
+    assert (harness.evicted, harness.nominated("high"), scans.call_count) == (["low0", "low1"], "n1", 0)
 
 
 async def test_a_pod_says_once_that_it_waits_for_the_devices():
