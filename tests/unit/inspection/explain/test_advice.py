@@ -91,6 +91,33 @@ async def test_the_obstacle_is_named(objects, want):
     assert answer.nearest.candidate.name != "control"
 
 
+def limit_range(**rule):
+    spec = {"limits": [{"type": "Container", **rule}]}
+    return {"apiVersion": "v1", "kind": "LimitRange", "metadata": {"name": "bounds", "namespace": "ns"}, "spec": spec}
+
+
+@pytest.mark.parametrize("field", ["defaultRequest", "default", "max", "min"])
+async def test_the_limit_range_that_gives_a_default_request_is_named(field):
+    answer = await why(node_json(), limit_range(**{field: {"cpu": "3"}}), pod_json("p", cpu="3"))
+    assert "LimitRange bounds sets a default request of 3 cpu." in answer.cause.facts
+
+
+@pytest.mark.parametrize(
+    ("spec", "is_admitted"),
+    [
+        pytest.param({}, True, id="one container"),
+        pytest.param({"initContainers": [container("first", "1500m")]}, True, id="an init container"),
+        pytest.param({"volumes": [{"name": "v", "image": {"reference": "model"}}]}, True, id="an image volume"),
+        pytest.param({"initContainers": [container("proxy", "1500m", restartPolicy="Always")]}, False, id="a sidecar"),
+        pytest.param({"containers": [container("main", "3"), container("other", "3")]}, False, id="two containers"),
+    ],
+)
+async def test_a_lower_request_leaves_the_minimum_to_each_container_that_runs_at_once(spec, is_admitted):
+    pod = pod_json("p", **{"containers": [container("main", "3")], **spec})
+    answer = await why(node_json(cpu="2"), limit_range(min={"cpu": "1500m"}), pod)
+    assert ("requests of at most 2 cpu per Pod" in answer.would_fit_if) == is_admitted
+
+
 DEFECTS = (
     "node.kubernetes.io/not-ready",
     "node.kubernetes.io/network-unavailable",

@@ -247,11 +247,13 @@ def _of_nearest_node(requests: Mapping[str, int], free: Mapping[str, Int64s]) ->
 
 def _minimums(item: Item, shortage: Shortage) -> dict[str, int]:
     """Return the smallest requests that the LimitRanges of the Pod's namespace admit."""
+    # An old dump lacks the number of containers. That of the images is never lower.
+    containers = needs_of(item).running_containers or len(needs_of(item).images)
     least: dict[str, int] = {}
     for limit_range in shortage.cycle.view.index(Policies).of(LimitRange, item.namespace).values():
         for rule in entries(at(limit_range, "spec").get("limits")):
-            # A minimum for containers applies to each of them. `images` stands in for their number.
-            times = {"Pod": 1, "Container": len(needs_of(item).images)}.get(str(rule.get("type")), 0)
+            # A minimum for containers applies to each of them.
+            times = {"Pod": 1, "Container": containers}.get(str(rule.get("type")), 0)
             for name, amount in parsed(at(rule, "min")).items():
                 least[name] = max(least.get(name, 0), ceil(amount) * times)
     return least

@@ -28,14 +28,14 @@ from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.requests import PODS
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.related import namespace_labels
+from berth_server.kinds.pod.simulation.admission.limits import defaults_of
 from berth_server.kinds.pod.simulation.admission.policies import LimitRange, Policies
-from berth_server.kinds.pod.simulation.admission.values import entries, parsed
+from berth_server.kinds.pod.simulation.admission.values import parsed
 from berth_server.kinds.pod.volumes.facts import claim_of, drivers_on
 from berth_server.kinds.pod.volumes.slots import planned_slots, slots_of
 from berth_server.objects.advice import Cause, Mention
 from berth_server.objects.item import Item
 from berth_server.objects.plural import counted
-from berth_server.objects.template import at
 from berth_server.state.cluster import ClusterState
 
 _NOT_MEANT: Final = (wording.NO_RESOURCE, wording.CONTROL_PLANE, wording.OTHER_PLATFORM, *SELECTION)
@@ -206,8 +206,8 @@ def _default_requests(rejections: NodeRejections, resource: str) -> dict[str, in
     """Return the default requests for a resource in the Pod's namespace, by the name of their LimitRange."""
     defaults = {}
     for name, content in rejections.view.index(Policies).of(LimitRange, rejections.item.namespace).items():
-        for rule in entries(at(content, "spec").get("limits")):
-            given = parsed(at(rule, "max") | at(rule, "default") | at(rule, "defaultRequest"))
-            if rule.get("type") == "Container" and resource in given:
-                defaults[name] = ceil(given[resource])
+        _, requests = defaults_of(content)
+        given = parsed(requests)
+        if resource in given:
+            defaults[name] = ceil(given[resource])
     return defaults

@@ -136,6 +136,8 @@ class PodNeeds:
     resource_claims: tuple[ClaimEntry, ...] = ()
     extended: tuple[ExtendedRequest, ...] = ()
     """The containers' requests for extended resources, which devices may provide."""
+    running_containers: int = 0
+    """How many containers run at once, which includes sidecars. It is 0 in a dump that was written without it."""
 
     @property
     def requests(self) -> Requests:
@@ -328,6 +330,7 @@ def _parse(manifest: _Manifest) -> PodNeeds:
         features=required_features(spec),
         ephemeral=_claims(manifest, [volume for volume in volumes if volume.ephemeral is not None]),
         disks=inline_disks(volumes),
+        running_containers=_running_containers(spec),
     )
     too_costly = None if needs.fault else _too_costly(spec, needs)
     return needs if too_costly is None else replace(needs, fault=too_costly)
@@ -421,6 +424,11 @@ def _host_port(raw: Mapping[str, Any], path: str, faults: Faults) -> HostPort | 
         faults.invalid(INVALID_PORTS, path, "hostIP and protocol must be strings")
         return None
     return HostPort(address, protocol, number) if number else None
+
+
+def _running_containers(spec: PodSpec) -> int:
+    sidecars = [container for container in spec.init_containers or () if container.restart_policy == "Always"]
+    return len(spec.containers or ()) + len(sidecars)
 
 
 def _images(spec: PodSpec, containers: tuple[Container, ...]) -> tuple[str, ...]:

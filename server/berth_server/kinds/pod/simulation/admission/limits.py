@@ -15,17 +15,23 @@ from berth_server.objects.template import at
 def apply_defaults(spec: JSON, ranges: Mapping[str, JSON]) -> None:
     """Give each container the default limits and requests that it lacks."""
     for content in ranges.values():
-        limits: JSON = {}
-        requests: JSON = {}
-        for rule in entries(at(content, "spec").get("limits")):
-            if rule.get("type") == "Container":
-                # The API server fills in a LimitRange this way. One that comes from a file has not been filled in.
-                default = {**at(rule, "max"), **at(rule, "default")}
-                limits |= default
-                requests |= {**at(rule, "min"), **default, **at(rule, "defaultRequest")}
+        limits, requests = defaults_of(content)
         for container in containers(spec):
             fill(container, ("resources", "limits"), limits)
             fill(container, ("resources", "requests"), requests)
+
+
+def defaults_of(limit_range: JSON) -> tuple[JSON, JSON]:
+    """Return the default limits and the default requests that a LimitRange has for containers."""
+    limits: JSON = {}
+    requests: JSON = {}
+    for rule in entries(at(limit_range, "spec").get("limits")):
+        if rule.get("type") == "Container":
+            # The API server fills in a LimitRange this way. One that comes from a file has not been filled in.
+            default = {**at(rule, "max"), **at(rule, "default")}
+            limits |= default
+            requests |= {**at(rule, "min"), **default, **at(rule, "defaultRequest")}
+    return limits, requests
 
 
 def violations(spec: JSON, ranges: Mapping[str, JSON]) -> Iterator[str]:
