@@ -49,7 +49,8 @@ class Schema:
     def index(self) -> Iterator[str]:
         """Yield the list of all RPCs."""
         yield (
-            "[The gRPC API](../reference/api.md) has the common rules and the server for the examples. See also"
+            "To find the right RPC, start with the table [Which call](../reference/api.md#which-call)."
+            " [The gRPC API](../reference/api.md) also has the common rules and the server for the examples. See also"
             " [messages](messages.md), [reasons](reasons.md) and [metrics](metrics.md)."
         )
         for service, rpcs in groupby(self.rpcs, lambda each: each.service):

@@ -139,6 +139,14 @@ def test_every_rpc_has_a_page_with_an_example(method: str) -> None:
     )
 
 
+def test_the_table_of_calls_has_every_rpc() -> None:
+    """A caller finds each RPC by what it is for, in the first table of docs/reference/api.md."""
+    rows = markdown.table(_read(DOCS / "reference" / "api.md"), "you want to", "for an item", "for a group")
+    calls = " ".join(cell for row in rows for cell in row[1:])
+    linked = set(re.findall(r"\[(\w+)\]\(\.\./api/\1\.md\)", calls))
+    assert linked == {method.rpartition("/")[2] for method in RIGHTS}
+
+
 def test_every_word_of_explain_is_described() -> None:
     """The Explain page lists the wait reasons. Reasons specific to a kind are on that kind's page."""
     text = _read(reference.FOLDER / "Explain.md")
