@@ -1,11 +1,12 @@
 """Loads a YAML file of settings as PyYAML does, if it stays small and shallow with its aliases expanded."""
 
+from collections.abc import Iterator
 from typing import Any, Final
 
 import yaml
 from yaml.events import AliasEvent, CollectionEndEvent, CollectionStartEvent, Event, ScalarEvent
 
-from berth.manifests.parser import Parser
+from berth.manifests.parser import Parser, name_stray_character
 from berth.manifests.yaml_values import CHARACTERS_PER_VALUE
 
 _MOST_VALUES: Final = 200_000
@@ -37,7 +38,7 @@ def check_size(data: bytes | str, parser: Any = Parser) -> None:
     deepest = 0  # the deepest level reached inside of the innermost open collection
     anchored: dict[str | None, tuple[int, int]] = {}  # the values and the levels of each anchor
     open_collections: list[tuple[str | None, int, int]] = []
-    for event in yaml.parse(data, parser):
+    for event in _events(data, parser):
         if isinstance(event, ScalarEvent):
             size = 1 + len(event.value) // CHARACTERS_PER_VALUE
             anchored[event.anchor] = size, 0
@@ -59,6 +60,14 @@ def check_size(data: bytes | str, parser: Any = Parser) -> None:
             raise _refusal(event, f"has more than {_MOST_VALUES:,} values, with its aliases expanded; remove some")
         if deepest > _MOST_LEVELS:
             raise _refusal(event, f"is nested too deeply, more than {_MOST_LEVELS} levels; check its brackets")
+
+
+def _events(data: bytes | str, parser: Any) -> Iterator[Event]:
+    try:
+        yield from yaml.parse(data, parser)
+    except yaml.MarkedYAMLError as error:
+        name_stray_character(error, data)
+        raise
 
 
 def _refusal(event: Event, problem: str) -> yaml.YAMLError:

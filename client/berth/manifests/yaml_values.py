@@ -17,7 +17,7 @@ from yaml.events import (
 )
 
 from berth.manifests.faults import UnreadableError, shown
-from berth.manifests.parser import Parser
+from berth.manifests.parser import Parser, name_stray_character
 from berth.manifests.scalars import resolve, shortened, tagged
 
 MAX_DEPTH: Final = 500
@@ -61,6 +61,7 @@ def yaml_value(text: str, aliases: Aliases | None = None, *, unique_keys: bool =
     try:
         return _Reading(text, aliases or Aliases(), unique_keys=unique_keys).document()
     except yaml.MarkedYAMLError as error:
+        name_stray_character(error, text)
         mark: Any = error.problem_mark or error.context_mark
         raise UnreadableError(mark.line + 1 if mark else 0, f"broken YAML: {error.problem}") from None
     except yaml.reader.ReaderError as error:

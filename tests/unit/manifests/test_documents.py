@@ -9,6 +9,7 @@ from berth.manifests.documents import Document, documents
 from berth.manifests.faults import Fault
 
 MARK = "\ufeff"
+TAB = "broken YAML: found a tab; use spaces instead"
 
 
 def read(data: bytes | str, *, json_only: bool = False) -> list[Any]:
@@ -38,6 +39,11 @@ def read(data: bytes | str, *, json_only: bool = False) -> list[Any]:
         pytest.param("a: 1\n--- {b: 2}\n---\nc: 3\n",
                      [(1, {"a": 1}), "f: line 2: unexpected text after `---`: '{b: 2}'",
                       (4, {"c": 3})], id="content-after-separator"),
+        pytest.param("a:\n\tb: 1\n", [f"f: line 2: {TAB}"], id="tab"),
+        pytest.param("a: 1\r\n---\r\nü:\r\n  \t- b\r\n", [(1, {"a": 1}), f"f: line 4: {TAB}"], id="tab-after-spaces"),
+        pytest.param(f"{MARK}\ta: 1\n", [f"f: line 1: {TAB}"], id="tab-after-a-mark"),
+        pytest.param("ü: @b\n", ["f: line 1: broken YAML: found '@' at the start of a value; put the value in quotes"],
+                     id="reserved-character"),
         pytest.param("a: 1\n...\n", [(1, {"a": 1})], id="end-of-document"),
         pytest.param("a: 1\n...\nb: 2\n", ["f: line 3: broken YAML: did not find expected <document start>"],
                      id="lost-by-kubectl"),
