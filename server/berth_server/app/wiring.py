@@ -436,6 +436,7 @@ def _load(settings: Settings, scheme: Scheme, log: Log) -> LoadedCluster:
 
 
 def _origin(settings: Settings, loaded: LoadedCluster) -> str:
+    """Describe a cluster from files for the log, with the time against which ages and heartbeats are measured."""
     source = "standard input" if settings.cluster == "-" else settings.cluster
-    clock = "its clock is running" if loaded.live else "its clock is stopped"
-    return f"{source} as of {format_time(loaded.as_of)} ({loaded.as_of_origin}): {clock}"
+    time = "in real time" if loaded.live else f"with the time fixed at {format_time(loaded.as_of)}"
+    return f"a simulated cluster from {source}, {time} ({loaded.as_of_origin})"

@@ -56,7 +56,7 @@ def outcome(cluster: LoadedCluster) -> Outcome:
 def test_its_clock_stands_where_it_says(cluster: LoadedCluster) -> None:
     """The clock is stopped at the newest heartbeat, regardless of today's date."""
     assert cluster.as_of == datetime(2026, 1, 1, tzinfo=UTC)
-    assert cluster.as_of_origin == "newest lastProbeTime, of Pod data/python-3"
+    assert cluster.as_of_origin == "the last heartbeat of Pod data/python-3"
 
 
 def test_pods_are_named_by_their_uids(outcome: Outcome) -> None:

@@ -203,7 +203,7 @@ def _newest(stamps: Iterable[_AsOf]) -> _AsOf | None:
 def _heartbeats(objects: list[ManifestObject]) -> Iterator[_AsOf]:
     for one in objects:
         if one.heartbeat and (instant := parse_time(one.heartbeat)):
-            yield _AsOf(instant, f"newest lastProbeTime, of {one.title}")
+            yield _AsOf(instant, f"the last heartbeat of {one.title}")
 
 
 def _creations(objects: list[ManifestObject]) -> Iterator[_AsOf]:
@@ -212,7 +212,7 @@ def _creations(objects: list[ManifestObject]) -> Iterator[_AsOf]:
     newest = max((one.created for one in objects if len(one.created) == _USUAL_TIME), default="")
     for one in objects:
         if (one.created == newest or len(one.created) != _USUAL_TIME) and (instant := parse_time(one.created)):
-            yield _AsOf(instant, f"newest creationTimestamp, of {one.title}")
+            yield _AsOf(instant, f"the creation of {one.title}")
 
 
 # --- completion ----------------------------------------------------------------------------------------------------

@@ -16,7 +16,7 @@ from berth_server.objects.timestamps import format_time, parse_time
 def brought_to(cluster: LoadedCluster, now: datetime) -> LoadedCluster:
     """Return the cluster with its timestamps shifted so that its time is `now`, and with a running clock."""
     by = now - cluster.as_of
-    origin = f"now, all timestamps shifted from {format_time(cluster.as_of)} ({cluster.as_of_origin})"
+    origin = f"its timestamps were moved from {format_time(cluster.as_of)} to the present"
     return replace(
         cluster, objects=[_moved(raw, by) for raw in cluster.objects], as_of=now, as_of_origin=origin, live=True
     )

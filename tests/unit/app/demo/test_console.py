@@ -60,6 +60,25 @@ def command_in(lines: list[str]) -> list[str]:
     return shlex.split(lines[start].removesuffix("\\") + lines[start + 1])
 
 
+@pytest.mark.parametrize(
+    ("options", "want"),
+    [
+        pytest.param(
+            {}, "with the time fixed at 2026-01-01T00:00:00Z (the last heartbeat of Pod data/python-3)", id="fixed"
+        ),
+        pytest.param({"as_of": "now"}, "in real time (--as-of now)", id="now"),
+        pytest.param(
+            {"play": 20.0},
+            "in real time (its timestamps were moved from 2026-01-01T00:00:00Z to the present)",
+            id="play",
+        ),
+    ],
+)
+async def test_the_first_line_says_that_the_cluster_is_simulated_and_at_what_time(options, want) -> None:
+    parts = build_parts(Settings(cluster=str(QUICKSTART), metrics_listen=None, **options), Config(), NullLog())
+    assert parts.origin == f"a simulated cluster from {QUICKSTART}, {want}"
+
+
 async def test_it_tells_where_everything_is_and_why_the_rest_waits() -> None:
     """The output lists Pods, waiting Runs and Runs that Berth failed, and no line exceeds WIDTH."""
     async with placed() as parts:

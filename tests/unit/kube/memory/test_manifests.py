@@ -172,14 +172,14 @@ def test_a_json_file_with_a_byte_order_mark(load: Load) -> None:
             ],
             "",
             LATER,
-            "newest lastProbeTime, of Pod team/b",
+            "the last heartbeat of Pod team/b",
             id="newest-heartbeat-as-an-instant",
         ),
         pytest.param(
             [pod_with_heartbeat("a", heartbeat="2026-01-01T00:00:00Z", created="2026-01-01T01:00:00Z")],
             "",
             NEW_YEAR,
-            "newest lastProbeTime, of Pod team/a",
+            "the last heartbeat of Pod team/a",
             id="a-heartbeat-beats-a-later-creation",
         ),
         pytest.param(
@@ -189,14 +189,14 @@ def test_a_json_file_with_a_byte_order_mark(load: Load) -> None:
             ],
             "",
             LATER,
-            "newest creationTimestamp, of Pod team/b",
+            "the creation of Pod team/b",
             id="no-heartbeat-that-can-be-read",
         ),
         pytest.param(
             [pod_with_heartbeat("a", heartbeat="2026-01-01T01:00:00Z", condition="Ready")],
             "",
             NEW_YEAR,
-            "newest creationTimestamp, of Pod team/a",
+            "the creation of Pod team/a",
             id="a-probe-of-another-condition",
         ),
         pytest.param(

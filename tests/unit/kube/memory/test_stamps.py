@@ -66,10 +66,7 @@ def test_moves_stamps_and_nothing_else(raw: dict[str, Any], want: dict[str, Any]
 
 
 def test_the_moment_is_now_and_says_what_it_was() -> None:
-    """The cluster becomes live, and `as_of_origin` records the original time and its source."""
-    cluster = brought_to(LoadedCluster([], THEN, "newest lastProbeTime, of Pod n/p", live=False), NOW)
+    """The cluster becomes live, and `as_of_origin` records the original time."""
+    cluster = brought_to(LoadedCluster([], THEN, "the last heartbeat of Pod n/p", live=False), NOW)
     assert (cluster.as_of, cluster.live) == (NOW, True)
-    assert (
-        cluster.as_of_origin
-        == "now, all timestamps shifted from 2026-01-01T00:00:00Z (newest lastProbeTime, of Pod n/p)"
-    )
+    assert cluster.as_of_origin == "its timestamps were moved from 2026-01-01T00:00:00Z to the present"
