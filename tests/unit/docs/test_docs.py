@@ -42,6 +42,8 @@ RECORDS = DOCS / "adr"
 APART = {"api", "generated", "contributing", "design", "adr"}
 """The folders of generated references and of pages for contributors. Every other page is a part of the manual."""
 MANUAL = [page for page in DOCS.rglob("*.md") if page.parent.name not in APART]
+EARLY_BUILDS = DOCS / "tasks" / "upgrading-early-builds.md"
+"""The only page of the manual that is not in the index, because few readers need it. mkdocs.yml names it too."""
 LONGEST_LINE = 120
 OF_PODS = {"OtherScheduler", "SchedulingGated", "NotJudged"}
 """The ineligibility reasons that apply to Pods but not to Runs."""
@@ -66,7 +68,11 @@ def test_every_link_resolves(document: Path) -> None:
 def test_the_index_lists_every_page() -> None:
     listed = {DOCS / link for link in markdown.links(_read(DOCS / "README.md"))}
     apart = [page for folder in ("generated", "contributing", "design") for page in (DOCS / folder).glob("*.md")]
-    assert {*MANUAL, *apart} - listed == {DOCS / "README.md"}
+    assert {*MANUAL, *apart} - listed == {DOCS / "README.md", EARLY_BUILDS}
+
+
+def test_the_steps_for_early_builds_are_linked_from_the_page_on_upgrades() -> None:
+    assert EARLY_BUILDS.name in markdown.links(_read(EARLY_BUILDS.with_name("upgrading.md")))
 
 
 def test_every_example_is_shown_whole() -> None:
