@@ -43,7 +43,7 @@ class RecordedVictim(Frozen, gc=False):
 
 
 class Preempted(Frozen, gc=False):
-    """A preemption: the members fit as nominated once the victims are gone."""
+    """A decision to preempt: the item, or the group's members, fit as in `nominations` once `victims` are gone."""
 
     nominations: tuple[Placement, ...]
     victims: tuple[RecordedVictim, ...]
@@ -103,6 +103,7 @@ class Decision(Frozen, gc=False):
     name: str
     uid: str
     owner: str
+    """`driver`, or the caller that requested the decision."""
     profile: str
     basis: Basis
     result: Result
@@ -120,7 +121,10 @@ class DecisionsRequest(Frozen):
 
 
 class Gap(Frozen):
-    """Marks decisions that the reader has missed."""
+    """Marks decisions that the reader has missed.
+
+    The server keeps a limited number of decisions, so a slow reader can fall behind.
+    """
 
     missed: int
     """How many decisions were missed in all namespaces. 0 means unknown: `since_id` came from another process."""

@@ -13,7 +13,7 @@ from typing import Final
 from berth_server.objects.frozen import Frozen
 
 POSTPONED: Final = "Postponed"
-"""The `why` of a RESERVATION_CONFLICT that only asks a driver to let a key of higher priority go first."""
+"""`metadata["why"]` of a RESERVATION_CONFLICT that only asks a driver to let a key of higher priority go first."""
 KEPT: Final = "kept"
 """The key in the metadata of a failed bind whose reservation stays, so that the caller can repeat the call."""
 PASSING: Final = "passing"
@@ -66,6 +66,7 @@ ALWAYS_PASSING: Final = frozenset(
 )
 """The reasons whose errors are all passing. TOO_MANY_HELD is final, because the caller has to bind or release first."""
 _SIGNS_OF_PASSING: Final = (PASSING, KEPT, "leader_address")
+"""An error whose metadata has one of these keys is passing, whatever its reason."""
 
 
 def is_passing(reason: Reason, metadata: Mapping[str, str]) -> bool:

@@ -1,4 +1,8 @@
-"""The requests and results of Explain and ExplainPending, as plain values without protobuf."""
+"""The requests and results of Explain and ExplainPending, as plain values without protobuf.
+
+Explain says why one item waits, or where the item is placed. ExplainPending groups all pending items by cause. `berth
+why` prints both, and `inspection.explain` computes them.
+"""
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import field
@@ -71,7 +75,7 @@ class QueuePlace(Frozen):
     pool_of: int
     """The number of items in the same queue state and pool."""
     wait_detail: str = ""
-    """The item's message, without the rejections with which that of a preemptor begins."""
+    """The item's message. A preemptor's message begins with the filters' rejections, which are left out here."""
 
 
 class ExpectedStart(Frozen):
@@ -128,6 +132,7 @@ class ExplainResult(Frozen):
     cause: Cause | None = None
     remedies: Sequence[Remedy] = ()
     remedies_incomplete: bool = False
+    """True if the search for remedies reached its limit, so that other remedies may exist."""
     reports: Sequence[Report] = ()
 
 
@@ -164,6 +169,7 @@ class PendingCause(Frozen):
     workloads: Sequence[PendingWorkload]
     example: ExplainResult
     unschedulable: bool
+    """True if the items do not fit, alone or with their group."""
 
 
 class Stalled(Frozen):
@@ -177,7 +183,7 @@ class Stalled(Frozen):
     wanted: int = 0
     reports: Sequence[Report] = ()
     lack: MissingReplicas | None = None
-    """What its controller says, if Berth has that."""
+    """What the workload's controller reports about the missing Pods, or None if Berth has no such report."""
 
     @property
     def verdict(self) -> Verdict:
@@ -191,8 +197,11 @@ class WorkloadState(Frozen):
     """What a workload's own spec and status say."""
 
     exists: bool
+    """False if there is no such object. Pods of the workload may remain."""
     summary: str = ""
+    """The workload's counts, such as `3 of 4 ready, 1 updated`."""
     facts: Sequence[str] = ()
+    """Sentences about what holds the workload back, such as a pause or a failing condition."""
 
 
 class ExplainPendingResult(Frozen):
@@ -204,11 +213,19 @@ class ExplainPendingResult(Frozen):
     verdict: Verdict = PLACED
     notes: Sequence[str] = ()
     kinds: Sequence[str] = ()
+    """The kinds of items that were looked at: `Pod`, `Run` or both."""
     incomplete: bool = False
+    """Whether `pending` may be too low, as when Pods were not looked at. `notes` gives the reason."""
     stalled: Sequence[Stalled] = ()
     stalled_count: int = 0
+    """Includes the entries that `stalled` leaves out."""
     unready_causes: Sequence[PendingCause] = ()
+    """The causes of the Pods that are not Pending, but are not ready, have failed or are terminating."""
     unready: int = 0
+    """The number of such Pods."""
     workload: WorkloadState | None = None
+    """The state of the workload that the request names, if Berth can read that workload."""
     restarted_causes: Sequence[PendingCause] = ()
+    """The causes of the Pods that are ready, but whose containers have restarted."""
     restarted: int = 0
+    """The number of such Pods."""

@@ -116,6 +116,7 @@ class GroupResult(Frozen):
     children: "Sequence[GroupResult]" = ()
     nearest_miss: NearestMiss | None = None
     search: str = ""
+    """How the search for another placement ended, if there was a search and it found none."""
 
 
 class PlanGroupResult(Frozen):
@@ -132,9 +133,12 @@ class PlanGroupResult(Frozen):
     """The pools in which the members were evaluated."""
     verdict: Verdict = FITS
     left_out: Verdict | None = None
-    """The verdict on the member that the request names, if the tree fits without it."""
+    """The verdict on the member that the request names, if the tree fits but that member is not placed."""
     blocked_message: str = ""
-    """Set by ReserveGroup if the tree needs a member that no candidate could take: what its members' status says."""
+    """The status message for the members, if the tree needs a member that no candidate could take.
+
+    Only ReserveGroup sets this field.
+    """
 
 
 class ReserveGroupResult(Frozen):

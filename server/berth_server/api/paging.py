@@ -1,4 +1,9 @@
-"""The query of a list call, and stateless, opaque page tokens. A token's scope ties it to its list."""
+"""The query of a list call, and the page tokens with which a caller continues a list.
+
+The server stores nothing between two pages. A token is the base64 of two strings: a *scope*, which identifies the list
+and what was selected from it, and the key of the last row that was returned. The next page starts after that key. A
+token with another scope is refused, so a token of namespace `a` cannot continue the list of namespace `b`.
+"""
 
 import base64
 import re
@@ -33,7 +38,7 @@ class ListQuery(Frozen, kw_only=True):
     page_token: str = ""
     include_labels: bool = False
     include_unqueued: bool = False
-    """Whether the items that wait outside the queue follow those in it."""
+    """For the list of pending items: whether the items that wait outside the queue are appended."""
     group: str = ""
     """The name of the group in `namespace` whose members are listed, with those of its descendants."""
 
@@ -68,7 +73,7 @@ def decode(token: str, scope: str) -> str:
         prefix = ""
         after = ""
     if not separator:
-        raise _no_token()
+        raise _malformed_token_error()
     if prefix != scope:
         raise PlacementError(
             Reason.STALE_EPOCH,
@@ -83,11 +88,11 @@ def offset(token: str, scope: str) -> int:
     """Return the number of rows before the page, for a token that stores an offset. Raises like `decode`."""
     after = decode(token, scope)
     if not re.fullmatch(r"[0-9]{0,18}", after):
-        raise _no_token()
+        raise _malformed_token_error()
     return int(after or 0)
 
 
-def _no_token() -> PlacementError:
+def _malformed_token_error() -> PlacementError:
     description = "must be empty or the next_page_token of an earlier response"
     return PlacementError(
         Reason.INVALID_FIELD, f"page_token {description}.", violations=[FieldViolation("page_token", description)]
@@ -97,19 +102,26 @@ def _no_token() -> PlacementError:
 async def smallest(
     things: AsyncIterable[T], key: Callable[[T], str], wants: Callable[[T], bool], query: ListQuery, listing: str
 ) -> tuple[list[T], str]:
-    """Return one page of the `things` that match `wants`, sorted by their unique `key`, and the next page's token."""
+    """Return one page of the `things` that match `wants`, sorted by their unique `key`, and the next page's token.
+
+    `things` may come in any order. Only the rows with the smallest keys after the token are kept, so the whole list is
+    never sorted. `listing` names the list for the token's scope.
+    """
     size = query.page_size
     scope = query.scope(listing)
     after = decode(query.page_token, scope)
     # One row more than fits tells whether another page follows.
     best: list[tuple[str, T]] = []
     async for thing in things:
-        if wants(thing) and (name := key(thing)) > after and (len(best) <= size or name < best[-1][0]):
+        if not wants(thing):
+            continue
+        name = key(thing)
+        if name > after and (len(best) <= size or name < best[-1][0]):
             insort(best, (name, thing), key=itemgetter(0))
             del best[size + 1 :]
-    page_of = best[:size]
+    page_rows = best[:size]
     rest = best[size:]
-    return [thing for _, thing in page_of], encode(scope, page_of[-1][0]) if rest else ""
+    return [thing for _, thing in page_rows], encode(scope, page_rows[-1][0]) if rest else ""
 
 
 def page(keys: Sequence[str], size: int, token: str, scope: str) -> tuple[range, str]:

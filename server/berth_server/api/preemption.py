@@ -48,6 +48,7 @@ class Victim(Frozen, order=True):
     unit: str = ""
     """The `Kind/name` of the group with which the item is evicted, or empty."""
     owner: str = ""
+    """The item's top-level controller as `Kind/name`, or empty."""
 
 
 class BrokenBudget(Frozen, order=True):
@@ -60,11 +61,15 @@ class BrokenBudget(Frozen, order=True):
 
 
 class Evictions(Frozen):
-    """What a preemption takes from others. Redaction shortens the lists and keeps the counts."""
+    """The items that a preemption evicts or waits for, and the budgets that it breaks.
+
+    A list may be shorter than its count: redaction removes the entries that the caller may not see.
+    """
 
     victims: Sequence[Victim] = ()
     victim_count: int = 0
     awaited: Sequence[Victim] = ()
+    """The items that are terminating already, and whose capacity the preemptor needs."""
     awaited_count: int = 0
     budgets: Sequence[BrokenBudget] = ()
     budget_count: int = 0
@@ -86,6 +91,7 @@ class PreviewResult(Frozen):
 
     snapshot: SnapshotInfo
     title: str
+    """The preemptor's name for messages, such as `PodGroup data/train`."""
     outcome: PreviewOutcome
     reason: str = ""
     message: str = ""
@@ -93,6 +99,7 @@ class PreviewResult(Frozen):
     evictions: Evictions = msgspec.field(default_factory=Evictions)
     placements: Sequence[PreemptorPlacement] = ()
     unplaced: int = 0
+    """The number of waiting members that would still have no candidate."""
     caveats: Sequence[str] = ()
     notes: Sequence[str] = ()
     verdict: Verdict = FITS

@@ -1,6 +1,10 @@
 """The requests of the gRPC API as plain values, without protobuf. They are validated when they are decoded.
 
-An inline group is given as manifests, and need not exist in the cluster.
+An inline group is given as manifests, and need not exist in the cluster. These fields recur:
+
+- `owner`: the caller to whom a reservation belongs.
+- `hold`: the seconds for which a reservation lasts unless it is bound or renewed. That time is also called its term.
+- `attempt_id`: set by a driver to the attempt that Pop gave it; empty for other callers.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -57,14 +61,17 @@ class HypotheticalItem:
     has_claims: bool = False
     """Whether `numbered` returns claims."""
     source: str = ""
-    """The `Kind/name` of the Pod or controller that the manifest has, or "" if it cannot have Pods already."""
+    """The `Kind/name` of the manifest's Pod or controller, or "" if no Pods of that object can exist already."""
     created: tuple[Admitted, ...] = ()
     """The admission of the claims that a simulation has created for this copy."""
 
 
 ItemRef = ExistingItem | HypotheticalItem
 Authorize = Callable[[str], Awaitable[None]]
-"""Raises PlacementError unless the caller may reserve in a namespace, which only the service can tell from an ID."""
+"""Raises PlacementError unless the caller may reserve in the given namespace.
+
+This is a callback because a request may have only a reservation's ID, and only the service knows that ID's namespace.
+"""
 
 
 class ReadOptions(Frozen):
@@ -200,7 +207,7 @@ class ReserveRequest(Frozen):
 
 
 class RenewRequest(Frozen):
-    """Asks to check a reservation, and to hold it for `hold` more seconds. With 0, it only reads the reservation."""
+    """Asks to check a reservation, and to hold it for `hold` more seconds. With `hold` 0, the call only reads."""
 
     reservation_id: str
     owner: str
@@ -224,7 +231,7 @@ class RenewBatchRequest(Frozen):
 
 
 class WaitScope(Enum):
-    """What a caller that waits is prepared to bind."""
+    """What a waiting caller is prepared to bind: a single item, a whole group, or either."""
 
     ANY = "Any"
     ITEM = "Item"

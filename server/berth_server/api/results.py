@@ -24,8 +24,10 @@ class SnapshotInfo(Frozen):
     """The snapshot from which a result was computed. `view_age` is in seconds."""
 
     instance: str
+    """Identifies the server process. Generations are comparable only within one instance."""
     generation: int
     pool_epoch: str
+    """Changes only when candidates join or leave the pool. A page token is valid for one epoch."""
     evaluated_at: datetime
     view_age: float
     leader: bool = True
@@ -48,11 +50,13 @@ class ReasonCount(Frozen):
     reason: str
     count: int
     nearest_miss: str = ""
+    """What `nearest` lacks, in words."""
     nearest: CandidateRef | None = None
     """The rejected candidate that comes closest to fitting, if known."""
     lacks: Sequence[Lack] = ()
     """The resources that `nearest` has too little of."""
     missing_kind: str = ""
+    """The kind of object that does not exist, such as StorageClass, if `reason` does not name the kind."""
 
 
 class Diagnosis(Frozen):
@@ -84,6 +88,7 @@ class FilterResult(Frozen):
     next_page_token: str = ""
     verdict: Verdict = FITS
     missing_right: str = ""
+    """The right that the caller lacks, if `rows` is withheld for that reason."""
 
 
 class PluginScore(Frozen):
@@ -108,7 +113,7 @@ class ScoredCandidate(Frozen):
     scores: Sequence[PluginScore] = ()
     rejection: Rejection | None = None
     steered: str = ""
-    """Why the candidate is used last, whatever its total. Empty for most."""
+    """Why steering uses the candidate last, whatever its total. Empty for most candidates."""
 
 
 class ScoreResult(Frozen):
@@ -122,6 +127,7 @@ class ScoreResult(Frozen):
     unknown_candidates: Sequence[str] = ()
     verdict: Verdict = FITS
     missing_right: str = ""
+    """The right that the caller lacks, if `chosen` and `rows` are withheld for that reason."""
 
 
 class ReservationState(Enum):
@@ -147,10 +153,12 @@ class ReservationInfo(Frozen):
     requests: Mapping[str, int]
     state: ReservationState
     held_until: datetime | None
+    """In the state HELD, when the reservation expires. In the state STANDING, the expected start if known."""
     owner: str
     created_at: datetime
     decision_id: str = ""
     waiting_for: str = ""
+    """What the item waits for in the state PRE_BINDING, such as a claim to be provisioned."""
     devices: Sequence[ReservedDevice] = ()
 
 
@@ -308,6 +316,7 @@ class QueueStats(Frozen):
     popped: int
     done: int
     brake: str = ""
+    """Why the queue has paused handing out items, or empty if it has not."""
 
 
 class ItemSummary(Frozen):
@@ -326,6 +335,7 @@ class ItemSummary(Frozen):
     created_at: datetime | None
     message: str
     fault: str
+    """A reason such as InvalidResources if the item's spec is invalid or unsupported; otherwise empty."""
     priority: int = 0
 
 
@@ -341,6 +351,7 @@ class CandidateSummary(Frozen):
     node: str
     overcommitted: bool
     restriction: str = ""
+    """Set if an available Node takes only Pods that tolerate its state, such as Cordoned or NotReady."""
     labels: Mapping[str, str] | None = None
     taints: Sequence[str] = ()
 

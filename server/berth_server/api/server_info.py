@@ -57,7 +57,11 @@ class ServerInfo(Frozen):
     views: Sequence[ViewInfo]
     profiles: Sequence[ProfileInfo]
     counts: Mapping[str, int]
+    """Numbers by name, such as `candidates` and `reservations`."""
     brake: str = ""
+    """Why the driver has stopped taking items, or empty if it has not."""
     as_of: datetime | None = None
+    """For a cluster from files, the time at which the cluster is evaluated."""
     cluster: ClusterInfo | None = None
     revision: str = ""
+    """The commit of the server's build, or empty if it is not known."""

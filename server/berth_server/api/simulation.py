@@ -1,5 +1,8 @@
 """The request and result of Simulate, as plain values.
 
+A simulation works on a copy of the cluster. It first applies the *changes*, such as "drain node-1", and then places the
+*steps* in order, such as "10 copies of this Pod". Each step sees the placements of the steps before it.
+
 Each `field` attribute is the object's path in the request, for use in error messages.
 """
 
@@ -41,7 +44,7 @@ class Step(Frozen):
     update: UpdatePolicy | None = None
     """Set for the manifest of an item or a controller, if the request is an update."""
     autoscaled: bool = False
-    """Whether an update keeps the number of Pods that run, if that is higher."""
+    """Whether an update keeps the number of running Pods if that is above the manifest's, as an autoscaler would."""
     deployments: Sequence[str] = ()
     """The names of the Deployments that `owner` controls. The server looks them up."""
     may_lack_deployments: bool = False
@@ -138,7 +141,7 @@ class SimulateRequest(Frozen):
 
     @property
     def repeats(self) -> bool:
-        """Whether the steps are placed as copies of a whole."""
+        """Whether the whole list of steps is placed in rounds, as `copies` and `fill` ask."""
         return self.fill or self.copies > 0
 
     @property
@@ -174,12 +177,16 @@ class Completion(Enum):
 
 
 class StepForecast(Frozen):
-    """How a rollout or a drain ends for one workload. `verdict` and `fix` are about what blocks it, or may."""
+    """How a rollout or a drain ends for one workload.
+
+    `verdict` names the obstacle that blocks it, or may block it, and `fix` says what removes that obstacle.
+    """
 
     outcome: Completion
     verdict: Verdict = FITS
     fix: str = ""
     depends_on: str = ""
+    """With the outcome DEPENDS, what decides whether the rollout or drain completes."""
     public_fix: str = ""
     """Replaces a `fix` that names a zone, for callers who may not list Nodes."""
 
@@ -189,7 +196,9 @@ class RolloutResult(Frozen):
 
     completes: bool
     replaces_pods: bool
+    """False if no running Pod is replaced, as when the template of a Deployment has not changed."""
     updated: int
+    """The number of available Pods that match the manifest when the rollout ends or gets stuck."""
     max_surge: int
     max_unavailable: int
     verdict: Verdict
@@ -225,7 +234,7 @@ class StepResult(Frozen):
 
     @property
     def passes(self) -> bool:
-        """Whether the step fits, and its rollout or drain can get there."""
+        """Whether the step fits, and its rollout or drain is not known to get stuck on the way."""
         return self.fits and not self.verdict.is_negative
 
     @property
@@ -242,7 +251,7 @@ class StepResult(Frozen):
             if self.forecast.outcome is Completion.DEPENDS:
                 return Verdict(VerdictCode.NOT_JUDGED, "Depends", f"it depends on {self.forecast.depends_on}")
         if self.fits and self.rollout is not None and not self.rollout.completes:
-            return self.rollout.verdict  # it was broken off
+            return self.rollout.verdict  # the Pods would fit in the end, but the rollout did not complete
         return FITS if self.fits and self.last.is_negative else self.last
 
     @property
@@ -255,9 +264,10 @@ class Added(Frozen):
     """The candidates that one change added."""
 
     like: str
+    """The name of the candidate that was copied."""
     count: int
     daemons: int
-    """The number of DaemonSet Pods and static Pods that each of them got."""
+    """The number of DaemonSet Pods and static Pods that each new candidate got."""
 
 
 class SimulateResult(Frozen):

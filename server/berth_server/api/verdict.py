@@ -22,7 +22,7 @@ class VerdictCode(Enum):
 
 
 class InvalidField(Frozen):
-    """A field of the item with the name `item` whose value is invalid or unsupported."""
+    """A field whose value is invalid or unsupported. `item` is the name of the item that has the field."""
 
     item: str
     field: str
@@ -30,7 +30,10 @@ class InvalidField(Frozen):
 
 
 class Verdict(Frozen):
-    """`reason` is a word from a closed list. `message` names no candidate other than the item's own."""
+    """Whether an item or a group would be placed, and if not, why.
+
+    `reason` is a word from a closed list. `message` names no candidate other than the item's own.
+    """
 
     code: VerdictCode
     reason: str = ""
@@ -46,9 +49,14 @@ class Verdict(Frozen):
 FITS: Final = Verdict(VerdictCode.FITS)
 PLACED: Final = Verdict(VerdictCode.PLACED)
 _NOT_NEGATIVE: Final = (VerdictCode.NOT_JUDGED, VerdictCode.FITS, VerdictCode.PLACED, VerdictCode.WITH_GROUP)
-"""From the worst to the best."""
+"""The codes that do not rule out a placement, from the worst to the best."""
 
 
 def worst(verdicts: Iterable[Verdict]) -> Verdict:
     """Return the verdict on several things together: the first negative one, or else the least certain."""
-    return min(verdicts, key=lambda one: -1 if one.is_negative else _NOT_NEGATIVE.index(one.code), default=PLACED)
+    return min(verdicts, key=_rank, default=PLACED)
+
+
+def _rank(verdict: Verdict) -> int:
+    """Return a lower number for a worse verdict. All negative verdicts rank alike."""
+    return -1 if verdict.is_negative else _NOT_NEGATIVE.index(verdict.code)

@@ -2,6 +2,11 @@
 
 `kube` implements `Store`, `Writer` and `Recorder`, raises `KubeError`, and shares nothing else with the scheduler. The
 gRPC layer and the driver call `Service`.
+
+- `service`: `Service`, the calls that place items, and `Placing`, the part of them that a driver needs.
+- `inspection`: `Inspection`, the read-only queries.
+- `extender`: `Extender`, the calls of kube-scheduler.
+- `edge`: the interfaces to Kubernetes, and their errors.
 """
 
 from berth_server.api.ports.edge import (

@@ -1,6 +1,7 @@
 """The interfaces through which the scheduler uses Kubernetes: `Store`, `Lookup`, `Writer`, `Recorder` and their errors.
 
-A version is a resourceVersion.
+The package `kube` implements them, so the scheduler works alike on a real API server and on one in memory. A version is
+a resourceVersion. A conditional write carries a version, and is applied only if the object still has that version.
 """
 
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -147,7 +148,8 @@ class Store(Protocol):
     async def version_to_reach(self, kind: str, since: int, namespace: str = "") -> int:  # noqa: ARG002 - a default
         """Return the version that a watch at `since` must reach to show all changes so far. Raises a KubeError.
 
-        With a `namespace`, it need only show the objects that exist there. The default suits a watch that never lags.
+        With a `namespace`, the watch need only show the objects that exist in that namespace. This default
+        implementation suits a watch that never lags.
         """
         return since
 
@@ -194,7 +196,7 @@ class Store(Protocol):
 
 
 class Found(Frozen):
-    """The JSON of the first objects of a list, and whether these are all."""
+    """The JSON of the objects on the first page of a list. `is_complete` is False if the list has more objects."""
 
     objects: Sequence[Raw | bytes]
     is_complete: bool = True
@@ -208,7 +210,10 @@ class Lookup(Protocol):
         ...
 
     async def find(self, api: Api, namespace: str, selectors: Mapping[str, str]) -> Found:
-        """Return one page. `selectors` are parameters of the list, and other objects may be returned too."""
+        """Return the first page of a list. `selectors` are the list's query parameters.
+
+        The result may include objects that the selectors do not match.
+        """
         ...
 
 

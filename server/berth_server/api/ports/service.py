@@ -67,19 +67,19 @@ class Service(Protocol):
         ...
 
     async def renew(self, request: "requests.RenewRequest") -> "results.ReservationInfo":
-        """Check a reservation again and extend it. Raises UNKNOWN_RESERVATION, with the cause, if it has ended."""
+        """Check a reservation again and extend its term. If it has ended, raise UNKNOWN_RESERVATION with the cause."""
         ...
 
     async def renew_batch(self, request: "requests.RenewBatchRequest") -> "Mapping[str, results.Failure]":
-        """Extend many reservations. Return the error of `renew` for each ID that has one."""
+        """Extend many reservations. Return, by reservation ID, the error of each renewal that failed."""
         ...
 
     async def wait_for_reservation(self, request: "requests.WaitRequest") -> "results.WaitResult":
-        """Keep an item or a tree in the queue until it is reserved for the caller. Cancelling the call ends that."""
+        """Keep an item or a tree in the queue until it is reserved for the caller, or the call is cancelled."""
         ...
 
     async def transfer(self, request: "requests.TransferRequest") -> "results.ReservationInfo":
-        """Replace a reservation by one for another item in the same place. On an error, the first one stays."""
+        """Give a reservation's place to another item, in a new reservation. On an error, the old reservation stays."""
         ...
 
     async def release(self, request: "requests.ReleaseRequest") -> bool:
