@@ -1,1 +1,13 @@
-"""Authentication, authorization, audit and rate limits, for any transport."""
+"""Authentication, authorization, audit and rate limits, for any transport.
+
+In the order in which a call meets them:
+
+- `callers`: the identity of the current caller.
+- `access`: authenticates a caller, and checks one right.
+- `review_cache`: caches the API server's answers for `access`.
+- `rate_limiter`: limits the calls per second of each caller.
+- `audit`: logs each write that a caller requests.
+- `rights`: the RBAC verbs and resources.
+- `authorizing`: checks the rights that each call needs, and decides what to redact.
+- `redaction`: removes from a result what the caller may not see.
+"""

@@ -15,6 +15,7 @@ from berth_server.objects.clock import Clock
 from berth_server.observability.logging import Log
 
 TOKEN_SECONDS: Final = 60.0
+"""How long the review of a token is cached."""
 RIGHT_SECONDS: Final = 10.0
 """How long a revoked right can remain in effect."""
 STALE_SECONDS: Final = 600.0
@@ -100,6 +101,7 @@ class AccessControl(NamedTuple):
 
 
 def _current_user() -> User | None:
+    """Return the user of the current call, or None for a trusted caller, which has every right."""
     caller = calling.get()
     # Fail closed: if a bug made a listener skip authentication, the call must not get access.
     assert caller is not None, "the caller was not authenticated"

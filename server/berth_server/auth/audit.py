@@ -19,7 +19,11 @@ Answer = TypeVar("Answer")
 
 
 class AuditedService(Service):
-    """Wraps a `ports.Service` and logs its writes."""
+    """Wraps a `ports.Service` and logs its writes.
+
+    Most methods take the same steps: collect the log fields that describe the object (`about`), call the service
+    through `_logging_failure`, and log the outcome if the call succeeded.
+    """
 
     def __init__(self, service: Service, log: Log) -> None:
         self._service = service
@@ -39,8 +43,8 @@ class AuditedService(Service):
         work = self._service.plan(request)
         if request.dry_run:
             return await work
-        answer = await self._logging_failure("plan", request.owner, work, _item(request.item))
-        self._planned(request, answer)
+        answer = await self._logging_failure("plan", request.owner, work, _item_fields(request.item))
+        self._audit_plan(request, answer)
         return answer
 
     @override
@@ -54,18 +58,18 @@ class AuditedService(Service):
         )
         for request, result in zip(batch, outcomes, strict=True):
             if isinstance(request, requests.PlanRequest) and not request.dry_run:
-                self._planned(request, result)
+                self._audit_plan(request, result)
         return outcomes
 
     @override
     async def plan_group(self, request: requests.PlanGroupRequest) -> group_results.PlanGroupResult:
-        """It is a read, and is not logged."""
+        """PlanGroup is a read, so it is not logged."""
         return await self._service.plan_group(request)
 
     @override
     async def reserve_group(self, request: requests.ReserveGroupRequest) -> group_results.ReserveGroupResult:
         """Logs one line for the whole group."""
-        about = _named(request.what)
+        about = _name_fields(request.what)
         answer = await self._logging_failure(
             "reserve_group", request.owner, self._service.reserve_group(request), about
         )
@@ -76,7 +80,7 @@ class AuditedService(Service):
     @override
     async def bind_group(self, request: requests.BindGroupRequest) -> group_results.BindGroupResult:
         """Logs one line for the whole group."""
-        about = _named(request.what)
+        about = _name_fields(request.what)
         answer = await self._logging_failure("bind_group", request.owner, self._service.bind_group(request), about)
         bound = sum(isinstance(member.result, results.BindResult) for member in answer.members)
         outcome = "Bound" if bound == len(answer.members) else "PartlyBound"
@@ -86,7 +90,7 @@ class AuditedService(Service):
     @override
     async def release_group(self, request: requests.ReleaseGroupRequest) -> int:
         """Logs one line for the whole group."""
-        about = _named(request.what)
+        about = _name_fields(request.what)
         released = await self._logging_failure(
             "release_group", request.owner, self._service.release_group(request), about
         )
@@ -96,15 +100,15 @@ class AuditedService(Service):
 
     @override
     async def reserve(self, request: requests.ReserveRequest) -> results.ReserveResult:
-        about = {**_item(request.item), "candidate": request.candidate.name}
+        about = {**_item_fields(request.item), "candidate": request.candidate.name}
         answer = await self._logging_failure("reserve", request.owner, self._service.reserve(request), about)
-        self._audit("reserve", request.owner, "Reserved", {**about, **_ids(answer.reservation)})
+        self._audit("reserve", request.owner, "Reserved", {**about, **_id_fields(answer.reservation)})
         return answer
 
     @override
     async def renew(self, request: requests.RenewRequest) -> results.ReservationInfo:
         """Only a failure is logged, because a holder renews every few seconds."""
-        about = self._reserved(request.reservation_id)
+        about = self._reservation_fields(request.reservation_id)
         return await self._logging_failure("renew", request.owner, self._service.renew(request), about)
 
     @override
@@ -118,7 +122,7 @@ class AuditedService(Service):
     @override
     async def wait_for_reservation(self, request: requests.WaitRequest) -> results.WaitResult:
         """Logs one line when the wait ends."""
-        about = _named(request.what)
+        about = _name_fields(request.what)
         answer = await self._logging_failure("wait", request.owner, self._service.wait_for_reservation(request), about)
         self._audit(
             "wait", request.owner, answer.reason or "Reserved", {**about, "members": str(len(answer.reservations))}
@@ -127,16 +131,16 @@ class AuditedService(Service):
 
     @override
     async def transfer(self, request: requests.TransferRequest) -> results.ReservationInfo:
-        about = {**_item(request.item), "from_reservation": request.reservation_id}
+        about = {**_item_fields(request.item), "from_reservation": request.reservation_id}
         answer = await self._logging_failure("transfer", request.owner, self._service.transfer(request), about)
         self._audit(
-            "transfer", request.owner, "Reserved", {**about, "candidate": answer.candidate.name, **_ids(answer)}
+            "transfer", request.owner, "Reserved", {**about, "candidate": answer.candidate.name, **_id_fields(answer)}
         )
         return answer
 
     @override
     async def release(self, request: requests.ReleaseRequest) -> bool:
-        about = _item(request.item) if request.item else self._reserved(request.reservation_id)
+        about = _item_fields(request.item) if request.item else self._reservation_fields(request.reservation_id)
         released = await self._logging_failure("release", request.owner, self._service.release(request), about)
         self._audit("release", request.owner, "Released" if released else "Nothing", about)
         return released
@@ -144,10 +148,10 @@ class AuditedService(Service):
     @override
     async def bind(self, request: requests.BindRequest) -> results.BindResult:
         if isinstance(request.what, str):
-            about = self._reserved(request.what)
+            about = self._reservation_fields(request.what)
         else:
             item, candidate = request.what
-            about = {**_item(item), "candidate": candidate.name}
+            about = {**_item_fields(item), "candidate": candidate.name}
         answer = await self._logging_failure("bind", request.owner, self._service.bind(request), about)
         self._audit("bind", request.owner, answer.outcome.value, {**about, "candidate": answer.candidate.name})
         return answer
@@ -162,7 +166,9 @@ class AuditedService(Service):
             "pop", audited_caller(), self._service.pop(max_items=max_items, wait=wait, lease=lease), {}
         )
         for attempt in popped:
-            self._audit("pop", audited_caller(), "Popped", {**_item(attempt.item), "attempt_id": attempt.attempt_id})
+            self._audit(
+                "pop", audited_caller(), "Popped", {**_item_fields(attempt.item), "attempt_id": attempt.attempt_id}
+            )
         return popped
 
     @override
@@ -189,17 +195,17 @@ class AuditedService(Service):
             self._audit(verb, owner, type(error).__name__, about)
             raise
 
-    def _planned(self, request: requests.PlanRequest, result: results.PlanResult | results.Failure) -> None:
-        about = _item(request.item)
+    def _audit_plan(self, request: requests.PlanRequest, result: results.PlanResult | results.Failure) -> None:
+        about = _item_fields(request.item)
         if isinstance(result, results.Failure):
             self._audit("plan", request.owner, result.reason.value, about)
             return
         decided = result.result
         if isinstance(decided, (results.Reserved, results.AlreadyReserved)):
-            about |= {"candidate": decided.reservation.candidate.name, **_ids(decided.reservation)}
+            about |= {"candidate": decided.reservation.candidate.name, **_id_fields(decided.reservation)}
         self._audit("plan", request.owner, type(decided).__name__, about)
 
-    def _reserved(self, reservation_id: str) -> dict[str, str]:
+    def _reservation_fields(self, reservation_id: str) -> dict[str, str]:
         reservation = self._service.reservation(reservation_id)
         if reservation is None:
             return {"reservation": reservation_id}
@@ -208,22 +214,22 @@ class AuditedService(Service):
             "item": f"{reservation.kind}/{reservation.name}",
             "run_uid": reservation.uid,
             "candidate": reservation.candidate.name,
-            **_ids(reservation),
+            **_id_fields(reservation),
         }
 
     def _audit(self, verb: str, owner: str, outcome: str, about: dict[str, str]) -> None:
         self._log.info("call", verb=verb, caller=owner, outcome=outcome, **about)
 
 
-def _ids(reservation: results.ReservationInfo) -> dict[str, str]:
+def _id_fields(reservation: results.ReservationInfo) -> dict[str, str]:
     return {"reservation": reservation.id, "decision_id": reservation.decision_id}
 
 
-def _named(what: requests.GroupRef | requests.ExistingItem) -> dict[str, str]:
+def _name_fields(what: requests.GroupRef | requests.ExistingItem) -> dict[str, str]:
     return {"namespace": what.namespace, "item": f"{what.kind}/{what.name}"}
 
 
-def _item(item: requests.ItemRef) -> dict[str, str]:
+def _item_fields(item: requests.ItemRef) -> dict[str, str]:
     if isinstance(item, requests.HypotheticalItem):
         return {"namespace": item.namespace, "item": item.kind}
     return {"namespace": item.namespace, "item": f"{item.kind}/{item.name}", "run_uid": item.uid}

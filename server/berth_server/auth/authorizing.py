@@ -50,23 +50,23 @@ class AuthorizingService(Service):
         """A caller who may not list candidates gets only counts."""
         await self._check(rights.READ, request.item.namespace)
         answer = await self._service.filter(request)
-        if await self._may_list(answer.pool):
+        if await self._may_list_candidates(answer.pool):
             return answer
-        return replace(_withheld(answer), next_page_token="")
+        return replace(_without_rows(answer), next_page_token="")
 
     @override
     async def score(self, request: requests.ScoreRequest) -> results.ScoreResult:
         """A caller who may not list candidates gets only counts."""
         await self._check(rights.READ, request.item.namespace)
         answer = await self._service.score(request)
-        if await self._may_list(answer.pool):
+        if await self._may_list_candidates(answer.pool):
             return answer
         # `unknown_candidates` would reveal which names exist.
-        return replace(_withheld(answer), chosen=None, unknown_candidates=())
+        return replace(_without_rows(answer), chosen=None, unknown_candidates=())
 
     @override
     async def plan(self, request: requests.PlanRequest) -> results.PlanResult:
-        await self._check(_planning(request), request.item.namespace)
+        await self._check(_right_to_plan(request), request.item.namespace)
         return await self._redacted(await self._service.plan(request))
 
     @override
@@ -75,7 +75,7 @@ class AuthorizingService(Service):
     ) -> Sequence[results.PlanResult | results.Failure]:
         """If any request is denied, the whole batch is denied."""
         plans = [request for request in batch if isinstance(request, requests.PlanRequest)]
-        for right in dict.fromkeys(_planning(plan).within(plan.item.namespace) for plan in plans):
+        for right in dict.fromkeys(_right_to_plan(plan).within(plan.item.namespace) for plan in plans):
             await self._authorizer.check(right)
         outcomes = await self._service.plan_batch(batch, independent=independent)
         return [
@@ -88,7 +88,7 @@ class AuthorizingService(Service):
         await self._check(rights.READ, request.what.namespace)
         answer = await self._service.plan_group(request)
         for pool in answer.pools:
-            if not await self._may_list(pool):
+            if not await self._may_list_candidates(pool):
                 return decided(answer)
         return answer
 
@@ -98,7 +98,7 @@ class AuthorizingService(Service):
         await self._check(rights.RESERVE, request.what.namespace)
         answer = await self._service.reserve_group(request)
         for pool in answer.plan.pools:
-            if not await self._may_list(pool):
+            if not await self._may_list_candidates(pool):
                 return replace(answer, plan=decided(answer.plan))
         return answer
 
@@ -123,7 +123,7 @@ class AuthorizingService(Service):
 
     @override
     async def renew(self, request: requests.RenewRequest) -> results.ReservationInfo:
-        """A caller whose right was taken away cannot keep what it holds."""
+        """Each renewal checks the right again, so a caller whose right was taken away cannot keep a reservation."""
         return await self._service.renew(replace(request, authorize=self._check_renewal))
 
     @override
@@ -168,7 +168,7 @@ class AuthorizingService(Service):
 
     @override
     def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
-        """It needs no check, because only the server calls it."""
+        """No right is checked, because only the server calls this method."""
         return self._service.reservation(reservation_id)
 
     @override
@@ -184,7 +184,7 @@ class AuthorizingService(Service):
 
     @override
     def abandon(self, attempt_ids: Sequence[str]) -> None:
-        """It needs no check, because only the server calls it."""
+        """No right is checked, because only the server calls this method."""
         self._service.abandon(attempt_ids)
 
     async def _check(self, right: Right, namespace: str) -> None:
@@ -195,11 +195,11 @@ class AuthorizingService(Service):
 
     async def _redacted(self, answer: results.PlanResult) -> results.PlanResult:
         """Remove the candidates that were not chosen, unless the caller may list candidates."""
-        if await self._may_list(answer.pool):
+        if await self._may_list_candidates(answer.pool):
             return answer
         return replace(answer, diagnosis=counts(answer.diagnosis), best=())
 
-    async def _may_list(self, pool: PoolKey) -> bool:
+    async def _may_list_candidates(self, pool: PoolKey) -> bool:
         return await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace))
 
 
@@ -214,18 +214,22 @@ class AuthorizingInspection(Inspection):
     async def explain(self, request: explanation.ExplainRequest) -> explanation.ExplainResult:
         """A caller who may not list candidates gets only the reason and counts."""
         await self._authorizer.check(rights.READ.within(request.item.namespace))
-        answer = await self._inspection.explain(replace(request, may_list=self._may_list_itself))
-        return await self._of_item(answer) if await self._may_list(answer.plan.pool) else explained(answer)
+        answer = await self._inspection.explain(replace(request, may_list=self._may_list_in_kubernetes))
+        return (
+            await self._redact_other_items(answer)
+            if await self._may_list_candidates(answer.plan.pool)
+            else explained(answer)
+        )
 
     @override
     async def explain_pending(self, request: explanation.ExplainPendingRequest) -> explanation.ExplainPendingResult:
         """The result lists items, and each cause is redacted as in `explain`."""
         await self._authorizer.check(rights.READ.within(request.namespace))
         await self._authorizer.check(rights.ITEMS.within(request.namespace))
-        answer = await self._inspection.explain_pending(replace(request, may_list=self._may_list_itself))
-        causes = [await self._of_pending(pending) for pending in answer.causes]
-        unready = [await self._of_pending(pending) for pending in answer.unready_causes]
-        restarted = [await self._of_pending(pending) for pending in answer.restarted_causes]
+        answer = await self._inspection.explain_pending(replace(request, may_list=self._may_list_in_kubernetes))
+        causes = [await self._redact_pending(pending) for pending in answer.causes]
+        unready = [await self._redact_pending(pending) for pending in answer.unready_causes]
+        restarted = [await self._redact_pending(pending) for pending in answer.restarted_causes]
         return replace(answer, causes=causes, unready_causes=unready, restarted_causes=restarted)
 
     @override
@@ -242,46 +246,57 @@ class AuthorizingInspection(Inspection):
                 await self._authorizer.check(rights.ITEMS.within(change.what.namespace))
         answer = await self._inspection.simulate(request)
         outcomes = []
-        remedies = await self._of_remedies(answer.remedies)
+        remedies = await self._redact_remedies(answer.remedies)
         for result in answer.results:
-            shown = [await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace)) for pool in result.pools]
-            outcomes.append(await self._of_step(result if all(shown) else simulated(result)))
-            remedies = remedies if all(shown) else []
-        evicted = [await self._of_step(step) for step in answer.evicted]
+            may_list_pools = [
+                await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace)) for pool in result.pools
+            ]
+            outcomes.append(await self._redact_step(result if all(may_list_pools) else simulated(result)))
+            # The remedies are for the whole simulation, so one hidden pool withholds them all.
+            remedies = remedies if all(may_list_pools) else []
+        evicted = [await self._redact_step(step) for step in answer.evicted]
         return replace(answer, results=outcomes, evicted=evicted, remedies=remedies)
 
     @override
     async def preview_preemption(self, request: preemption.PreviewRequest) -> preemption.PreviewResult:
         """Victims and budgets are named only where the caller may list items."""
         await self._authorizer.check(rights.READ.within(request.what.namespace))
-        return await self._of_preview(await self._inspection.preview_preemption(request))
+        return await self._redact_preview(await self._inspection.preview_preemption(request))
 
-    async def _may_list_itself(self, api: Api, namespace: str) -> bool:
-        """Events and workloads are quoted, so they need the caller's own right on the API server."""
+    async def _may_list_in_kubernetes(self, api: Api, namespace: str) -> bool:
+        """Whether the caller may list a resource of Kubernetes itself, such as Events.
+
+        An explanation quotes Events and workloads, so it must show only those that the caller could read with kubectl.
+        """
         return await self._authorizer.allows(Right("list", api.plural, namespace, api.group))
 
-    async def _of_step(self, step: simulation.StepResult) -> simulation.StepResult:
-        step = replace(step, cause=await self._of_cause(step.cause))
-        return step if step.preemption is None else replace(step, preemption=await self._of_preview(step.preemption))
+    async def _redact_step(self, step: simulation.StepResult) -> simulation.StepResult:
+        step = replace(step, cause=await self._redact_cause(step.cause))
+        return (
+            step if step.preemption is None else replace(step, preemption=await self._redact_preview(step.preemption))
+        )
 
-    async def _of_preview(self, answer: preemption.PreviewResult) -> preemption.PreviewResult:
+    async def _redact_preview(self, answer: preemption.PreviewResult) -> preemption.PreviewResult:
         named = namespaces_of(answer)
         visible = await self._listable(named)
         return answer if visible == named else previewed(answer, visible)
 
-    async def _of_pending(self, pending: explanation.PendingCause) -> explanation.PendingCause:
-        if await self._may_list(pending.example.plan.pool):
-            return replace(pending, example=await self._of_item(pending.example))
+    async def _redact_pending(self, pending: explanation.PendingCause) -> explanation.PendingCause:
+        if await self._may_list_candidates(pending.example.plan.pool):
+            return replace(pending, example=await self._redact_other_items(pending.example))
         return cause(pending)
 
-    async def _of_item(self, answer: explanation.ExplainResult) -> explanation.ExplainResult:
-        answer = replace(answer, cause=await self._of_cause(answer.cause))
-        return replace(answer, remedies=await self._of_remedies(answer.remedies)) if answer.remedies else answer
+    async def _redact_other_items(self, answer: explanation.ExplainResult) -> explanation.ExplainResult:
+        """Hide the items that the cause and the remedies name in namespaces where the caller may not list items."""
+        answer = replace(answer, cause=await self._redact_cause(answer.cause))
+        return replace(answer, remedies=await self._redact_remedies(answer.remedies)) if answer.remedies else answer
 
-    async def _of_cause(self, why: Cause | None) -> Cause | None:
-        return why and mentioning(why, await self._listable({mention.namespace for mention in why.mentions}))
+    async def _redact_cause(self, item_cause: Cause | None) -> Cause | None:
+        return item_cause and mentioning(
+            item_cause, await self._listable({mention.namespace for mention in item_cause.mentions})
+        )
 
-    async def _of_remedies(self, remedies: Sequence[Remedy]) -> list[Remedy]:
+    async def _redact_remedies(self, remedies: Sequence[Remedy]) -> list[Remedy]:
         named = {item.namespace for remedy in remedies for item in remedy.awaited}
         return awaiting(remedies, await self._listable(named))
 
@@ -339,14 +354,14 @@ class AuthorizingInspection(Inspection):
 
     @override
     async def server_info(self) -> ServerInfo:
-        """Every authenticated caller may read it."""
+        """Every authenticated caller may read the server's information."""
         return await self._inspection.server_info()
 
-    async def _may_list(self, pool: PoolKey) -> bool:
+    async def _may_list_candidates(self, pool: PoolKey) -> bool:
         return await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace))
 
 
-def _withheld(answer: Rows) -> Rows:
+def _without_rows(answer: Rows) -> Rows:
     """Remove the rows, and name the right that shows them. Otherwise the answer would look like "nothing fits"."""
     right = rights.CANDIDATES.within(answer.pool.namespace)
     diagnosis = counts(answer.diagnosis)
@@ -356,5 +371,5 @@ def _withheld(answer: Rows) -> Rows:
     return replace(answer, diagnosis=diagnosis, rows=(), missing_right=str(right))
 
 
-def _planning(request: requests.PlanRequest) -> Right:
+def _right_to_plan(request: requests.PlanRequest) -> Right:
     return rights.READ if request.dry_run else rights.RESERVE

@@ -1,4 +1,8 @@
-"""The identity of the current caller."""
+"""The identity of the current caller, which authorization, the audit log and the limits read.
+
+An identity is `unix` on a Unix socket, `user:NAME` if the caller is a Kubernetes user, `cert:NAME` with only a client
+certificate, and otherwise `local`.
+"""
 
 from contextvars import ContextVar
 from typing import Final

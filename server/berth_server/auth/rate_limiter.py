@@ -11,12 +11,15 @@ CALLS_PER_SECOND: Final = 1000.0
 BURST: Final = 2000.0
 """The number of calls that an idle caller may make at once."""
 BYTES_PER_CALL: Final = 1024
-_MOST: Final = 4096
-_SHORTEST: Final = 0.001
+"""A large request counts as several calls: one for each this many bytes."""
+_MAX_BUCKETS: Final = 4096
+_MIN_WAIT_SECONDS: Final = 0.001
 """The shortest wait, in seconds."""
 
 
 class _Bucket(Mutable):
+    """A caller had `left` tokens at the monotonic time `at`. A token pays for one call."""
+
     left: float
     at: float
 
@@ -44,7 +47,8 @@ class RateLimiter:
     def charge(self, identity: str, size: int, paid: float = 1.0) -> None:
         """Take one token for each BYTES_PER_CALL of a request's `size`, minus the `paid` tokens already taken.
 
-        The bucket may go negative.
+        The bucket may go negative, which delays the caller's next calls. For example, a request of 10 KiB that has paid
+        for one call takes nine more tokens.
         """
         if (bucket := self._buckets.get(identity)) is not None:
             bucket.left -= max(size / BYTES_PER_CALL - paid, 0.0)
@@ -59,13 +63,13 @@ class RateLimiter:
         if bucket is None:
             bucket = self._buckets[identity] = _Bucket(self._burst, now)
             # Evict the least recently used bucket, which has usually refilled by now.
-            while len(self._buckets) > _MOST:
+            while len(self._buckets) > _MAX_BUCKETS:
                 self._buckets.popitem(last=False)
         self._buckets.move_to_end(identity)
         bucket.left = min(self._burst, bucket.left + (now - bucket.at) * self._rate)
         bucket.at = now
         if bucket.left < count:
             # The minimum prevents a loop of zero-length waits caused by rounding.
-            return max((count - bucket.left) / self._rate, _SHORTEST)
+            return max((count - bucket.left) / self._rate, _MIN_WAIT_SECONDS)
         bucket.left -= count
         return 0.0

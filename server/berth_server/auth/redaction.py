@@ -1,7 +1,8 @@
 """Redacts results for a caller who may not list candidates.
 
 Such a caller still sees where its own Pod or Run is placed, and how many candidates were rejected for each reason. The
-victims of a preemption are redacted by another right: that to list the items of their namespace.
+names of other items, such as the victims of a preemption, depend on another right: the right to list the items of their
+namespace. `authorizing` checks the rights and calls these functions; `visible` are the namespaces that passed.
 """
 
 from collections.abc import Container, Sequence
@@ -30,42 +31,47 @@ def explained(answer: ExplainResult) -> ExplainResult:
     return replace(bare, plan=plan, cause=_public(answer.cause))
 
 
-def _public(why: Cause | None) -> Cause | None:
-    if why is None or why.public is None:
-        return why
-    facts = () if why.private_facts is None else [fact for fact in why.facts if fact not in why.private_facts]
-    return Cause(why.reason, why.public, facts, missing_kind=why.missing_kind)
+def _public(item_cause: Cause | None) -> Cause | None:
+    """Return the cause with its `public` message, and without the facts that are private."""
+    if item_cause is None or item_cause.public is None:
+        return item_cause
+    facts = (
+        ()
+        if item_cause.private_facts is None
+        else [fact for fact in item_cause.facts if fact not in item_cause.private_facts]
+    )
+    return Cause(item_cause.reason, item_cause.public, facts, missing_kind=item_cause.missing_kind)
 
 
 def awaiting(remedies: Sequence[Remedy], visible: Container[str]) -> list[Remedy]:
-    """Return remedies that name terminating items only in the `visible` namespaces. `count` includes the others."""
+    """Return remedies that name terminating items only in the `visible` namespaces. `count` still counts all."""
     return [
         replace(remedy, awaited=[item for item in remedy.awaited if item.namespace in visible]) for remedy in remedies
     ]
 
 
-def mentioning(why: Cause, visible: Container[str]) -> Cause:
+def mentioning(item_cause: Cause, visible: Container[str]) -> Cause:
     """Return a cause that names other items only in the `visible` namespaces."""
-    facts = why.facts
-    for hidden in (mention for mention in why.mentions if mention.namespace not in visible):
+    facts = item_cause.facts
+    for hidden in (mention for mention in item_cause.mentions if mention.namespace not in visible):
         facts = [fact.replace(f"{hidden.title} ", "A Pod that you may not list ") for fact in facts]
-    return replace(why, facts=facts, mentions=())
+    return replace(item_cause, facts=facts, mentions=())
 
 
-def cause(found: PendingCause) -> PendingCause:
+def cause(pending: PendingCause) -> PendingCause:
     """Return a cause whose summary has no labels, taints, conditions or amounts of candidates."""
-    why = found.example.cause
-    summary = found.summary
-    if found.unschedulable:
-        summary = ", ".join(found.reasons)
-    elif why is not None and why.public not in (None, why.message):
-        summary = why.reason
-    return replace(found, summary=summary, example=explained(found.example))
+    example_cause = pending.example.cause
+    summary = pending.summary
+    if pending.unschedulable:
+        summary = ", ".join(pending.reasons)
+    elif example_cause is not None and example_cause.public not in (None, example_cause.message):
+        summary = example_cause.reason
+    return replace(pending, summary=summary, example=explained(pending.example))
 
 
 def decided(answer: PlanGroupResult) -> PlanGroupResult:
     """Return a group's result without the details of the topology domains and candidates that were not chosen."""
-    return answer if answer.root is None else replace(answer, root=_group(answer.root))
+    return answer if answer.root is None else replace(answer, root=_redact_group(answer.root))
 
 
 def simulated(result: StepResult) -> StepResult:
@@ -76,16 +82,18 @@ def simulated(result: StepResult) -> StepResult:
     diagnosis = None if result.diagnosis is None else counts(result.diagnosis)
     has_failed = result.last.reason == SCHEDULER_ERROR  # the messages of a group then repeat the error
     group = None if result.group is None or has_failed else decided(result.group)
-    rollout = None if result.rollout is None else replace(result.rollout, verdict=_verdict(result.rollout.verdict))
-    forecast = result.forecast and replace(result.forecast, verdict=_verdict(result.forecast.verdict))
+    rollout = (
+        None if result.rollout is None else replace(result.rollout, verdict=_redact_verdict(result.rollout.verdict))
+    )
+    forecast = result.forecast and replace(result.forecast, verdict=_redact_verdict(result.forecast.verdict))
     if forecast and forecast.public_fix:
         forecast = replace(forecast, fix=forecast.public_fix)
     bare = replace(result, placements={}, would_fit_if=(), diagnosis=diagnosis, group=group, forecast=forecast)
-    return replace(bare, cause=_public(result.cause), last=_verdict(result.last), rollout=rollout)
+    return replace(bare, cause=_public(result.cause), last=_redact_verdict(result.last), rollout=rollout)
 
 
-def _verdict(verdict: Verdict) -> Verdict:
-    """The error of a custom plugin names the candidate on which it failed."""
+def _redact_verdict(verdict: Verdict) -> Verdict:
+    """Hide the message of a plugin's failure: the error of a custom plugin names the candidate on which it failed."""
     return Verdict(verdict.code, verdict.reason, "a plugin fails") if verdict.reason == SCHEDULER_ERROR else verdict
 
 
@@ -96,25 +104,25 @@ def namespaces_of(answer: PreviewResult) -> set[str]:
 
 def previewed(answer: PreviewResult, visible: Container[str]) -> PreviewResult:
     """Return a preview that names victims and budgets only in the `visible` namespaces, and counts the others."""
-    gone = answer.evictions
+    evictions = answer.evictions
     shown = replace(
-        gone,
-        victims=[victim for victim in gone.victims if victim.namespace in visible],
-        awaited=[victim for victim in gone.awaited if victim.namespace in visible],
-        budgets=[budget for budget in gone.budgets if budget.namespace in visible],
+        evictions,
+        victims=[victim for victim in evictions.victims if victim.namespace in visible],
+        awaited=[victim for victim in evictions.awaited if victim.namespace in visible],
+        budgets=[budget for budget in evictions.budgets if budget.namespace in visible],
     )
     return replace(answer, evictions=shown)
 
 
-def _group(answer: GroupResult) -> GroupResult:
+def _redact_group(answer: GroupResult) -> GroupResult:
     return replace(
         answer,
         domains=(),
         nearest_miss=None,
-        members=[_member(member) for member in answer.members],
-        children=[_group(child) for child in answer.children],
+        members=[_redact_member(member) for member in answer.members],
+        children=[_redact_group(child) for child in answer.children],
     )
 
 
-def _member(answer: MemberResult) -> MemberResult:
+def _redact_member(answer: MemberResult) -> MemberResult:
     return answer if answer.diagnosis is None else replace(answer, diagnosis=counts(answer.diagnosis))

@@ -1,4 +1,8 @@
-"""TTL cache of access reviews. Concurrent lookups share one request."""
+"""Caches the API server's answers to TokenReviews and SubjectAccessReviews, so that few calls wait for a review.
+
+`access` has one cache for tokens and one for rights. Concurrent lookups of one key share one request. While the API
+server is unavailable, a lookup can choose to accept an expired answer.
+"""
 
 import asyncio
 from collections import OrderedDict
@@ -11,11 +15,13 @@ from berth_server.objects.clock import Clock
 from berth_server.objects.frozen import Frozen
 from berth_server.observability.logging import Log
 
-MOST: Final = 4096
+MAX_ENTRIES: Final = 4096
 """Size of the cache. The least recently used review is evicted first."""
-AT_ONCE: Final = 32
-IN_LINE: Final = 256
-AGAIN_SECONDS: Final = 1.0
+MAX_IN_FLIGHT: Final = 32
+"""The most requests that are at the API server at once."""
+MAX_PENDING: Final = 256
+"""The most requests that are in flight or wait for a slot. A lookup beyond that fails at once."""
+RETRY_SECONDS: Final = 1.0
 """The pause after a failed request. Lookups fail at once during it, instead of each waiting for the API server."""
 Key = TypeVar("Key", bound=Hashable)
 Value = TypeVar("Value")
@@ -37,27 +43,29 @@ class ReviewCache(Generic[Key, Value]):
         self._log = log
         self._logged_error = ""
         self._known: OrderedDict[Key, Known[Value]] = OrderedDict()
-        self._asking: dict[Key, asyncio.Task[Value]] = {}
-        self._room = asyncio.Semaphore(AT_ONCE)
+        self._pending: dict[Key, asyncio.Task[Value]] = {}
+        self._request_slots = asyncio.Semaphore(MAX_IN_FLIGHT)
         self._failure: tuple[float, KubeError] | None = None
+        """The last failed request: the monotonic time until which no new request is sent, and the error."""
 
     async def ask(self, key: Key, ask: Callable[[], Awaitable[Value]], *, stale: float = 0.0) -> Value:
         """Return the cached review, or call `ask` if it is missing or has expired.
 
         If `ask` fails, return a review up to `stale` seconds old, or raise PlacementError ACCESS_UNKNOWN.
         """
-        known = self._younger(key, self._fresh)
+        known = self._cached_within(key, self._fresh)
         if known is not None:
             return known.verdict
         try:
-            return await self._anew(key, ask)
+            return await self._request_or_join(key, ask)
         except KubeError as error:
-            old = self._younger(key, stale)
+            old = self._cached_within(key, stale)
             if old is None:
                 raise self._unavailable(error) from None
             return old.verdict
 
     def _unavailable(self, error: KubeError) -> PlacementError:
+        """Return the error for the caller. Log the API server's error, unless it repeats the one logged last."""
         if str(error) != self._logged_error:
             self._logged_error = str(error)
             self._log.warning(
@@ -67,36 +75,39 @@ class ReviewCache(Generic[Key, Value]):
             Reason.ACCESS_UNKNOWN, "Cannot authorize the call: the API server is unavailable. Try again."
         )
 
-    async def _anew(self, key: Key, ask: Callable[[], Awaitable[Value]]) -> Value:
-        asking = self._asking.get(key)
+    async def _request_or_join(self, key: Key, ask: Callable[[], Awaitable[Value]]) -> Value:
+        asking = self._pending.get(key)
         if asking is None:
-            if self._failure is not None and self._clock.monotonic() < self._failure[0]:
-                raise self._failure[1]
-            if len(self._asking) >= IN_LINE:
-                raise KubeError(f"{IN_LINE} access reviews are already pending")
-            asking = self._asking[key] = asyncio.create_task(self._remember(key, ask))
-            asking.add_done_callback(lambda task: self._over(key, task))
+            if self._failure is not None:
+                retry_at, last_error = self._failure
+                if self._clock.monotonic() < retry_at:
+                    raise last_error
+            if len(self._pending) >= MAX_PENDING:
+                raise KubeError(f"{MAX_PENDING} access reviews are already pending")
+            asking = self._pending[key] = asyncio.create_task(self._request_and_store(key, ask))
+            asking.add_done_callback(lambda task: self._request_done(key, task))
         # A cancelled caller must not cancel the request that others share.
         return await asyncio.shield(asking)
 
-    async def _remember(self, key: Key, ask: Callable[[], Awaitable[Value]]) -> Value:
-        async with self._room:
+    async def _request_and_store(self, key: Key, ask: Callable[[], Awaitable[Value]]) -> Value:
+        async with self._request_slots:
             # Count the TTL from the request, not from the response.
             asked = self._clock.monotonic()
             verdict = await ask()
         self._known[key] = Known(verdict, asked)
         self._known.move_to_end(key)
-        while len(self._known) > MOST:
+        while len(self._known) > MAX_ENTRIES:
             self._known.popitem(last=False)
         return verdict
 
-    def _over(self, key: Key, task: asyncio.Task[Value]) -> None:
-        del self._asking[key]
+    def _request_done(self, key: Key, task: asyncio.Task[Value]) -> None:
+        del self._pending[key]
         error = None if task.cancelled() else task.exception()
         if isinstance(error, KubeError):
-            self._failure = (self._clock.monotonic() + AGAIN_SECONDS, error)
+            self._failure = (self._clock.monotonic() + RETRY_SECONDS, error)
 
-    def _younger(self, key: Key, seconds: float) -> Known[Value] | None:
+    def _cached_within(self, key: Key, seconds: float) -> Known[Value] | None:
+        """Return the cached review if it is less than `seconds` old, and mark it as recently used."""
         known = self._known.get(key)
         if known is None or self._clock.monotonic() - known.since >= seconds:
             return None
