@@ -15,6 +15,7 @@ MAX_LEASE: Final = 300.0
 
 
 def _target(raw: str) -> str:
+    """Validate the server's address, and return the text unchanged."""
     parse_listen_address(raw)
     return raw
 

@@ -1,5 +1,8 @@
 """Parses the configuration file: profiles of plugins, kinds, groups, and defaults for the flags.
 
+The file is first decoded into `Sections`, which has the layout of the YAML. `parse_config` then checks the sections
+against each other, and returns the `Config` that the rest of the server reads.
+
 Plugin names and arguments are validated later, when `app.wiring` builds the profiles.
 """
 
@@ -199,6 +202,7 @@ def parse_config(text: str, imported: SchedulerImport | None = None) -> Config:
     )
     if imported is None:
         return config
+    # Look at the raw YAML, because only that shows whether the user has set `schedulerNames`.
     match data:
         case {"kinds": {"pod": {"schedulerNames": list()}}}:
             return _with_imported(config, imported, config.pods.scheduler_names)
@@ -245,15 +249,16 @@ def _rename_deprecated(data: dict[Any, Any]) -> list[str]:
 
 
 def _contradictions(sections: Sections) -> Iterator[str]:
+    """Yield an error for each pair of keys that are valid alone but not together."""
     names = [profile.name for profile in sections.profiles]
     for index, name in enumerate(names):
         if name in names[:index]:
             yield f"profiles[{index}].name: {name!r} is already the name of profiles[{names.index(name)}]"
-    owners: dict[str, int] = {}
+    index_of: dict[str, int] = {}
     for index, profile in enumerate(sections.profiles):
         for name in profile.scheduler_names:
-            if owners.setdefault(name, index) != index:
-                yield f"profiles[{index}].schedulerNames: {name!r} already belongs to profiles[{owners[name]}]"
+            if index_of.setdefault(name, index) != index:
+                yield f"profiles[{index}].schedulerNames: {name!r} already belongs to profiles[{index_of[name]}]"
     pods = sections.kinds.pod
     groups = sections.groups
     if both := set(pods.scheduler_names) & set(pods.extended_schedulers):

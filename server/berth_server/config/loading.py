@@ -20,11 +20,13 @@ def load_config(path: str | Path | None, scheduler_path: str | Path | None = Non
     if not isinstance(scheduler_path, (str, Path)) or not scheduler_path:
         return config
     imported = parse_scheduler_config(_read(scheduler_path), str(scheduler_path))
+    # Berth's file is parsed twice: first because it may name kube-scheduler's file, and now to merge the two.
     config = _parse(path or scheduler_path, text, imported)
     return replace(config, warnings=config.warnings + imported.warnings)
 
 
 def _parse(path: str | Path | None, text: str, imported: SchedulerImport | None = None) -> Config:
+    """Parse Berth's own file, and put its path before each error and warning."""
     try:
         config = parse_config(text, imported)
     except ConfigError as error:

@@ -19,6 +19,7 @@ def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> tuple[Setti
     except ConfigError as error:
         config = Config()
         faults = list(error.faults)
+    # The file's values come first, so that flags and variables override them.
     given = {FILE_SETTINGS[key]: Given(f"{path}: {key}", raw) for key, raw in config.settings.items()}
     given |= given_values(Settings, {**flags, "config": str(path) if path else None}, environ)
     values = parse_values(Settings, given, faults)
@@ -46,7 +47,10 @@ def _lease_faults(settings: Settings) -> Iterator[str]:
 
 
 def _unsupported(settings: Settings, config: Config) -> Iterator[str]:
-    """A server must not place Pods by only a part of their rules. The CLI adds a caveat to its answers instead."""
+    """Yield an error for each part of kube-scheduler's profiles that Berth cannot run, such as an extender.
+
+    A server must not place Pods by only a part of their rules. The CLI adds a caveat to its answers instead.
+    """
     for part in dict.fromkeys(part for profile in config.profiles for part in profile.unsupported):
         yield (
             f"{settings.scheduler_config}: Berth cannot run {part}: remove it from the file,"
@@ -55,6 +59,7 @@ def _unsupported(settings: Settings, config: Config) -> Iterator[str]:
 
 
 def _flags_of_another_source(values: Mapping[str, Any]) -> Iterator[str]:
+    """Yield an error for each flag that is only for files on a real cluster, and the other way round."""
     if values.get("cluster", KUBERNETES) == KUBERNETES:
         for name in ("as_of", "play"):
             if values.get(name) is not None:

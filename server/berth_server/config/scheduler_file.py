@@ -1,6 +1,9 @@
-"""Reads a KubeSchedulerConfiguration into the profiles that Berth's own file has too.
+"""Reads kube-scheduler's KubeSchedulerConfiguration, for `--scheduler-config`, and turns it into Berth's profiles.
 
-Like kube-scheduler, it refuses unknown keys: a misspelled `pluginConfig` would silently change every placement.
+The file may also be a ConfigMap that contains the configuration. `scheduler_profile` translates each profile.
+
+Like kube-scheduler, the parser refuses unknown keys: a misspelled `pluginConfig` would silently change every placement.
+A field of type `Any` below is a key that is accepted but not used.
 """
 
 import re
@@ -34,7 +37,7 @@ _SKIPPED: Final = (
     "podInitialBackoffSeconds",
     "podMaxBackoffSeconds",
 )
-"""The keys that tune the process. Berth always scores all Nodes."""
+"""Top-level keys that are accepted and ignored. Most tune the process; Berth always scores all Nodes."""
 _LeaseTime = Annotated[float, duration(zero="the default")]
 
 
@@ -109,7 +112,9 @@ def parse_scheduler_config(text: str, source: str) -> SchedulerImport:
 
 
 def _translated(file: _Configuration, where: str) -> SchedulerImport:
+    """Translate all profiles, and the settings of leader election. `where` is the file's location, for messages."""
     entries = file.profiles or (KubeProfile(),)
+    # As in kube-scheduler, a single profile needs no name.
     if len(entries) == 1 and entries[0].scheduler_name is None:
         entries = (replace(entries[0], scheduler_name=KUBE_SCHEDULER_NAME),)
     managed = (resource for extender in file.extenders for resource in extender.managed_resources)
@@ -154,7 +159,7 @@ def _documents(where: str, text: str) -> list[Any]:
 
 
 def _config_map_entries(where: str, document: Any) -> Iterator[tuple[str, str]]:
-    """Yield the entries that may be a configuration, of a ConfigMap or of those in a List."""
+    """Yield the location and text of each ConfigMap entry that may be a configuration. A List is searched too."""
     match document:
         case {"kind": "ConfigMap", "data": dict(data)}:
             for key, text in data.items():
@@ -166,4 +171,5 @@ def _config_map_entries(where: str, document: Any) -> Iterator[tuple[str, str]]:
 
 
 def _key_of(name: str) -> str:
+    """Return the key in the file for the name of a field."""
     return "enableHTTPS" if name == "enable_https" else camel_case(name)

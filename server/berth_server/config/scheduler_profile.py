@@ -1,4 +1,11 @@
-"""Translates one profile of kube-scheduler: which plugins run at which extension points, and with what arguments."""
+"""Translates one profile of kube-scheduler: which plugins run at which extension points, and with what arguments.
+
+kube-scheduler turns a plugin on or off at each extension point, such as preFilter, filter and reserve. A plugin in
+Berth has only two switches, `filter` and `score`. For example, `score: {disabled: [{name: ImageLocality}]}` becomes a
+`PluginConfig` for ImageLocality with `score=False`.
+
+What has no effect in Berth gives a warning. An enabled plugin that Berth lacks goes to `ProfileConfig.unsupported`.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Any, Final
@@ -44,16 +51,18 @@ _ALWAYS_ON: Final = (
     *("SchedulingGates", "PrioritySort", "DefaultBinder"),
     *("GangScheduling", "TopologyPlacementGenerator", "PodGroupPodsCount"),
 )
-"""The default plugins whose work is no plugin in Berth."""
+"""The default plugins whose work is built into Berth, so that a profile cannot turn them off."""
 _COSCHEDULING: Final = "Coscheduling"
 """The plugin of scheduler-plugins. Berth always honours its PodGroups, and needs none of its timeouts."""
 _RETIRED: Final = ("AzureDiskLimits", "CinderLimits", "EBSLimits", "GCEPDLimits")
-"""Files that older versions wrote list them. NodeVolumeLimits has taken over their work."""
+"""Plugins that the files of older kube-schedulers list. NodeVolumeLimits has taken over their work."""
 _IN_TREE: Final = frozenset((*_SAME_NAME, *_VOLUME_CHECKS, _PREEMPTION, _RESIZES, *_ALWAYS_ON, *_RETIRED))
+"""All plugins that come with kube-scheduler. Each counts as enabled unless the profile disables it."""
 _SKIPPED_ARGUMENTS: Final = {
     "VolumeBinding": ("bindTimeoutSeconds",),
     "DynamicResources": ("filterTimeout",),
 }
+"""By plugin, the arguments that are accepted and ignored."""
 
 
 class _Plugin(Frozen):
@@ -62,6 +71,8 @@ class _Plugin(Frozen):
 
 
 class _PluginSet(Frozen):
+    """The plugins that a profile enables and disables at one extension point."""
+
     enabled: tuple[_Plugin, ...] = ()
     disabled: tuple[_Plugin, ...] = ()
 
@@ -100,15 +111,15 @@ class ProfileTranslator:
         """Return the profile. `ignored_resources` are those that the extenders manage."""
         self._check_points()
         self._check_arguments()
-        sets = self._entry.plugins.values()
-        enabled = [plugin.name for point in sets for plugin in point.enabled]
-        others = dict.fromkeys(name for name in enabled if name not in _IN_TREE)
+        plugin_sets = self._entry.plugins.values()
+        enabled = [plugin.name for point in plugin_sets for plugin in point.enabled]
+        out_of_tree = dict.fromkeys(name for name in enabled if name not in _IN_TREE)
         # A plugin that was ported to Berth under its old name runs, so that the file need not change.
-        installed = entry_points(group=PLUGIN_GROUP).names if others else set()
+        installed = entry_points(group=PLUGIN_GROUP).names if out_of_tree else set()
         plugins = [self._plugin(name, self._arguments(name, ignored_resources)) for name in _SAME_NAME]
         unchecked = [name for name in _VOLUME_CHECKS if not self._runs(name, "filter")]
         plugins.append(PluginConfig("NodeVolumes", arguments={"disabledChecks": unchecked}, path=self._path))
-        plugins += [self._plugin(name, self._arguments(name)) for name in others if name in installed]
+        plugins += [self._plugin(name, self._arguments(name)) for name in out_of_tree if name in installed]
         self.warnings += self._differences()
         name = self._entry.scheduler_name or ""
         return ProfileConfig(
@@ -117,15 +128,23 @@ class ProfileTranslator:
             scheduler_names=(name,),
             preemption=self._runs(_PREEMPTION, "postFilter"),
             resize_preemption=self._runs(_RESIZES, "filter"),
-            unsupported=tuple(other for other in others if other not in installed and other != _COSCHEDULING),
+            unsupported=tuple(
+                plugin_name
+                for plugin_name in out_of_tree
+                if plugin_name not in installed and plugin_name != _COSCHEDULING
+            ),
         )
 
-    def _set(self, point: str) -> _PluginSet:
+    def _plugins_at(self, point: str) -> _PluginSet:
         return self._entry.plugins.get(point) or _PluginSet()
 
     def _runs(self, name: str, point: str) -> bool:
-        """An extension point overrides multiPoint, which overrides the defaults. In each, `enabled` wins."""
-        for plugins in (self._set(point), self._set(_MULTI_POINT)):
+        """Whether kube-scheduler would run the plugin `name` at an extension point.
+
+        The point's own lists override multiPoint, which overrides the defaults. In each, `enabled` wins over
+        `disabled`.
+        """
+        for plugins in (self._plugins_at(point), self._plugins_at(_MULTI_POINT)):
             if plugins.entry(name) is not None:
                 return True
             if plugins.disables(name):
@@ -133,7 +152,8 @@ class ProfileTranslator:
         return name in _IN_TREE
 
     def _weight(self, name: str) -> int | None:
-        entry = self._set("score").entry(name) or self._set(_MULTI_POINT).entry(name)
+        """Return the score weight that the profile gives a plugin, or None to keep the plugin's default."""
+        entry = self._plugins_at("score").entry(name) or self._plugins_at(_MULTI_POINT).entry(name)
         if entry is None:
             return None
         if name not in _SAME_NAME:
@@ -161,12 +181,14 @@ class ProfileTranslator:
         )
 
     def _arguments(self, name: str, ignored_resources: Sequence[str] = ()) -> dict[str, Any]:
+        """Return a plugin's arguments from `pluginConfig`, in the form that Berth's plugin takes."""
         given = next((config.args for config in self._entry.plugin_config if config.name == name), {})
         skipped = ("apiVersion", "kind", *_SKIPPED_ARGUMENTS.get(name, ()))
         arguments = {key: value for key, value in given.items() if key not in skipped and value is not None}
         if name == "NodeResourcesFit" and ignored_resources:
             arguments["ignoredResources"] = list(ignored_resources)  # kube-scheduler replaces the profile's list
         if name == "PodTopologySpread":
+            # Berth's plugin takes only the list, which counts only with `defaultingType: List`.
             constraints = arguments.pop("defaultConstraints", [])
             if arguments.pop("defaultingType", "") == "List":
                 arguments["defaultConstraints"] = constraints

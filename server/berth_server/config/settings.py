@@ -77,6 +77,7 @@ def _as_of(raw: Any) -> datetime | Literal["now"]:
 
 
 def _play(raw: Any) -> float | None:
+    """Return how many seconds a Run lasts, or None if `--play` is off. A bare `--play` arrives as "true"."""
     if isinstance(raw, bool) or (isinstance(raw, str) and raw.lower() in _TRUTHS):
         return DEFAULT_PLAY if _truth(raw) else None
     return _duration(parse_text(raw))
@@ -97,14 +98,17 @@ def log_level_option() -> Any:
 
 
 def _on_off(text: str, *, default: bool) -> bool:
+    """Declare a flag that takes `on` or `off`. `text` is its help."""
     return option(default, _switch, "on|off", f"{text} (default {'on' if default else 'off'}).")
 
 
 def _seconds(text: str, default: float) -> float:
+    """Declare a flag that takes a duration. `text` is its help."""
     return option(default, _duration, "DURATION", f"{text} (default {default:g}s).")
 
 
 def _file(text: str) -> Path | None:
+    """Declare an optional flag that takes a path. `text` is its help."""
     return option(None, parse_path, "FILE", text)
 
 

@@ -32,6 +32,7 @@ class _Loader(settings_yaml.Loader):
 
     def construct_document(self, node: yaml.Node) -> Any:
         """Construct the document, unless it has a key twice."""
+        # The first duplicate ends the loop.
         for path, line in _duplicates(node, "", set()):
             raise yaml.YAMLError(f"{path}: is given twice, again in line {line}")
         return super().construct_document(node)
@@ -52,6 +53,7 @@ def load_yaml_documents(text: str) -> list[Any]:
 
 @contextmanager
 def _worded_errors(text: str) -> Iterator[None]:
+    """Turn PyYAML's errors about `text` into a ValueError of one sentence, with the line if it is known."""
     try:
         try:
             yield
@@ -70,6 +72,7 @@ def _worded_errors(text: str) -> Iterator[None]:
 
 
 def _duplicates(node: yaml.Node, path: str, seen: set[int]) -> Iterator[tuple[str, int]]:
+    """Yield the path and the line of each key that its map has already. `seen` has the ids of the visited nodes."""
     if id(node) in seen:  # an alias, already checked at its anchor
         return
     seen.add(id(node))
@@ -79,8 +82,8 @@ def _duplicates(node: yaml.Node, path: str, seen: set[int]) -> Iterator[tuple[st
     elif isinstance(node, yaml.MappingNode):
         names: set[str] = set()
         for key, value in node.value:
-            below = f"{path}.{key.value}" if path else str(key.value)
+            key_path = f"{path}.{key.value}" if path else str(key.value)
             if isinstance(key, yaml.ScalarNode) and key.value in names:
-                yield below, key.start_mark.line + 1
+                yield key_path, key.start_mark.line + 1
             names.add(str(key.value))
-            yield from _duplicates(value, below, seen)
+            yield from _duplicates(value, key_path, seen)
