@@ -21,12 +21,15 @@ from berth_server.observability.logging import Log
 
 OWNER: Final = "driver"
 BATCH: Final = 32
+"""The most keys that one Pop asks for."""
 MAX_BINDS: Final = 64
 """The limit on open attempts, not counting those whose bind has stalled."""
 MAX_STALLED: Final = 512
+"""How many stalled binds may be open beyond MAX_BINDS. A bind has stalled after STALL_SECONDS."""
 MAX_STALLED_PIPELINED: Final = 160
-"""With MAX_BINDS and a BATCH, this fills the 256 calls that a stream may have in progress."""
+"""The same limit over gRPC. With MAX_BINDS and a BATCH, it fills the 256 calls that a stream may have in progress."""
 WAIT_SECONDS: Final = 20.0
+"""How long one Pop waits while the queue is empty."""
 TURN_SECONDS: Final = 0.015
 """How long the in-process driver plans a batch before it lets other tasks run.
 
@@ -45,14 +48,17 @@ _PROBLEMS: Final = {
     Reason.NOT_SYNCED: "the server has not read the whole cluster yet",
     Reason.SHUTTING_DOWN: "the server is shutting down",
 }
-"""What to log in place of the messages that tell a caller to try again. The queue does that by itself."""
+"""What to log in place of the messages that tell a caller to try again, because the queue retries by itself."""
 _OF_A_HANDOVER: Final = frozenset({Reason.NO_LEADER, Reason.NOT_LEADER, Reason.SHUTTING_DOWN})
+"""The errors that are normal while the leader changes. They are logged at level info."""
 
 
 class PlanOrder:
-    """Keeps plans in queue order, while some of them overlap.
+    """Makes plans start in queue order, while the plans of independent items may overlap.
 
-    It is a fair readers-writer lock: turns start in the order in which they were requested.
+    Each plan takes a *turn*. This is a fair readers-writer lock: turns start in the order in which they were requested.
+    An exclusive turn keeps `_line` locked until it ends. An overlapping turn only passes through `_line`, and is then
+    counted in `_overlapping`. `_idle` is set while that count is 0.
     """
 
     def __init__(self) -> None:
@@ -101,11 +107,14 @@ class Driver:
         self._pipelined = pipelined
         self._monotonic = monotonic
         self._turn_ends = 0.0
+        """The monotonic time from which the plans of the current batch yield to the event loop. See TURN_SECONDS."""
         self._order = PlanOrder()
         self._placing = Tasks(finished=lambda _: self._ended.set())
+        """One task for each open attempt."""
         self._binding: dict[str, float] = {}
         """When each bind or Done in progress began, by attempt id."""
         self._ended = asyncio.Event()
+        """Set whenever an attempt ends, to wake `run` at the limit."""
 
     async def run(self) -> None:
         """Schedule until cancelled. The server completes any binds that are still in flight."""
@@ -119,7 +128,11 @@ class Driver:
                         await self._ended.wait()
 
     def _stalled(self) -> int:
-        """Return how many binds do not count. The server stops handing out the keys of a workload that stalls."""
+        """Return how many binds have stalled, and so do not count toward MAX_BINDS.
+
+        Otherwise the slow binds of one workload would block all others. The server stops handing out the keys of a
+        workload that stalls.
+        """
         since = self._monotonic() - STALL_SECONDS
         stalled = sum(began <= since for began in self._binding.values())
         return min(stalled, MAX_STALLED_PIPELINED if self._pipelined else MAX_STALLED)
@@ -171,7 +184,10 @@ class Driver:
             self._log.exception("placing a group failed", **_log_keys(popped))
 
     async def _share_loop(self) -> None:
-        """Yield to the event loop if the turn is over. Later plans wait for this one, so the order stays."""
+        """Yield to the event loop once the batch has used up TURN_SECONDS.
+
+        The queue order is kept, because later plans wait for this plan's turn.
+        """
         if not self._pipelined and self._monotonic() >= self._turn_ends:
             await asyncio.sleep(0)
 
@@ -207,10 +223,10 @@ class Driver:
             self._binding.pop(popped.attempt_id, None)
 
     def _log_error(self, popped: PoppedItem, error: PlacementError) -> None:
-        # Do not log expected errors: the item is reserved by another owner, is a group member, was deleted, or must
-        # wait for a higher priority. The server has already recorded them on the attempt.
         if error.metadata.get("state") == ReservationState.PRE_BINDING.value:
             return  # the bind continues on the server
+        # Do not log expected errors: the item is reserved by another owner, is a group member, was deleted, or must
+        # wait for a higher priority. The server has already recorded them on the attempt.
         expected = error.reason in {Reason.MEMBER_OF_GROUP, Reason.RESERVED_BY_OTHER, Reason.UNKNOWN_ITEM}
         if not expected and error.metadata.get("why") != POSTPONED:
             write = self._log.info if error.reason in _OF_A_HANDOVER else self._log.warning

@@ -39,6 +39,7 @@ _STATUS: Final = {
     Reason.OVER_LIMIT: HTTPStatus.TOO_MANY_REQUESTS,
 }
 _REFUSALS: Final = frozenset({Reason.RESERVATION_CONFLICT, Reason.NOT_ELIGIBLE})
+"""The errors of a bind that failed its check. They are normal, so they are counted but not logged."""
 
 
 class _RequestError(Exception):
@@ -94,6 +95,7 @@ class Handler:
         return response
 
     async def _respond(self, verb: str, request: web.BaseRequest) -> tuple[str, web.Response]:
+        """Return the label `result` for the metrics, and the response."""
         if request.method != hdrs.METH_POST:
             raise _RequestError(HTTPStatus.METHOD_NOT_ALLOWED, "the method must be POST.")
         if hdrs.ORIGIN in request.headers:
@@ -125,6 +127,7 @@ class Handler:
             raise PlacementError(Reason.UNAUTHENTICATED, message) from None
 
     def _failure(self, verb: str, error: PlacementError) -> tuple[str, web.Response]:
+        """Return the label `result` for the metrics, and the response that reports `error`."""
         message = error.message
         if error.reason in {Reason.NOT_LEADER, Reason.NO_LEADER}:
             message = "this replica is not the leader, and knows no leader's extender to redirect to."

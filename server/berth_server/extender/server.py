@@ -79,6 +79,7 @@ class _Reloading:
         self.context.sni_callback = self._choose
 
     def _choose(self, connection: ssl.SSLSocket | ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> None:
+        """Give a connection the newest certificate. `ssl` calls this in each handshake."""
         # Keep the previous certificate while the files are half written.
         with suppress(OSError):
             if (stamps := self._stamp()) != self._stamps:
@@ -87,17 +88,20 @@ class _Reloading:
         connection.context = self._newest
 
     def _stamp(self) -> list[tuple[int, int, int]]:
+        """Return a value that changes when one of the files is rewritten or replaced."""
         files = self._files
         stats = [path.stat() for path in (files.certificate, files.key, files.client_ca) if path is not None]
-        return [(budget.st_mtime_ns, budget.st_ino, budget.st_size) for budget in stats]
+        return [(stat.st_mtime_ns, stat.st_ino, stat.st_size) for stat in stats]
 
 
 def _bound(address: TcpAddress) -> socket.socket:
     """Return a listening socket. The host `::` means every address, also on a machine without IPv6."""
     if address.host == "::":
-        both = socket.has_dualstack_ipv6()
+        is_dual_stack = socket.has_dualstack_ipv6()
         return socket.create_server(
-            ("", address.port), family=socket.AF_INET6 if both else socket.AF_INET, dualstack_ipv6=both
+            ("", address.port),
+            family=socket.AF_INET6 if is_dual_stack else socket.AF_INET,
+            dualstack_ipv6=is_dual_stack,
         )
     family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
     return socket.create_server((address.host, address.port), family=family)

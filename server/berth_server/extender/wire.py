@@ -1,4 +1,8 @@
-"""The JSON of kube-scheduler's extender protocol (k8s.io/kube-scheduler/extender/v1). Keys are Go's field names."""
+"""The JSON of kube-scheduler's extender protocol (k8s.io/kube-scheduler/extender/v1). Keys are Go's field names.
+
+kube-scheduler sends Nodes and victims in one of two forms: as names and UIDs if its configuration has
+`nodeCacheCapable: true`, and otherwise as whole objects.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Final, TypeVar
@@ -43,7 +47,9 @@ class Offer(Struct):
         return [decode(node, _Object, "Nodes.items").metadata.name for node in self.nodes.items or ()]
 
     def filtered(self, names: Sequence[str], rejected: Mapping[str, str]) -> dict[str, Any]:
-        """Return the ExtenderFilterResult, in the form of the request.
+        """Return the ExtenderFilterResult, with names or whole Nodes as in the request.
+
+        `names` are the offered Nodes, and `rejected` has the reason for each rejected Node.
 
         Every rejection is unresolvable: kube-scheduler's preemption does not call filter, so it cannot tell which
         evictions would help.
@@ -101,7 +107,7 @@ class PreemptionArgs(Struct):
 
 
 class BindingArgs(Struct):
-    """ExtenderBindingArgs."""
+    """ExtenderBindingArgs, the request of bind."""
 
     name: _Name = field(name="PodName")
     namespace: _Name = field(name="PodNamespace")
@@ -115,7 +121,7 @@ def decode(data: bytes | Raw, into: type[T], where: str = "the request") -> T:
         try:
             return msgspec.json.decode(data, type=into)
         except (msgspec.DecodeError, UnicodeDecodeError):
-            # kube-scheduler passes on the managedFields of a Pod or a Node byte for byte.
+            # Try again with repaired text: kube-scheduler passes on the managedFields of a Pod or a Node byte for byte.
             return msgspec.json.decode(with_valid_text(bytes(data)), type=into)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise invalid_field(where, str(error)) from None
