@@ -1,1 +1,20 @@
-"""Logs, metrics and traces of the server. Every layer may import this package."""
+"""Logs, metrics and traces of the server. Every layer may import this package.
+
+Logs:
+
+- `logging`: the `Log` interface.
+- `log_setup`: writes a process's log as JSON or as text.
+- `host_log`: the log of a server inside another program.
+- `outage_log`: keeps an outage of the API server from flooding the log.
+
+Metrics and traces:
+
+- `metrics`: declares every metric.
+- `exposition`: serves the metrics to Prometheus.
+- `tracing`: OpenTelemetry spans.
+
+Memory:
+
+- `memory`: reads the container's limit and the peak use.
+- `collector`: keeps the pauses of garbage collection short.
+"""

@@ -22,8 +22,11 @@ PERIOD_SECONDS: Final = 0.5
 PAUSE_SECONDS: Final = 0.003
 """If a collection takes more CPU time than this, its survivors are frozen."""
 THAW_SECONDS: Final = 3600.0
+"""How often the collector considers a *thaw*: a full collection that includes the frozen objects."""
 THAW_GROWTH: Final = 1.25
+"""A thaw runs only if the heap has grown by this factor since the last thaw, or since the start."""
 TRIM_SECONDS: Final = 60.0
+"""How often free heap pages are returned to the operating system."""
 _MALLOC_TRIM: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)
 """glibc's `malloc_trim`, which releases free heap pages. TLS traffic leaves megabytes of such pages an hour."""
 

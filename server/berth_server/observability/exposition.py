@@ -44,7 +44,7 @@ class Pair:
         """Read the files into a server's TLS context. Raises OSError."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
-        # OpenSSL takes these two only as paths, and would read them without a limit.
+        # Check their size first: OpenSSL takes these two files only as paths, and would read them without a limit.
         read_bytes(self.certificate)
         read_bytes(self.key)
         context.load_cert_chain(self.certificate, self.key)
@@ -90,6 +90,7 @@ def serve_metrics(
         host = "0.0.0.0"  # noqa: S104 -- the caller asked for every address
     app: App = make_wsgi_app(registry)
     if token_file is not None:
+        # Read the file once now, so that a missing token fails at the start and not at the first scrape.
         _token_in(token_file)
         app = _requiring_token(token_file, app)
     encryption = None if tls is None else _Encryption(tls)
@@ -118,11 +119,11 @@ def _requiring_token(file: Path, app: App) -> App:
     def guarded(environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
         scheme, _, given = environ.get("HTTP_AUTHORIZATION", "").partition(" ")
         try:
-            known = scheme.lower() == "bearer" and hmac.compare_digest(given.strip().encode(), _token_in(file))
+            is_authorized = scheme.lower() == "bearer" and hmac.compare_digest(given.strip().encode(), _token_in(file))
         except ExpositionError:
             # Fail closed while the file is missing.
-            known = False
-        if known:
+            is_authorized = False
+        if is_authorized:
             return app(environ, start_response)
         start_response("401 Unauthorized", [("WWW-Authenticate", "Bearer"), ("Content-Type", "text/plain")])
         return [_REFUSED]
@@ -172,6 +173,7 @@ class _Connections:
 
 
 def _server_of(host: str, encryption: _Encryption | None) -> type[WSGIServer]:
+    """Return a server class for `make_server`, which takes a class and cannot pass it these options."""
     connections = _Connections()
 
     class Threaded(ThreadingMixIn, WSGIServer):

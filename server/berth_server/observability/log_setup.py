@@ -50,9 +50,9 @@ def configure_logging(
     """
     stream = stream or sys.stdout
     threshold = logging.getLevelNamesMapping()[level.upper()]
-    text = stream.isatty() if log_format is None else log_format == "text"
+    is_text = stream.isatty() if log_format is None else log_format == "text"
     shared: list[Processor] = [] if trace_id is None else [_with_trace(trace_id)]
-    tail = _text_tail(stream) if text else [_as_json]
+    tail = _text_tail(stream) if is_text else [_as_json]
     structlog.configure(
         processors=[*shared, *tail],
         wrapper_class=structlog.make_filtering_bound_logger(threshold),
@@ -87,7 +87,10 @@ def audit_log() -> Log:
 
 
 class _BatchWriter:
-    """Writes the lines of one event loop step together, right after it. A write costs more than rendering a line."""
+    """Writes the audit lines of one event loop step together, right after that step.
+
+    A write costs more than rendering a line.
+    """
 
     def __init__(self, stream: TextIO) -> None:
         self._writer = structlog.WriteLogger(stream)
@@ -105,7 +108,10 @@ class _BatchWriter:
 
 
 class _JsonLines:
-    """Wraps standard error, to which Python, gRPC and plugins write past the log, such as a traceback."""
+    """Wraps standard error, and turns each line that is written there into a JSON log line.
+
+    Python, gRPC and plugins bypass the log, for example with a traceback.
+    """
 
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream
@@ -152,6 +158,7 @@ def _as_json(logger: WrappedLogger, method: str, event: EventDict) -> str:
 
 
 def _text_tail(stream: TextIO) -> list[Processor]:
+    """Return the last processors of the text format, which add the level and the time and render the line."""
     colors = stream.isatty() and not os.environ.get("NO_COLOR")
     renderer = structlog.dev.ConsoleRenderer(
         colors=colors,

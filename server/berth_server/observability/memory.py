@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 _LIMIT_FILES: Final = {"": "memory.max", "memory": "memory.limit_in_bytes"}
-"""By the controller's name in /proc/self/cgroup, which is empty in cgroup v2."""
+"""The file that has the limit, by the controller's name in /proc/self/cgroup. That name is empty in cgroup v2."""
 _UNLIMITED: Final = 2**60
 """cgroup v1 has no word for "no limit", and writes a number near 2**63."""
 

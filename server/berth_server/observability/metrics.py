@@ -61,6 +61,7 @@ class _Series(Mapping[_K, _M]):
     """The series of one metric, each created on first use. There are hundreds, and an embedded server needs few."""
 
     def __init__(self, family: _M, labels: Mapping[_K, Sequence[str]]) -> None:
+        """`family` is the metric. `labels` has the label values for each key that callers may look up."""
         self._family = family
         self._labels = labels
         self._created: dict[_K, _M] = {}
@@ -87,6 +88,7 @@ class _NoMetric:
 
 
 def _factory(metric_type: str, registry: CollectorRegistry | None) -> Callable[..., Any]:
+    """Return the constructor of a prometheus_client class such as "Counter", or a stand-in without a registry."""
     if registry is None:
         return _NoMetric()
     import prometheus_client  # noqa: PLC0415 - it loads an HTTP server and client
@@ -129,7 +131,10 @@ class Metrics:
         self._add_extender()
 
     def create_all_series(self) -> None:
-        """Call before the first scrape: Prometheus misses the first increase of a series that did not start at 0."""
+        """Create every labelled series with the value 0.
+
+        Call this before the first scrape: Prometheus misses the first increase of a series that did not start at 0.
+        """
         for series in self._labelled:
             list(series.values())
 

@@ -9,12 +9,14 @@ from typing_extensions import override
 from berth_server.observability.logging import Log
 
 SAY_AGAIN_SECONDS: Final = 60.0
+"""The time between two reminders that an outage continues."""
 
 
 class OutageLog(Log):
-    """Passes lines on. Warnings during an outage are mostly its consequences, so they get the level info.
+    """Wraps a `Log`. Warnings during an outage are mostly its consequences, so they get the level info.
 
-    An outage lasts while any witness gets no answer. The witnesses are the Lease and the watches.
+    The *witnesses* of an outage are the leader election and the watches. Each reports under its `kind`, such as "Lease"
+    or "Pod", whether the API server answers it. An outage lasts while any witness gets no answer.
     """
 
     def __init__(self, log: Log, monotonic: Callable[[], float] = time.monotonic) -> None:
@@ -34,7 +36,7 @@ class OutageLog(Log):
         return bool(self._unanswered)
 
     def unanswered(self, kind: str, reason: str) -> None:
-        """Begin or continue an outage."""
+        """Record that the witness `kind` got no answer. This begins an outage, or continues one."""
         now = self._monotonic()
         if not self.in_outage:
             self._began = self._logged_at = now
@@ -45,7 +47,7 @@ class OutageLog(Log):
         self._unanswered.add(kind)
 
     def answered(self, kind: str) -> None:
-        """End the outage, if this was its last witness."""
+        """Record that the witness `kind` got an answer. The outage ends if no other witness lacks one."""
         if self._unanswered == {kind}:
             self._log.info("the API server answers again", after_seconds=round(self._monotonic() - self._began, 1))
         self._unanswered.discard(kind)
@@ -56,7 +58,7 @@ class OutageLog(Log):
 
     @override
     def warning(self, event: str, **values: Any) -> None:
-        # A single witness may have a lasting problem of its own, which must not hide others.
+        # A single witness may have a lasting problem of its own, which must not hide other warnings.
         write = self._log.info if len(self._unanswered) > 1 else self._log.warning
         write(event, **values)
 
