@@ -121,11 +121,15 @@ def extender_config(**flags: Any) -> None:
 
     Pass the flags of `serve`, including --extender-listen. The flags after --show describe kube-scheduler's side.
     """
-    own = {name: flags.pop(name) for name in list(flags) if name not in options_of(Settings)}
-    _run(flags, "extender_config", **own)
+    scheduler_flags = {name: flags.pop(name) for name in list(flags) if name not in options_of(Settings)}
+    _run(flags, "extender_config", **scheduler_flags)
 
 
 def _run(flags: Mapping[str, Any], command: str, **more: Any) -> None:
+    """Resolve the settings, and call the function `command` of the module `berth_server.app.<command>`.
+
+    `more` are further keyword arguments for that function. A problem that the operator can fix ends the process with 1.
+    """
     _end_at_once_on_signals()
     # numpy would start a thread for each core, which spins for a while. Berth does no linear algebra.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
@@ -136,7 +140,7 @@ def _run(flags: Mapping[str, Any], command: str, **more: Any) -> None:
 
     try:
         settings, config = resolve(flags, os.environ)
-        if command != "serve":  # which has a log for them
+        if command != "serve":  # `serve` writes the warnings to its log
             for warning in config.warnings:
                 click.echo(f"berth-server: warning: {warning}", err=True)
         run(settings, config, **more)
@@ -158,7 +162,8 @@ def _fail(error: Exception) -> NoReturn:
 def _end_at_once_on_signals() -> None:
     """Exit immediately on SIGINT and SIGTERM: before the server starts, there is nothing to shut down.
 
-    The default action is not delayed by a long read or import. PID 1 in a container has none, and needs a handler.
+    The default action is not delayed by a long read or import. PID 1 in a container has no default action, and needs
+    a handler.
     """
 
     def end(number: int, _frame: FrameType | None) -> None:

@@ -49,7 +49,10 @@ ALIVE_SECONDS: Final = 60.0
 ENDS_SOON_DAYS: Final = 14
 _BASE_BYTES: Final = 160 * 2**20
 _BYTES_FOR_EACH_POD: Final = 11 * 2**10
-"""With its share of Nodes, volumes and controllers. Both figures follow from docs/reference/performance.md."""
+"""The memory for one Pod, with its share of Nodes, volumes and controllers.
+
+This figure and _BASE_BYTES follow from docs/reference/performance.md.
+"""
 _NO_WORKLOAD_API: Final = Finding(
     "gangs",
     State.OK,
@@ -58,6 +61,7 @@ _NO_WORKLOAD_API: Final = Finding(
 )
 _ORDER: Final = (State.FAILED, State.WARNING, State.OK)
 _COUNTED: Final = {"rights": "rights that Berth needs and has", "served": "APIs that are served"}
+"""The checks with many findings. Their passed findings are printed as one count, after this text."""
 
 
 def doctor(settings: Settings, config: Config) -> None:
@@ -69,7 +73,7 @@ def doctor(settings: Settings, config: Config) -> None:
 
 
 async def _problems_first(findings: AsyncIterator[Finding]) -> AsyncIterator[Finding]:
-    """Sort the findings, and count those of the long checks that have passed."""
+    """Yield failures, then warnings, then what is fine. The passed findings of a check in _COUNTED become one."""
     every = [finding async for finding in findings]
     passed = Counter[str]()
     for finding in sorted(every, key=lambda finding: _ORDER.index(finding.state)):
@@ -97,18 +101,19 @@ async def examine(settings: Settings, config: Config, *, now: int | None = None)
 async def _cluster(
     settings: Settings, config: Config, source: Source, client: LibraryClient, now: int | None
 ) -> AsyncIterator[Finding]:
+    """Run the checks that need the API server. A failed request ends them."""
     connection = client.connection
     checkup = Checkup(client)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     try:
-        version, there = await version_and_clock(connection)
+        version, server_time = await version_and_clock(connection)
     except KubeError as error:
         remedy = "Check the address, the credentials and the proxy, and that the API server is running."
         yield Finding("connection", State.FAILED, str(error), remedy)
         return
     yield Finding("connection", State.OK, f"{connection.server} is {version}")
-    here = now if now is not None else round(datetime.now(UTC).timestamp() * SECOND)
-    yield _clock(here, there)
+    local_time = now if now is not None else round(datetime.now(UTC).timestamp() * SECOND)
+    yield _clock(local_time, server_time)
     namespace = lease_namespace(settings, source)
     try:
         unserved: set[Api] = set()
@@ -116,7 +121,7 @@ async def _cluster(
             yield finding
         async for finding in _rights(needed_rights(settings, config, kinds, namespace), kinds, checkup, unserved):
             yield finding
-        async for finding in _leases(settings, config, kinds, checkup, unserved, namespace, there or here):
+        async for finding in _leases(settings, config, kinds, checkup, unserved, namespace, server_time or local_time):
             yield finding
         async for finding in neighbours(settings, config, kinds, checkup):
             yield finding
@@ -144,6 +149,10 @@ async def _resources(config: Config, kinds: Kinds, client: LibraryClient, unserv
 async def _rights(
     rights: Iterable[NeededRight], kinds: Kinds, checkup: Checkup, unserved: set[Api]
 ) -> AsyncIterator[Finding]:
+    """Ask the API server about each right. A missing right is only a warning if Berth can work without it.
+
+    A *limitation* says what Berth cannot do without a right. It is empty if Berth cannot work at all.
+    """
     unlisted = set()
     limitations = LIMITATIONS | {kind: followed.limitation for kind, followed in kinds.followed.items()}
     for right in rights:
@@ -200,6 +209,7 @@ async def _has_workload_api(connection: Connection) -> bool:
 
 
 def _served(followed: Followed, version: str, *, served: bool) -> Finding:
+    """Return the finding for one watched resource. `version` is the API version that Berth would use."""
     api = f"{followed.api.resource} {version}"
     if version != followed.api.version and (followed.writes or not followed.reads(version)):
         problem = f"only {api} is served, so {followed.limitation}"
@@ -229,15 +239,16 @@ def _right(right: NeededRight, limitation: str, *, granted: bool, served: bool) 
     return Finding("rights", State.FAILED, f"may not {what}", remedy)
 
 
-def _clock(here: int, there: int | None) -> Finding:
-    if there is None:
+def _clock(local_time: int, server_time: int | None) -> Finding:
+    """Compare this machine's clock with the API server's. Both times are in microseconds."""
+    if server_time is None:
         return Finding("clock", State.WARNING, "the API server sends no Date header", "Compare the clocks by hand.")
-    off = (here - there) / SECOND
+    skew = (local_time - server_time) / SECOND
     # The Date header is truncated to whole seconds.
-    says = f"{max(abs(off - 0.5) - 0.5, 0.0):.0f} s {'ahead of' if off > 0 else 'behind'} the API server's"
-    if abs(off) <= MOST_SKEW:
-        return Finding("clock", State.OK, says)
-    return Finding("clock", State.FAILED, says, "Synchronize the clocks with NTP: Berth may reject heartbeats.")
+    message = f"{max(abs(skew - 0.5) - 0.5, 0.0):.0f} s {'ahead of' if skew > 0 else 'behind'} the API server's"
+    if abs(skew) <= MOST_SKEW:
+        return Finding("clock", State.OK, message)
+    return Finding("clock", State.FAILED, message, "Synchronize the clocks with NTP: Berth may reject heartbeats.")
 
 
 async def _own_lease(settings: Settings, checkup: Checkup, namespace: str, now: int) -> AsyncIterator[Finding]:
@@ -256,6 +267,7 @@ async def _own_lease(settings: Settings, checkup: Checkup, namespace: str, now: 
 
 
 async def _kruntimes_scheduler(checkup: Checkup, namespace: str, now: int) -> AsyncIterator[Finding]:
+    """Report each kruntimes scheduler that still renews its Lease, and so competes for the same Runs."""
     others = await checkup.leases(KRUNTIMES_LEASE, namespace)
     if others is None:
         remedy = "To see whether the kruntimes scheduler runs, run doctor as a user who may list Leases."
@@ -298,6 +310,7 @@ def _holder(record: LeaseRecord, now: int) -> str:
 
 
 def _age(record: LeaseRecord, now: int) -> float:
+    """Return the seconds since the Lease was renewed. `now` is in microseconds."""
     renewed = micros(record.renewed)
     return float("inf") if renewed is None else (now - renewed) / SECOND
 

@@ -36,6 +36,7 @@ def drive(settings: DriveSettings) -> None:
 
 
 async def _drive(settings: DriveSettings, log: Log) -> bool:
+    """Drive until a signal arrives. Return False if the server refuses the driver."""
     stopping = listen_for_signals()
     async with berth.StreamClient(settings.target, credentials=_credentials(settings)) as client:
         placing = RemotePlacing(client, SystemClock(), log, lease=settings.lease)

@@ -25,14 +25,17 @@ from berth_server.placement.service import PlacementService
 
 
 class ExtenderParts(Frozen):
-    """The extender's decisions and its listener."""
+    """The service that makes the extender's decisions, and the HTTP listener that calls it."""
 
     service: ExtenderService
     server: ExtenderServer
 
 
 def extender_of(service: PlacementService, profile: str = "") -> ExtenderService:
-    """Return the extender's decisions for Pods, with the custom plugins of a profile."""
+    """Return the service that makes the extender's decisions.
+
+    It runs the custom plugins of `profile`, and the built-in filters that guard what Berth holds for other Pods.
+    """
     custom = service.reader.engine(profile, POD).profile.only_custom()
     filters = GuardFilters(
         capacity=build("capacity", (), (NodeResourcesFit, NodeStandingReservations)),

@@ -45,7 +45,8 @@ def scheduler_configuration(settings: Settings, config: Config, side: SchedulerS
     engines = engines_of(config, Kinds(kinds_of(settings, config)))
     custom = engines[settings.extender_profile or next(iter(engines))][POD].profile.only_custom()
     verbs: dict[str, Any] = {"filterVerb": "filter", "bindVerb": "bind"}
-    # With the sum of the weights, a plugin counts as much in kube-scheduler as in Berth. Without one, a call is saved.
+    # With the sum of the weights, a plugin counts as much in kube-scheduler as in Berth. If no custom plugin scores,
+    # leave `prioritize` out, which saves a call.
     if weight := sum(score_weight for _, score_weight in custom.scores):
         verbs |= {"prioritizeVerb": "prioritize", "weight": weight}
     transport: dict[str, Any] = {"nodeCacheCapable": True, "httpTimeout": "5s"}
@@ -57,8 +58,9 @@ def scheduler_configuration(settings: Settings, config: Config, side: SchedulerS
             "keyFile": side.scheduler_key_file,
         }
         transport |= {"enableHTTPS": True, "tlsConfig": {key: value for key, value in tls.items() if value}}
-    # Unless `preempt` is ignorable, kube-scheduler gives up a preemption if the call fails, or if the answer names a
-    # victim on another Node, as it must for a group of mode `all`. No write to the Pod makes it try again.
+    # `preempt` gets an entry of its own, which is always ignorable. Otherwise kube-scheduler gives up a preemption if
+    # the call fails, or if the answer names a victim on another Node, as it must for a group of mode `all`. No write to
+    # the Pod makes kube-scheduler try again.
     extenders = [
         {"urlPrefix": url, **verbs, "ignorable": side.ignorable, **transport},
         {"urlPrefix": url, "preemptVerb": "preempt", "ignorable": True, **deepcopy(transport)},  # or YAML has aliases

@@ -21,7 +21,7 @@ RACE: Final = f"kube-scheduler is still running, and Berth also schedules the Po
 
 
 def rival_lease(settings: Settings, config: Config, own_namespace: str) -> tuple[str, str] | None:
-    """Return the namespace and name of the Lease that nobody should renew, or None if there is none."""
+    """Return the namespace and name of kube-scheduler's Lease, or None if kube-scheduler cannot compete with Berth."""
     takes_over = config.pods.mode == "schedule" and KUBE_SCHEDULER_NAME in config.pods.scheduler_names
     namespace, _, name = config.scheduler_lease.partition("/")
     is_shared = settings.leader_elect and (own_namespace, settings.lease_name) == (namespace, name)
@@ -47,7 +47,7 @@ async def watch_rival(
 ) -> None:
     """Log an error for every check that finds the Lease renewed. It runs until it is cancelled."""
     title = "/".join(lease)
-    renewed = None
+    last_renewed = None  # the Lease's renewTime at the previous check, or None if that is unknown
     has_failed = False
     while True:
         try:
@@ -55,12 +55,12 @@ async def watch_rival(
         except KubeError as error:
             if not has_failed:
                 log.warning("cannot tell whether kube-scheduler still runs", lease=title, problem=str(error))
-            renewed = None
+            last_renewed = None
             has_failed = True
         else:
             # Comparing two readings needs no clock that agrees with kube-scheduler's.
-            if record is not None and record.holder and renewed not in (None, record.renewed):
+            if record is not None and record.holder and last_renewed not in (None, record.renewed):
                 log.error(RACE, lease=title, holder=record.holder, fix=remedy_of(*lease))
-            renewed = "" if record is None else record.renewed
+            last_renewed = "" if record is None else record.renewed
             has_failed = False
         await sleep(clock, CHECK_SECONDS)

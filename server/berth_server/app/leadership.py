@@ -23,10 +23,12 @@ from berth_server.state.reservations import State
 PATIENCE_SECONDS: Final = 1.0
 """The longest that a new leader waits for a watch to catch up before it lists the resource again."""
 _PROBE_SECONDS: Final = 1.0
-"""About how long `LastChange` takes. It saves the list of a resource that takes longer."""
+"""About how long a call of `LastChange` takes. The call is made only if listing the resource would take longer."""
 _LISTED_PER_SECOND: Final = 5000
+"""An estimate of how many objects a list delivers in a second."""
 _LEAST_PATIENCE_SECONDS: Final = 0.2
 AGAIN_SECONDS: Final = 0.5
+"""The pause after a failed read of the latest resource version."""
 FRESH_SECONDS: Final = 60.0
 """A leader whose cached cluster state is older than this is unhealthy. An idle watch renews about every 30 s."""
 _HEALTH_SECONDS: Final = 1.0
@@ -34,8 +36,12 @@ _HEALTH_SECONDS: Final = 1.0
 Newest = Callable[[str], Awaitable[int]]
 """Returns the API server's current resource version for a kind. Raises a KubeError."""
 LastChange = Callable[[str, int, int], Awaitable[int]]
-"""Returns the version that a kind's watch must reach from the first version, to show all changes up to the second."""
+"""Takes a kind, the version that its watch has reached, and the API server's current version.
+
+Returns the version that the watch must reach to show all changes between those two.
+"""
 Lead = Callable[[], Awaitable[None]]
+"""Starts the work that only a leader does, such as the driver."""
 
 
 class Candidacy:
@@ -72,7 +78,11 @@ class Candidacy:
         self._elector.tls_name = name
 
     async def look(self) -> None:
-        """Call this before the cluster is listed. If no other replica leads from now on, the lists lack no write."""
+        """Read the Lease. Call this before the cluster is listed.
+
+        If the Lease is free, and no other replica leads from now on, the lists contain every earlier leader's writes.
+        This replica can then lead without waiting for its watches.
+        """
         if self._elector.election.candidate:
             await self._elector.look()
 
@@ -113,6 +123,7 @@ class Candidacy:
         await self._elector.release()
 
     async def _promote(self, service: PlacementService, lead: Lead) -> None:
+        """Wait for the Lease, let the watches catch up with the previous leader's writes, and start to lead."""
         await self._leads.wait()
         began = self._clock.monotonic()
         optional: dict[str, asyncio.Task[None]] = {}
@@ -127,15 +138,16 @@ class Candidacy:
                     optional[kind] = asyncio.create_task(self._catch_up(service, kind), name=f"catch up {kind}")
             await asyncio.gather(*required, service.ingest.wait_for_optional(optional))
         if not self._replica.has_lease():
-            return  # it lapsed while the watches caught up
+            return  # the Lease lapsed while the watches caught up
         self._replica.leader = True
         service.callers.take_over()
         await service.derive_standing_reservations()
         self._log.info("leading", after_seconds=round(self._clock.monotonic() - began, 3))
         await lead()
-        await asyncio.gather(*optional.values())  # raises the exception of one that ends late
+        await asyncio.gather(*optional.values())  # a catch-up that ends late may still raise an exception
 
     async def _catch_up(self, service: PlacementService, kind: str) -> None:
+        """Wait until the view of a kind has all changes up to now. If its watch is too slow, list the kind again."""
         # A quiet watch never shows that it is up to date, so wait no longer than a new list would take.
         view = service.ingest.views[kind]
         version = await self._version_of(kind)
@@ -145,6 +157,7 @@ class Candidacy:
         await service.ingest.catch_up(kind, version, min(PATIENCE_SECONDS, list_seconds))
 
     async def _version_of(self, kind: str) -> int:
+        """Return the API server's current resource version for a kind. Retry until the API server answers."""
         logged = ""
         while True:
             try:
@@ -156,6 +169,7 @@ class Candidacy:
             await asyncio.sleep(AGAIN_SECONDS)
 
     def _changed(self) -> None:
+        """Copy the current leader's addresses to the replica, and wake `_promote` if this replica has won."""
         election = self._elector.election
         leader = election.leader(self._clock.monotonic())
         if leader is not None and leader.address and leader.address == self._elector.address:
@@ -181,9 +195,9 @@ async def drive(driver: Driver) -> None:
             raise
 
 
-async def keep_health(service: PlacementService, tell: Callable[[bool], Awaitable[None]]) -> None:
+async def keep_health(service: PlacementService, report: Callable[[bool], Awaitable[None]]) -> None:
     """Report every second, until cancelled, whether this process is the leader and its watches are up to date."""
     while True:
         replica = service.reader.replica
-        await tell(replica.leader and not replica.is_taking_over and service.reader.view_age() <= FRESH_SECONDS)
+        await report(replica.leader and not replica.is_taking_over and service.reader.view_age() <= FRESH_SECONDS)
         await asyncio.sleep(_HEALTH_SECONDS)

@@ -18,16 +18,16 @@ from berth_server.objects.reports import CORE_EVENTS, CRON_JOBS, DEPLOYMENTS, KU
 
 def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namespace: str) -> Iterator[NeededRight]:
     """Yield every right that is used, in the order of docs/reference/permissions.md."""
-    writes = settings.role == "scheduler"
+    is_scheduler = settings.role == "scheduler"
     for followed in kinds.followed.values():
-        verbs = ("get", "list", "watch") if followed.role is Role.ITEM and writes else ("list", "watch")
+        verbs = ("get", "list", "watch") if followed.role is Role.ITEM and is_scheduler else ("list", "watch")
         yield from (NeededRight(verb, followed.api) for verb in verbs)
     if "Pod" in kinds:
         yield from (NeededRight("list", api) for api in (CORE_EVENTS, KUEUE_WORKLOADS, DEPLOYMENTS, CRON_JOBS))
-    if writes:
+    if is_scheduler:
         yield from _writes(settings, config, kinds)
     if settings.leader_elect:
-        for verb in ("get", "create", "update") if writes else ("get",):
+        for verb in ("get", "create", "update") if is_scheduler else ("get",):
             # RBAC cannot restrict `create` with resourceNames.
             name = "" if verb == "create" else settings.lease_name
             fallback = "patch" if verb == "update" else ""

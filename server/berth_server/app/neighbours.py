@@ -1,4 +1,9 @@
-"""The check of `berth-server doctor` for Nodes and device pools that another scheduler uses too."""
+"""The check of `berth-server doctor` for Nodes and device pools that another scheduler uses too.
+
+Two schedulers do not see each other's reservations, so both can give away the same capacity. The extender is the
+*guard* against that: it checks each bind of kube-scheduler against what Berth holds. This check looks at the running
+Pods, and warns if both schedulers use a Node or a pool without a guard.
+"""
 
 from collections.abc import AsyncIterator, Iterable
 from dataclasses import dataclass, field
@@ -16,6 +21,7 @@ _RUNNING: Final = "spec.nodeName!=,status.phase!=Succeeded,status.phase!=Failed"
 _PER_NODE: Final = ("DaemonSet", "Node")
 """The owners of the Pods that every Node has. They rarely wait for capacity."""
 _NAMED: Final = 3
+"""The most Nodes or pools that a warning names."""
 
 
 @dataclass(slots=True)
@@ -29,7 +35,7 @@ class _Use:
         (self.own if is_ours else self.foreign).update(names)
 
     def shared(self) -> list[str]:
-        """Until Berth has used any, it may come to share all those of the others."""
+        """Return the names that both use. While Berth uses none, it may come to share any that the others use."""
         return sorted(self.foreign & self.own if self.own else self.foreign)
 
 
@@ -41,6 +47,7 @@ async def neighbours(settings: Settings, config: Config, kinds: Kinds, checkup: 
         return
     nodes, is_ours = await _use_of_nodes(config, kinds, checkup)
     pools = await _use_of_device_pools(config, kinds, checkup, is_ours)
+    # Berth has no Pods yet, so every Node of the others counts, except those that its profiles rule out.
     if nodes.shared() and not nodes.own:
         nodes.foreign -= await _avoided_nodes(config, kinds, checkup)
 
@@ -75,6 +82,7 @@ async def _use_of_nodes(config: Config, kinds: Kinds, checkup: Checkup) -> tuple
 
 
 async def _use_of_device_pools(config: Config, kinds: Kinds, checkup: Checkup, is_ours: dict[str, bool]) -> _Use:
+    """Return which schedulers use which device pools. `is_ours` says by UID whether a Pod is Berth's."""
     pools = _Use()
     claims = kinds.followed["ResourceClaim"].api
     if not config.pods.allocate_devices or not await checkup.may(NeededRight("list", claims)):
@@ -95,6 +103,7 @@ async def _avoided_nodes(config: Config, kinds: Kinds, checkup: Checkup) -> set[
     filters = [plugin for profile in used for plugin in profile.filters]
     affinities = [plugin for plugin in filters if isinstance(plugin, NodeAffinity)]
     api = kinds.followed["Node"].api
+    # A profile without the NodeAffinity filter may use any Node.
     if len(affinities) < len(used) or not await checkup.may(NeededRight("list", api)):
         return set()
     avoided = set()
@@ -107,6 +116,7 @@ async def _avoided_nodes(config: Config, kinds: Kinds, checkup: Checkup) -> set[
 
 
 def _pools(status: dict[str, Any]) -> list[str]:
+    """Return the pool of each device in a ResourceClaim's status, as `driver/pool`."""
     results = status.get("allocation", {}).get("devices", {}).get("results", ())
     return [f"{result['driver']}/{result['pool']}" for result in results]
 

@@ -18,8 +18,9 @@ from berth_server.observability.metrics import Metrics
 
 
 def profiles_of(config: Config, kinds: Sequence[Kind]) -> dict[str, dict[str, Profile]]:
-    """Build every profile for each kind, with its custom plugins. Raises ProfileError."""
+    """Build the profiles with their custom plugins, by profile name and then by kind. Raises ProfileError."""
     profiles = {profile.name: _of_kinds(profile, kinds) for profile in config.profiles}
+    # All profiles share one queue, so only the first may have a plugin that orders it.
     for later in config.profiles[1:]:
         for choice in later.plugins:
             if any(
@@ -31,6 +32,7 @@ def profiles_of(config: Config, kinds: Sequence[Kind]) -> dict[str, dict[str, Pr
 
 
 def _of_kinds(config: ProfileConfig, kinds: Sequence[Kind]) -> dict[str, Profile]:
+    """Build one profile for each kind, by the kind's name."""
     custom = {kind.name: [plugin for plugin in _load(config, kinds) if kind.name in plugin.kinds] for kind in kinds}
     # A custom plugin is valid, but unused, if it is disabled or if its kinds are off.
     used = {*_built_in(kinds), *(plugin.NAME for of_kind in custom.values() for plugin in of_kind)}
@@ -85,10 +87,12 @@ def observe_plugins(engines: Engines, metrics: Metrics, log: Log) -> None:
 
 @dataclass
 class _Observer(PluginObserver):
+    """Records the running time and the failures of one custom plugin."""
+
     _name: str
     _metrics: Metrics
     _log: Log
-    _last: str = ""
+    _logged_problem: str = ""
 
     def ran(self, seconds: float) -> None:
         self._metrics.plugin_duration[self._name].observe(seconds)
@@ -96,8 +100,8 @@ class _Observer(PluginObserver):
     def failed(self, error: BaseException) -> None:
         self._metrics.plugin_errors[self._name].inc()
         # A broken plugin fails for every item, so a repeated traceback is logged only once.
-        if (problem := problem_of(error)) != self._last:
-            self._last = problem
+        if (problem := problem_of(error)) != self._logged_problem:
+            self._logged_problem = problem
             self._log.exception("a plugin failed", plugin=self._name, problem=problem)
 
 

@@ -78,8 +78,13 @@ def _raise_file_limit() -> None:
 
 
 async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
+    """Build the server, open its listeners, load the cluster, and serve until the returned event is set.
+
+    The listeners open first, but the server counts as synced only once the cluster is loaded.
+    """
     asyncio.get_running_loop().set_exception_handler(log_loop_error)
     async with AsyncExitStack() as stack:
+        # Garbage collection is off until `reading.close()`, when the cluster is loaded.
         reading = stack.enter_context(ExitStack())
         reading.enter_context(reading_much())
         parts = build_parts(settings, config, log, revision=revision())
@@ -132,6 +137,7 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
 
 
 async def _start(settings: Settings, parts: Parts) -> None:
+    """Load the cluster. With leader election, the promotion derives the standing reservations instead."""
     if parts.candidacy is not None:
         await parts.candidacy.look()
     await parts.service.start(needs_all=parts.connection is None)
@@ -158,6 +164,12 @@ def _serve_metrics(parts: Parts, settings: Settings, address: TcpAddress) -> Exp
 async def _run_until(
     stopping: Stopping, settings: Settings, parts: Parts, server: RpcServer, extension: ExtenderParts | None, log: Log
 ) -> None:
+    """Run the background tasks until `stopping` is set, and then shut down in order.
+
+    The tasks are cancelled in three groups: `ended_first` before the work in flight is finished, so that no new work
+    starts; `background` after that work, which needs the watches; and `ended_last` once the Events are sent.
+    """
+
     def supervised(name: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         return _supervised(name, work, stopping, log)
 
@@ -255,14 +267,14 @@ async def _done_before(stopping: asyncio.Event, work: Coroutine[Any, Any, None])
 def _supervised(name: str, work: Coroutine[Any, Any, None], stopping: Stopping, log: Log) -> asyncio.Task[None]:
     """Start a background task. If it raises, log the error and shut down the whole server."""
 
-    def over(task: asyncio.Task[None]) -> None:
+    def on_done(task: asyncio.Task[None]) -> None:
         if not task.cancelled() and task.exception() is not None:
             log.error("a background task failed: shutting down", part=name, exc_info=task.exception())
             stopping.failed = True
             stopping.set()
 
     task = asyncio.create_task(work, name=name)
-    task.add_done_callback(over)
+    task.add_done_callback(on_done)
     return task
 
 

@@ -24,9 +24,10 @@ class TracedEngine(Engine):
     @override
     def decide(self, cycle: Cycle) -> Choice:
         with self._tracer.span("prefilter"):
-            _ = cycle.cycle_state
+            _ = cycle.cycle_state  # the first read runs the PreFilters
         with self._tracer.span("filter"):
             codes = cycle.filter()
         with self._tracer.span("score"):
             row = cycle.choose(codes)
+        # `codes` has one number for each candidate's filter result. Count the candidates with each number.
         return Choice(row, np.bincount(codes, minlength=1).tolist())

@@ -17,8 +17,8 @@ async def upkeep(
     service: PlacementService, queue: QueueConfig, *, rescues: bool = True, sleep: Sleep = asyncio.sleep
 ) -> None:
     """Run until cancelled. With `rescues`, also requeue Runs whose Runtime Pod was deleted before they started."""
-    rounds = round(sweep.PERIOD_SECONDS / gauges.PERIOD_SECONDS)
-    count = 0
+    rounds_per_sweep = round(sweep.PERIOD_SECONDS / gauges.PERIOD_SECONDS)
+    round_number = 0
     while True:
         service.run_due_timers()
         service.recovery.partial_groups.check()
@@ -28,8 +28,8 @@ async def upkeep(
         gauges.refresh(service)
         if rescues:
             service.recovery.rescuer.check()
-        count += 1
-        if count % rounds == 0:
+        round_number += 1
+        if round_number % rounds_per_sweep == 0:
             await service.recovery.sweeper.sweep()
             await service.recovery.group_sweeper.sweep()
         await sleep(gauges.PERIOD_SECONDS)

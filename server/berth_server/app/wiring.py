@@ -2,6 +2,10 @@
 
 A `Kind` is the adapter for one type of object that Berth schedules: Pods or Runs. An `Engine` runs the filter and score
 plugins of one profile for one Kind.
+
+`build_parts` is the entry point. It builds the kinds and their engines, then the access to the cluster (`_kubernetes`
+for a real one, `_from_files` otherwise), and from these the scheduler and its inspector. `doctor` and the embedded
+servers also use the single steps, such as `kinds_of`.
 """
 
 import random
@@ -93,6 +97,7 @@ class Parts:
     background: Mapping[str, Background]
     """Tasks to run while the server serves, by name."""
     play: "Play | None" = None
+    """The simulation of `--play`, or None."""
     connection: "Connection | None" = None
     """Must be opened before the service starts."""
     tracer: OtelTracer | None = None
@@ -109,6 +114,7 @@ class ClusterAccess:
     store: Store
     origin: str
     frozen_at: datetime | None = None
+    """The time at which the cluster's clock is stopped, or None if the clock runs."""
     play: "Play | None" = None
     connection: "Connection | None" = None
     candidacy: "Candidacy | None" = None
@@ -117,6 +123,7 @@ class ClusterAccess:
     named: ClusterInfo = field(default_factory=ClusterInfo)
     """What `info` returns if there is no connection."""
     lookup: Lookup | None = None
+    """Reads the resources that are not watched, such as Events, for explanations."""
     queue_source: QueueSource = QueueSource.OWN
 
     def info(self) -> ClusterInfo:
@@ -125,12 +132,15 @@ class ClusterAccess:
 
 
 def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
-    """Return the enabled adapters, for Runs, Pods or both. Raises StartError if both are off, or for a plugin."""
+    """Return the enabled adapters, for Runs, Pods or both.
+
+    Raises StartError if both are off, or if a custom plugin cannot be loaded.
+    """
     kinds: list[Kind] = [] if config.run_mode == "off" else [run_kind(required=config.run_mode == "schedule")]
     pods = config.pods
     needs_pods = settings.extender_listen is not None or any(profile.scheduler_names for profile in config.profiles)
-    on_cluster = "read" if needs_pods else "off"
-    mode = pods.mode or (on_cluster if settings.cluster == KUBERNETES else "schedule")
+    default_on_real_cluster = "read" if needs_pods else "off"
+    mode = pods.mode or (default_on_real_cluster if settings.cluster == KUBERNETES else "schedule")
     if mode != "off":
         schedulers = frozenset(pods.scheduler_names if mode == "schedule" else ())
         allocates = pods.allocate_devices or settings.cluster != KUBERNETES
@@ -156,7 +166,7 @@ def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
 
 
 def router_of(config: Config) -> Router:
-    """Return the prediction of the routing policy."""
+    """Return the router, which predicts which scheduler the routing policy gives a new Pod."""
     return Router(config.pods.routing, target=config.pods.scheduler_names[0])
 
 
@@ -196,7 +206,7 @@ def metrics_of(registry: "CollectorRegistry | None", kinds: Kinds, engines: Engi
     rejections = {
         pair for of_kinds in engines.values() for engine in of_kinds.values() for pair in engine.profile.reasons
     }
-    # Three resources have the plural `podgroups`.
+    # Three resources have the plural `podgroups`, so those of other projects are labelled with their API group too.
     resources = {
         name: followed.api.resource if name in FOREIGN_KINDS else followed.api.plural
         for name, followed in kinds.followed.items()
@@ -317,6 +327,7 @@ def lease_namespace(settings: Settings, source: "Source") -> str:
 def _rival_watch(
     settings: Settings, config: Config, connection: "Connection", clock: Clock, log: Log
 ) -> dict[str, Background]:
+    """Return the task that watches for a competing kube-scheduler, by name, or {} if none can compete."""
     from berth_server.kube.client.credentials import Source  # noqa: PLC0415 - imports aiohttp
     from berth_server.kube.election.lease import LeaseClient  # noqa: PLC0415
 
@@ -347,6 +358,7 @@ def _kubernetes(
     log: Log,
     tracer: OtelTracer | None,
 ) -> ClusterAccess:
+    """Build the access to a real cluster: the connection, leader election, the store and the sender of Events."""
     # A command that answers from files needs none of these, and aiohttp is slow to import.
     from berth_server.app.leadership import Candidacy  # noqa: PLC0415
     from berth_server.kube.client.connection import Connection  # noqa: PLC0415
@@ -367,6 +379,7 @@ def _kubernetes(
 
     boot = SinceBoot()
 
+    # The fence: the connection sends a write only if this replica will still lead when the write ends.
     def may_write(extra_seconds: float) -> bool:
         return election.may_write(boot.monotonic(), extra_seconds) if replica.elects else not reads_only
 
@@ -404,6 +417,7 @@ def _from_files(
     log: Log,
     _tracer: OtelTracer | None,
 ) -> ClusterAccess:
+    """Load a cluster from files into a store in memory. The unused parameters match those of `_kubernetes`."""
     from berth_server.app.demo.kubelet import Kubelet  # noqa: PLC0415 - an embedded server has no demo
     from berth_server.app.demo.play import Play  # noqa: PLC0415
 

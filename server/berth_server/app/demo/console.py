@@ -45,8 +45,9 @@ _RESOURCE_ORDER: Final = {"runs": -2, "pods": -2, "cpu": -1, "ephemeral-storage"
 """The sort rank of each resource. Other resources have rank 0, and equal ranks are sorted by name."""
 PAGE: Final = 1000
 READER: Final = "console"
+"""The owner of the console's dry runs."""
 _WHERE_OR_WHY: Final = "WHERE IT WOULD GO, OR WHY IT WAITS"
-_OVER: Final = frozenset({"Succeeded", "Failed", "Timeout", "Cancelled"})
+_FINISHED_PHASES: Final = frozenset({"Succeeded", "Failed", "Timeout", "Cancelled"})
 
 Items = Sequence[results.ItemSummary]
 _HEADS: Final = {RUN: ("RUNTIME POD", "RUNS", "RUN"), POD: ("NODE", "PODS", "POD")}
@@ -102,11 +103,11 @@ class Console:
             await until_quiet(self._service)
         items = await self._items()
         groups = await roots(self._service.kinds, self._inspector)
-        await self._picture(items, groups, driven=driven)
-        seen = ""
+        await self._print_tables(items, groups, driven=driven)
+        since_id = ""
         while self._live:
-            decided = await self._service.decisions.read(DecisionsRequest(seen))
-            seen = decided.resume_id
+            decided = await self._service.decisions.read(DecisionsRequest(since_id))
+            since_id = decided.resume_id
             for line in preemptions(decided.decisions):
                 self._out(line)
             await asyncio.sleep(TICK_SECONDS)
@@ -135,11 +136,13 @@ class Console:
 
     # --- tables ---------------------------------------------------------------------------------------------------
 
-    async def _picture(self, items: Items, groups: Sequence[GroupSummary], *, driven: bool) -> None:
+    async def _print_tables(self, items: Items, groups: Sequence[GroupSummary], *, driven: bool) -> None:
         title = textwrap.fill(f"Berth serves {self._origin}", WIDTH, break_long_words=False, break_on_hyphens=False)
         self._out(f"\n{title}\n")
         for kind in self._service.kinds:
-            await self._picture_of(kind.name, [item for item in items if item.kind == kind.name], driven=driven)
+            await self._print_tables_of_kind(
+                kind.name, [item for item in items if item.kind == kind.name], driven=driven
+            )
         trees = [group for group in groups if group.pending]
         rows = [await waiting_row(self._service, tree) for tree in trees[:ROWS]]
         self._table(("WAITING GROUP", "MEMBERS", _WHERE_OR_WHY), rows, left_out=len(trees) - len(rows))
@@ -148,31 +151,34 @@ class Console:
         if runs:
             self._out(self._invitation((waiting or runs)[0], waits=bool(waiting)))
 
-    async def _picture_of(self, kind: str, items: Items, *, driven: bool) -> None:
-        candidate, many, one = _HEADS[kind]
+    async def _print_tables_of_kind(self, kind: str, items: Items, *, driven: bool) -> None:
+        candidate_heading, items_heading, item_heading = _HEADS[kind]
         rows, total = await self._placements(kind, items)
-        self._table((candidate, "USE", many), rows, left_out=total - len(rows))
+        self._table((candidate_heading, "USE", items_heading), rows, left_out=total - len(rows))
         waiting = [item for item in items if item.phase == "Pending" and item.assigned is None]
         # Even if Berth's scheduling loop runs, a Pod of another scheduler may fit and still be pending.
-        why = "WHY IT WAITS" if driven and kind == RUN else _WHERE_OR_WHY
+        why_heading = "WHY IT WAITS" if driven and kind == RUN else _WHERE_OR_WHY
         verdicts = [(_key(item), await self._verdict(item)) for item in waiting[:ROWS]]
-        self._table((f"WAITING {one}", why), verdicts, left_out=len(waiting) - len(verdicts))
+        self._table((f"WAITING {item_heading}", why_heading), verdicts, left_out=len(waiting) - len(verdicts))
         failed = [(_key(item), item.message) for item in items if item.phase == "Failed" and item.message]
-        self._table((f"FAILED {one}", "WHY"), failed[:ROWS], left_out=len(failed) - ROWS)
+        self._table((f"FAILED {item_heading}", "WHY"), failed[:ROWS], left_out=len(failed) - ROWS)
 
     async def _placements(self, kind: str, items: Items) -> tuple[list[tuple[str, str, list[str]]], int]:
-        """Return rows for the first ROWS candidates, and the total number of candidates."""
+        """Return rows for the first ROWS candidates, and the total number of candidates.
+
+        A row has the candidate's name, its use of resources, and a list of remarks and item names.
+        """
         page = await self._inspector.list_candidates(ListQuery(kind=kind, page_size=ROWS))
-        there: dict[tuple[str, str], list[str]] = {}
+        names_by_candidate: dict[tuple[str, str], list[str]] = {}
         for item in items:
             if item.assigned is not None:
                 place = item.pool.namespace, item.assigned.name
-                there.setdefault(place, []).append(item.name if item.pool.namespace else _key(item))
+                names_by_candidate.setdefault(place, []).append(item.name if item.pool.namespace else _key(item))
         rows: list[tuple[str, str, list[str]]] = []
         for row in page.rows:
             namespace = row.pool.namespace
             name = row.candidate.name
-            names = [*self._remarks(row), *there.get((namespace, name), ())]
+            names = [*self._remarks(row), *names_by_candidate.get((namespace, name), ())]
             rows.append((f"{namespace}/{name}" if namespace else name, _use(row), names))
         candidates = self._service.state.candidates.values()
         return rows, sum(candidate.pool.kind == kind for candidate in candidates)
@@ -188,13 +194,18 @@ class Console:
             yield "(overcommitted)"
 
     async def _verdict(self, item: results.ItemSummary) -> str:
+        """Return where a pending item would go or why it waits, from a dry run."""
         request = PlanRequest(ExistingItem(item.kind, item.namespace, item.name, item.uid), READER, dry_run=True)
         answer = await self._service.plan(request)
         match answer.result:
             case results.Fits(candidate=candidate, group=group):
                 caveats = answer.diagnosis.caveats
                 where = f"waits with its group {group}" if group else f"would go to {candidate.name}"
-                return self._held_back(item) + where + (f" (not evaluated: {', '.join(caveats)})" if caveats else "")
+                return (
+                    self._ineligibility_prefix(item)
+                    + where
+                    + (f" (not evaluated: {', '.join(caveats)})" if caveats else "")
+                )
             case results.Unschedulable():
                 return answer.diagnosis.message
             case Ineligible(why=why, detail=detail, until=until):
@@ -206,25 +217,26 @@ class Console:
             case _:
                 return ""
 
-    def _held_back(self, item: results.ItemSummary) -> str:
+    def _ineligibility_prefix(self, item: results.ItemSummary) -> str:
         """Return the reason why the item is ineligible, as a prefix for its row, or an empty string."""
         service = self._service
-        why = service.reader.ineligibility(service.state.items[item.uid])
-        return f"{why.why.value}: " if isinstance(why, Ineligible) else ""
+        ineligibility = service.reader.ineligibility(service.state.items[item.uid])
+        return f"{ineligibility.why.value}: " if isinstance(ineligibility, Ineligible) else ""
 
     def _invitation(self, item: results.ItemSummary, *, waits: bool) -> str:
-        why = f"Ask why {_key(item)} waits" if waits else f"Ask what is best for {_key(item)}"
+        """Return the closing lines, which suggest a grpcurl call about `item`."""
+        prompt = f"Ask why {_key(item)} waits" if waits else f"Ask what is best for {_key(item)}"
         call = grpcurl_call(item, target_of(self._addresses), "PlacementService/Score")
-        return f"{why}. Ctrl-C stops the server.\n{call}\n"
+        return f"{prompt}. Ctrl-C stops the server.\n{call}\n"
 
     def _table(self, head: Sequence[str], rows: Sequence[Sequence[str | list[str]]], *, left_out: int) -> None:
         """Print a table within WIDTH. The last column gets the remaining space, and may hold lists of names."""
         if not rows:
             return
-        fixed = [[cut(str(cell), _CELL_WIDTH) for cell in row[:-1]] for row in rows]
-        space = WIDTH - sum(max(map(len, column)) + len(GAP) for column in zip(head[:-1], *fixed, strict=True))
-        last = [some([cell] if isinstance(cell, str) else cell or ["-"], space) for *_, cell in rows]
-        for line in Table(head, [[*cells, end] for cells, end in zip(fixed, last, strict=True)]).lines():
+        leading_cells = [[cut(str(cell), _CELL_WIDTH) for cell in row[:-1]] for row in rows]
+        space = WIDTH - sum(max(map(len, column)) + len(GAP) for column in zip(head[:-1], *leading_cells, strict=True))
+        last_cells = [some([cell] if isinstance(cell, str) else cell or ["-"], space) for *_, cell in rows]
+        for line in Table(head, [[*cells, end] for cells, end in zip(leading_cells, last_cells, strict=True)]).lines():
             self._out(cut(line, WIDTH))
         self._out(f"and {left_out} more\n" if left_out > 0 else "")
 
@@ -239,21 +251,27 @@ def grpcurl_call(item: results.ItemSummary | ExistingItem, target: str, method: 
 
 
 def news(before: Items, after: Items, clock: str) -> Iterator[str]:
-    """If anything changed, yield lines with the number of items in each phase and those just placed or ended."""
+    """Yield the lines that report the changes between two listings; none if nothing changed.
+
+    They give the number of items in each phase, and name the items that were just placed or have just finished. `clock`
+    is the time of day with which the first line starts.
+    """
     known = {item.uid: item for item in before}
     changed = [item for item in after if item.uid not in known or known[item.uid].phase != item.phase]
     if not changed and len(before) == len(after):
         return
-    phases = Counter("finished" if item.phase in _OVER else item.phase for item in after)
+    phases = Counter("finished" if item.phase in _FINISHED_PHASES else item.phase for item in after)
     running = phases.total() - phases["Pending"] - phases["Scheduled"] - phases["finished"]
     yield (
         f"{clock} {phases['Pending']:4} waiting {phases['Scheduled']:4} starting {running:4} running"
         f" {phases['finished']:4} finished"
     )
     placed = [
-        f"{_key(item)} on {item.assigned.name}" for item in changed if item.assigned and _waited(known.get(item.uid))
+        f"{_key(item)} on {item.assigned.name}"
+        for item in changed
+        if item.assigned and _was_unassigned(known.get(item.uid))
     ]
-    over = [_key(item) for item in changed if item.phase in _OVER]
+    over = [_key(item) for item in changed if item.phase in _FINISHED_PHASES]
     for what, names in (("placed", placed), ("finished", over)):
         if names:
             head = f"{'':{len(clock)}}  {what}: "
@@ -278,7 +296,7 @@ def _use(row: results.CandidateSummary) -> str:
     )
 
 
-def _waited(item: results.ItemSummary | None) -> bool:
+def _was_unassigned(item: results.ItemSummary | None) -> bool:
     return item is None or item.assigned is None
 
 
@@ -292,9 +310,12 @@ def target_of(addresses: Sequence[ListenAddress]) -> str:
 
 
 def pasteable(program: str) -> str:
-    """Return how to run a program from here; empty if it is missing. The virtual environment's copy is preferred."""
-    own = Path(sys.executable).parent / program
+    """Return a command for `program` that the user can paste into a shell, or "" if the program is missing.
+
+    The virtual environment's copy is preferred.
+    """
+    in_venv = Path(sys.executable).parent / program
     on_path = shutil.which(program)
-    if os.access(own, os.X_OK) and on_path != str(own):
-        return shlex.quote(os.path.relpath(own) if own.is_relative_to(Path.cwd()) else str(own))
+    if os.access(in_venv, os.X_OK) and on_path != str(in_venv):
+        return shlex.quote(os.path.relpath(in_venv) if in_venv.is_relative_to(Path.cwd()) else str(in_venv))
     return program if on_path else ""

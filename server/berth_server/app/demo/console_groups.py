@@ -49,9 +49,9 @@ async def waiting_row(service: PlacementService, row: GroupSummary) -> tuple[str
 
 def started(before: Sequence[GroupSummary], after: Sequence[GroupSummary]) -> Iterator[str]:
     """Yield a line for each tree that is scheduled (has its minimum of members) in `after` but not in `before`."""
-    had_it = {row.group.uid for row in before if row.state is GroupState.SCHEDULED}
+    scheduled_before = {row.group.uid for row in before if row.state is GroupState.SCHEDULED}
     for row in after:
-        if row.state is GroupState.SCHEDULED and row.group.uid not in had_it:
+        if row.state is GroupState.SCHEDULED and row.group.uid not in scheduled_before:
             members = row.assigned + row.reserved + row.pending
             yield f"group {_key(row)} starts with {row.assigned} of {members} members"
 

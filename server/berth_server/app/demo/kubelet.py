@@ -38,7 +38,8 @@ class Kubelet:
         self._clock = clock
         self._duration = duration
         self._sleep = sleep
-        self._lives: dict[str, asyncio.Task[None]] = {}
+        self._pod_tasks: dict[str, asyncio.Task[None]] = {}
+        """By UID, the task that is removing a Pod's gate or running the Pod."""
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -49,6 +50,7 @@ class Kubelet:
                     version = page.version
                     for pod in page.resources:
                         self._observe(pod, tasks)
+                # If the watch has fallen too far behind, list again.
                 with suppress(GoneError):
                     async for event in self._store.watch(BasePod.kind, version):
                         self._observe(event.resource, tasks)
@@ -59,10 +61,13 @@ class Kubelet:
             return
         uid = pod.metadata.uid
         phase = (pod.status.phase if pod.status is not None else None) or "Pending"
-        if phase == "Pending" and uid not in self._lives and (pod.spec.node_name or self._has_gate(pod)):
+        if phase == "Pending" and uid not in self._pod_tasks and (pod.spec.node_name or self._has_gate(pod)):
             ref = ObjectRef(BasePod.kind, pod.metadata.namespace, pod.metadata.name, uid)
-            self._lives[uid] = task = tasks.create_task(self._live(ref) if pod.spec.node_name else self._ungate(ref))
-            task.add_done_callback(lambda done: self._lives.get(uid) is done and self._lives.pop(uid))
+            self._pod_tasks[uid] = task = tasks.create_task(
+                self._run_pod(ref) if pod.spec.node_name else self._ungate(ref)
+            )
+            # Forget the task when it ends, unless a newer task of the same Pod has replaced it.
+            task.add_done_callback(lambda done: self._pod_tasks.get(uid) is done and self._pod_tasks.pop(uid))
 
     def _has_gate(self, pod: BasePod) -> bool:
         with suppress(NotFoundError):
@@ -75,10 +80,10 @@ class Kubelet:
             await self._sleep(GATE_DELAY)
             raw = self._store.get(ref)
             raw["spec"]["schedulingGates"] = [gate for gate in raw["spec"].get("schedulingGates") or () if gate != GATE]
-            del self._lives[ref.uid]  # the Pod may be bound before this task has ended
+            del self._pod_tasks[ref.uid]  # the Pod may be bound before this task has ended
             await self._store.update(raw)
 
-    async def _live(self, ref: ObjectRef) -> None:
+    async def _run_pod(self, ref: ObjectRef) -> None:
         with suppress(NotFoundError):
             await self._sleep(START_DELAY)
             raw = self._store.get(ref)
@@ -99,9 +104,9 @@ class Kubelet:
 
 
 def _with_ready(raw: JSON, status: str, now: str) -> list[JSON]:
-    there = (raw.get("status") or {}).get("conditions") or ()
+    conditions = (raw.get("status") or {}).get("conditions") or ()
     ready = {"type": "Ready", "status": status, "lastTransitionTime": now}
-    return [*(condition for condition in there if condition.get("type") != "Ready"), ready]
+    return [*(condition for condition in conditions if condition.get("type") != "Ready"), ready]
 
 
 def _version(raw: JSON) -> int:

@@ -38,14 +38,14 @@ _SCHEDULED: Final = "Scheduled"
 _RUNNING: Final = "Running"
 
 Sleep = Callable[[float], Awaitable[None]]
-_Claim = tuple[int, str]
+_Assignment = tuple[int, str]
 """Identifies an assignment of a Run: the attempt number and the UID of the Runtime Pod."""
 
 
-class _Life(Frozen):
+class _Execution(Frozen):
     """The task that takes one assignment of a Run from Scheduled to Succeeded."""
 
-    claim: _Claim
+    assignment: _Assignment
     task: asyncio.Task[None]
 
 
@@ -62,17 +62,18 @@ class Play:
         self._clock = clock
         self._duration = duration
         self._sleep = sleep
-        self._lives: dict[str, _Life] = {}
+        self._lives: dict[str, _Execution] = {}
+        """The execution in progress for each Run, by the Run's UID."""
 
     async def run(self) -> None:
         """Run until cancelled. Only Runtime Pods whose heartbeat is fresh at the start get new heartbeats."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._beat())
-            await self._follow(tasks)
+            tasks.create_task(self._send_heartbeats())
+            await self._follow_runs(tasks)
 
     # --- heartbeats --------------------------------------------------------------------------------------------
 
-    async def _beat(self) -> None:
+    async def _send_heartbeats(self) -> None:
         now = self._now()
         alive: list[ObjectRef] = []
         async for page in self._store.list(BasePod.kind):
@@ -95,7 +96,7 @@ class Play:
 
     # --- Runs --------------------------------------------------------------------------------------------------
 
-    async def _follow(self, tasks: asyncio.TaskGroup) -> None:
+    async def _follow_runs(self, tasks: asyncio.TaskGroup) -> None:
         while True:
             version = 0
             async for page in self._store.list(Run.kind):
@@ -111,34 +112,34 @@ class Play:
         if not isinstance(run, Run):
             return
         uid = run.metadata.uid
-        claim = _claim_of(run)
-        life = self._lives.get(uid)
-        if life is not None and life.claim != claim:
+        assignment = _assignment_of(run)
+        execution = self._lives.get(uid)
+        if execution is not None and execution.assignment != assignment:
             self._lives.pop(uid).task.cancel()
-            life = None
-        if claim is not None and life is None:
-            life = self._lives[uid] = _Life(claim, tasks.create_task(self._live(run, claim)))
-            life.task.add_done_callback(lambda task: self._forget(uid, task))
+            execution = None
+        if assignment is not None and execution is None:
+            execution = self._lives[uid] = _Execution(assignment, tasks.create_task(self._execute(run, assignment)))
+            execution.task.add_done_callback(lambda task: self._forget(uid, task))
 
     def _forget(self, uid: str, task: asyncio.Task[None]) -> None:
         if uid in self._lives and self._lives[uid].task is task:
             del self._lives[uid]
 
-    async def _live(self, run: Run, claim: _Claim) -> None:
+    async def _execute(self, run: Run, assignment: _Assignment) -> None:
         ref = _ref(run)
         if run.status is not None and run.status.phase == _SCHEDULED:
             await self._sleep(CLAIM_DELAY)
-            if not await self._advance(ref, claim, _SCHEDULED, _running):
+            if not await self._advance(ref, assignment, _SCHEDULED, _running):
                 return
         await self._sleep(self._duration_of(run))
-        await self._advance(ref, claim, _RUNNING, _succeeded)
+        await self._advance(ref, assignment, _RUNNING, _succeeded)
 
     def _duration_of(self, run: Run) -> float:
         seconds = parse_duration((run.metadata.annotations or {}).get(DURATION_ANNOTATION, ""))
         return self._duration if seconds is None or seconds < 0 else seconds
 
     async def _advance(
-        self, ref: ObjectRef, claim: _Claim, phase: str, change: Callable[[JSON, datetime], JSON]
+        self, ref: ObjectRef, assignment: _Assignment, phase: str, change: Callable[[JSON, datetime], JSON]
     ) -> bool:
         """Write the change and return True if the Run still has that phase and assignment; otherwise return False."""
         try:
@@ -146,7 +147,10 @@ class Play:
         except NotFoundError:
             return False
         status = raw.get("status") or {}
-        if status.get("phase") != phase or _claim(status.get("attempt"), status.get("assignedPodUID")) != claim:
+        if (
+            status.get("phase") != phase
+            or _assignment(status.get("attempt"), status.get("assignedPodUID")) != assignment
+        ):
             return False
         # There is no await between the read and the write, so the version is current.
         await self._store.patch_status(ref, change(status, self._now()), version=_version(raw))
@@ -167,24 +171,27 @@ def _succeeded(status: JSON, now: datetime) -> JSON:
 
 
 def _with_own(status: JSON, now: datetime, *own: OwnCondition) -> list[JSON]:
+    """Return the conditions of `status`, with the conditions `own` set at the time `now`."""
     return with_own(msgspec.json.encode(status.get("conditions")), own, now)
 
 
-def _claim(attempt: int | None, pod_uid: str | None) -> _Claim:
+def _assignment(attempt: int | None, pod_uid: str | None) -> _Assignment:
     return attempt or 0, pod_uid or ""
 
 
-def _claim_of(run: Run) -> _Claim | None:
+def _assignment_of(run: Run) -> _Assignment | None:
     """Return the assignment of a Run that is Scheduled or Running, or None in any other phase."""
     status = run.status
     if status is None or status.phase not in {_SCHEDULED, _RUNNING}:
         return None
-    return _claim(status.attempt, status.assigned_pod_uid)
+    return _assignment(status.attempt, status.assigned_pod_uid)
 
 
 def _is_fresh(pod: BasePod, now: datetime) -> bool:
     conditions = (pod.status.conditions if pod.status else None) or ()
-    stamps = (parse_time(one.last_probe_time or "") for one in conditions if one.type == RUNTIMED_READY)
+    stamps = (
+        parse_time(condition.last_probe_time or "") for condition in conditions if condition.type == RUNTIMED_READY
+    )
     return any(stamp is not None and -_FRESH_AHEAD <= now - stamp <= _FRESH_AGE for stamp in stamps)
 
 

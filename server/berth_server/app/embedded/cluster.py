@@ -28,7 +28,7 @@ class EmbeddedCluster:
         assert isinstance(service.store, EmbeddedStore)
         self.target = target
         self.lacking = {kind: service.kinds.followed[kind].api.resource for kind in sorted(lacking)}
-        """The kinds about which the files say nothing, with their names for kubectl."""
+        """For each kind of which the files have no information, its resource name for kubectl."""
         self._service = service
         self._store = service.store
         self._scheme = Scheme(service.kinds.followed, service.kinds.decoder)
@@ -36,33 +36,33 @@ class EmbeddedCluster:
 
     async def get(self, manifest: Manifest) -> dict[str, Any]:
         """Return the stored object that has the manifest's kind, namespace and name."""
-        with _refusals():
+        with _as_value_errors():
             return self._store.get(self._ref(manifest))
 
     async def create(self, manifest: Manifest) -> None:
         """Store an object with its status."""
         ref = self._ref(manifest)
         whole = {**manifest, "metadata": {**manifest["metadata"], "namespace": ref.namespace}}
-        with _refusals():
+        with _as_value_errors():
             self._scheme.decoder.decode(ref.kind, msgspec.json.encode(whole))
             self._store.load([whole])
-        await self._reacted(ref.kind, self._store.version)
+        await self._wait_for_reaction(ref.kind, self._store.version)
 
     async def patch_status(self, manifest: Manifest, status: Manifest) -> None:
         """Merge `status` into the current status of the object."""
         ref = self._ref(manifest)
         version = int((await self.get(manifest))["metadata"]["resourceVersion"])
-        with _refusals():
+        with _as_value_errors():
             stored = await self._store.patch_status(ref, status, version=version)
-        await self._reacted(ref.kind, stored.metadata.version)
+        await self._wait_for_reaction(ref.kind, stored.metadata.version)
 
     async def delete(self, manifest: Manifest) -> None:
         """Remove an object."""
         ref = self._ref(manifest)
         version = self._store.version + 1
-        with _refusals():
+        with _as_value_errors():
             await self._store.delete(ref)
-        await self._reacted(ref.kind, version)
+        await self._wait_for_reaction(ref.kind, version)
 
     async def until_idle(self) -> None:
         """Wait until no entry of the scheduling queue is active or in flight, except those that wait for claims."""
@@ -71,7 +71,8 @@ class EmbeddedCluster:
             if self._service.queueing.work.is_idle() and not self._service.cycle.warm_ups.is_busy:
                 return
 
-    async def _reacted(self, kind: str, version: int) -> None:
+    async def _wait_for_reaction(self, kind: str, version: int) -> None:
+        """Wait until the server has seen `version` of a kind and, with a driver, has placed what now fits."""
         await self._service.ingest.catch_up(kind, version, patience=1.0)
         if self._driver:
             await self._settle()
@@ -100,7 +101,7 @@ class EmbeddedCluster:
 
 
 @contextmanager
-def _refusals() -> Iterator[None]:
+def _as_value_errors() -> Iterator[None]:
     try:
         yield
     except (KubeError, DecodeError) as error:

@@ -1,4 +1,8 @@
-"""Builds a service from a dump, for `berth replay` and `--cluster dump.json`. It connects to no cluster."""
+"""Builds a service from a dump, for `berth replay` and `--cluster dump.json`. It connects to no cluster.
+
+The user may pass a configuration of their own, called `given` here, to see how other profiles would have decided.
+`given` is None if the dump's own configuration applies.
+"""
 
 import sys
 from collections.abc import Callable, Iterator, Sequence
@@ -55,6 +59,8 @@ def restored_parts(
         dump = read(file.data, RECORDS)
         header = dump.header
         if given is not None and not config:
+            # With only kube-scheduler's file, keep the dump's profiles. `given.profiles[0]` is just the built-in
+            # default.
             given = replace(given, profiles=_overlaid(header.config.profiles, given.profiles[1:]))
         parts = _parts(header, given, StoppedClock(header.wall, header.monotonic), log)
         Restored(parts.service, _marked(dump, parts.service.kinds) if given else dump)
@@ -85,7 +91,10 @@ async def replay_file(
 
 
 def _marked(dump: Dump, kinds: Kinds) -> Dump:
-    """Prepare the dump's items for custom plugins that its server did not have."""
+    """Prepare the dump's items for custom plugins that the dumped server did not have.
+
+    The metadata that these plugins read is copied into each item's spec, also for the items in the journal.
+    """
 
     def marked(value: Any) -> Any:
         return kinds.of(value).decoding.kept.marked(value) if isinstance(value, Item) else value
@@ -98,12 +107,19 @@ def _plugin_notes(dump: Dump, service: PlacementService) -> Iterator[str]:
     """Yield a warning for each custom plugin that reads something that the dump does not have."""
     header = dump.header
     # Redaction keeps the labels of Nodes, and drops those of Runtime Pods.
-    unlabelled = {candidate.pool.kind for candidate, _ in dump.candidates if candidate.namespace}
-    hidden = {name for of in service.reader.engines.values() for kind in unlabelled for name in of[kind].profile.custom}
+    unlabelled_kinds = {candidate.pool.kind for candidate, _ in dump.candidates if candidate.namespace}
+    plugins_without_labels = {
+        name
+        for engines_by_kind in service.reader.engines.values()
+        for kind in unlabelled_kinds
+        for name in engines_by_kind[kind].profile.custom
+    }
     dumped = [plugin for profile in header.config.profiles for plugin in profile.plugins]
     for name, reads in reads_in(service.reader.engines):
         annotations = reads.item_annotations or reads.candidate_annotations
-        if header.redacted and (annotations or reads.item_labels or (reads.candidate_labels and name in hidden)):
+        if header.redacted and (
+            annotations or reads.item_labels or (reads.candidate_labels and name in plugins_without_labels)
+        ):
             yield f"plugin {name} reads labels or annotations that this dump hides; use `berth dump --no-redact`"
         elif annotations and all(plugin.name != name for plugin in dumped):
             yield f"plugin {name} reads annotations, and this dump has only those that its server's plugins read"
@@ -122,7 +138,10 @@ def read_config(path: str, warn: Callable[[str], None], scheduler_path: str = ""
 
 
 def _overlaid(dumped: Sequence[ProfileConfig], imported: Sequence[ProfileConfig]) -> tuple[ProfileConfig, ...]:
-    """Return the profiles of a dump with those of kube-scheduler's file, which win their names."""
+    """Return the profiles of a dump together with those imported from kube-scheduler's file.
+
+    If both have the same profile name or schedulerName, the imported profile gets it.
+    """
     taken = {name for profile in imported for name in profile.scheduler_names}
     kept = (
         replace(profile, scheduler_names=tuple(name for name in profile.scheduler_names if name not in taken))
@@ -142,6 +161,7 @@ def _load(source: str) -> Dump:
 
 @contextmanager
 def _reading(source: str) -> Iterator[None]:
+    """Turn every failure to read or restore the dump `source` into a StartError that names the dump."""
     name = "stdin" if source == "-" else source
     try:
         yield
@@ -157,6 +177,7 @@ def _reading(source: str) -> Iterator[None]:
 
 
 def _parts(header: Header, given: Config | None, clock: StoppedClock, log: Log) -> Parts:
+    """Build an empty service with the dump's configuration, and the profiles and preemption of `given`."""
     settings = Settings(cluster="-")
     config = header.config
     if given is not None:
@@ -186,6 +207,7 @@ def _parts(header: Header, given: Config | None, clock: StoppedClock, log: Log) 
 
 
 def _row(replayed: Replayed) -> dict[str, Any]:
+    """Return one replayed decision as plain data for `berth replay`."""
     decision = replayed.decision
     return {
         "id": decision.id,

@@ -1,5 +1,9 @@
 """Turns the resources that are missing from a cluster snapshot into errors or warnings for a command.
 
+A snapshot lacks a resource if the cluster does not serve it, the user may not list it, or its list failed. Without
+Nodes, "where does this Pod fit?" has no answer, which is an error. Without ResourceQuotas, the answer is only
+incomplete, which is a warning.
+
 A "subject" is what the command asks about:
 
 - `Run` or `Pod`: where objects of that kind can be placed.
@@ -26,6 +30,7 @@ _PURPOSES: Final = {
     "Run": "to see where Runs fit, Berth needs the Runs and the Runtime Pods of their namespace",
     _POD: "to compute the free resources of Nodes, Berth needs all Nodes and the Pods of all namespaces",
 }
+"""By kind of item, the part of an error that says why Berth needs the missing resources."""
 _EFFECTS: Final = {
     **dict.fromkeys(
         ("LimitRange", "ResourceQuota", "RuntimeClass", "PriorityClass"), "answers about manifests ignore them"
@@ -54,6 +59,7 @@ _EFFECTS: Final = {
     "PodGroup": "members of groups appear to wait for their group",
     "CompositePodGroup": "members of groups appear to wait for their group",
 }
+"""By kind, the end of a warning: how the answer suffers without that resource."""
 _BLIND: Final = (
     "you may not list {missing}, so this shows only gates, claims, quotas and what the scheduler reports."
     " With those rights, Berth would name the Node, taint or resource at fault, and what would help"
@@ -71,13 +77,16 @@ class Gaps:
     def __init__(
         self, kinds: Kinds, listed: Mapping[str, Listed], subjects: Collection[str], affecting: Collection[str] | None
     ) -> None:
-        """`affecting` has the only resources to warn about, if they are known."""
+        """`listed` has the result of each list, by kind. `affecting` are the kinds to warn about; None means all."""
         self._affecting = listed.keys() if affecting is None else affecting
         self._kinds = kinds
         self._listed = listed
         self._subjects = [subject for subject in subjects if subject != _CAUSES]
         self.is_blind = _CAUSES in subjects and listed[_POD].absent is None and bool(self._missing(_POD))
-        """Whether Pods are explained without knowing what is free on the Nodes."""
+        """Whether Pods are explained without knowing what is free on the Nodes.
+
+        That is the case for a user who may list the Pods of one namespace, but not the Nodes or all other Pods.
+        """
 
     def warnings(self) -> list[str]:
         """Return a warning for each way in which the answer is incomplete. Raises GapError if it would be useless."""
@@ -92,10 +101,11 @@ class Gaps:
     def _warnings_of_lists(self) -> list[str]:
         followed = [self._kinds.followed[_LISTS[subject]] for subject in self._subjects]
         if "groups" in self._subjects:
-            followed += [*self._groups(), *(self._kinds.followed[kind.name] for kind in self._kinds)]
+            followed += [*self._group_resources(), *(self._kinds.followed[kind.name] for kind in self._kinds)]
         return list(self._incomplete(followed))
 
     def _warnings_of_placement(self) -> list[str]:
+        """Return the warnings for a question about where items fit. Raises GapError if no kind can be placed."""
         subjects = self._subjects
         served = [kind.name for kind in self._kinds if self._listed[kind.name].absent is not Absence.NOT_SERVED]
         asked = served if not subjects or _MEMBERS in subjects else [name for name in served if name in subjects]
@@ -108,7 +118,7 @@ class Gaps:
         if self.is_blind and _POD in asked:
             # Such a user lacks nearly every right outside the namespace, and one line says what that means.
             return [_BLIND.format(missing=" or ".join(self._missing(_POD))), *wrong]
-        usable += self._groups()
+        usable += self._group_resources()
         return [*wrong, *self._incomplete(usable), *self._confined(usable)]
 
     def without_placement(self) -> list[str]:
@@ -143,6 +153,10 @@ class Gaps:
         return missing
 
     def _incomplete(self, followed: list[Followed], same_effect: str = "") -> Iterator[str]:
+        """Yield a warning for each of these resources that was not read in full.
+
+        Forbidden resources with the same effect share one warning. `same_effect` replaces the texts of _EFFECTS.
+        """
         forbidden: dict[str, list[str]] = {}
         for kind in dict.fromkeys(resource.kind for resource in followed if resource.kind in self._affecting):
             listed = self._listed[kind]
@@ -160,6 +174,7 @@ class Gaps:
             yield f"you may not list {' or '.join(resources)}, so {effect}"
 
     def _confined(self, followed: list[Followed]) -> Iterator[str]:
+        """Yield a warning about the resources that the user may list only in one namespace."""
         confined = {
             resource.api.resource: where
             for resource in followed
@@ -168,7 +183,7 @@ class Gaps:
         for namespace in set(confined.values()):
             yield f"you may list {', '.join(confined)} only in namespace {namespace}, so other namespaces appear empty"
 
-    def _groups(self) -> list[Followed]:
+    def _group_resources(self) -> list[Followed]:
         return [
             followed
             for followed in self._kinds.followed.values()

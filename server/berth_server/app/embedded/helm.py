@@ -1,6 +1,19 @@
 """Sends the writes of a Helm upgrade as dry runs, for `berth simulate --helm`.
 
 Helm's own dry run renders the chart, but sends none of its objects. Only the API server can merge and validate them.
+
+For each object, in Helm's order, Berth sends the request that Helm would send: a create, a patch or a server-side
+apply. The result is a `TriedObject`, which may have:
+
+- a *refusal*: the upgrade will fail at this object.
+- a *doubt*: the upgrade may fail.
+- a *note*: a dry run could not validate the object, which also happens in harmless upgrades.
+
+A dry run stores nothing, so a later object does not see an earlier one. For example, a RoleBinding may be refused only
+because the release's new Role does not exist yet. Much of this file tells such refusals from real ones.
+
+A *live* object is the one in the cluster now. A hook's *namesake* is the live object with the hook's name, left by an
+earlier revision.
 """
 
 from collections.abc import Callable, Sequence
@@ -25,15 +38,19 @@ from berth_server.kube.patches import NullEntryError
 from berth_server.kube.snapshot import RetryingConnection
 
 _INVALID: Final = (400, 413, 422, 500)
-"""Server-side apply answers 500 for an object that does not match its schema."""
+"""The status codes for an invalid object. Server-side apply answers 500 for one that does not match its schema."""
 _NOT_ADMITTED: Final = (403, 404, 409)
+"""The status codes that depend on the cluster's state, such as a quota, a missing namespace or a taken name."""
 _ADMITTED_BY: Final = {
     "RoleBinding": ("Role", "ClusterRole"),
     "ClusterRoleBinding": ("ClusterRole",),
     "PersistentVolumeClaim": ("ResourceQuota", "LimitRange"),
     "Pod": ("ResourceQuota", "LimitRange", "ServiceAccount", "PriorityClass", "RuntimeClass"),
 }
-"""The kinds that the API server reads to admit a new object. A dry run does not see the release's changes to them."""
+"""For each kind, the kinds that the API server reads to admit a new object.
+
+A dry run does not see the release's changes to those objects.
+"""
 _USUAL_NODE_PORTS: Final = range(30000, 32768)
 
 
@@ -74,10 +91,12 @@ class _HelmUpgrade:
         self._release = release
         self._force = force
         self._previous = {self._key(body): body for body in last.resources()} if last else {}
+        """The manifests of the last revision, by API group, kind, namespace and name."""
         self._changed: dict[str, list[JSON]] = {}
         """By kind, the objects that the upgrade has created or changed so far."""
 
     async def run(self) -> list[TriedObject]:
+        """Return the result for each object of the release, followed by the objects that Helm deletes."""
         results = []
         for manifest in self._release.in_order():
             tried = _with_unusual_node_ports(await self._try(manifest))
@@ -105,7 +124,10 @@ class _HelmUpgrade:
         return results
 
     def _hidden_secrets(self, earlier: list[JSON]) -> TriedObject:
-        """Return one object for all that --hide-secret hides. They are taken to be those of the last revision."""
+        """Return one placeholder for all Secrets that Helm's --hide-secret leaves out.
+
+        They are assumed to be the Secrets of the last revision, `earlier`. If their number differs, that is a doubt.
+        """
         body = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "(hidden)"}}
         hidden = TriedObject(body, is_unchanged=True, note="Helm ran with --hide-secret")
         if self._release.hidden_secrets == len(earlier):
@@ -113,13 +135,16 @@ class _HelmUpgrade:
         return hidden.doubting("the upgrade adds or deletes Secrets; leave out --hide-secret to check them")
 
     async def _live(self, path: str) -> JSON:
+        """Return the live object, or {} if there is none. The path of an object with only a generateName ends in /."""
         has_name = path and not path.endswith("/")
         return await self._client.get(path) if has_name else {}
 
     async def _try(self, manifest: JSON) -> TriedObject:
+        """Send the dry run of one object: create it, replace an earlier hook, or update it."""
         definitions = self._changed.get("CustomResourceDefinition", ())
         has_new_schema = any(_defines(crd, manifest) for crd in definitions)
         path = await self._client.path_of(manifest, self._namespace(manifest))
+        # Without a path, the cluster does not serve this kind.
         if not path:
             if has_new_schema or self._release.version == 1:  # an install creates the chart's crds/ first
                 return TriedObject(manifest, note="the CRD is not installed yet")
@@ -152,6 +177,7 @@ class _HelmUpgrade:
         return _outcome(answer, manifest, {})
 
     async def _replace_hook(self, path: str, manifest: JSON, live: JSON) -> TriedObject:
+        """Try a hook whose namesake `live` exists. Helm never updates a hook, but creates it anew."""
         if _deletes_namesake(manifest):
             answer = await self._validate(path, manifest)
             if answer.code == HTTPStatus.FORBIDDEN and not self._changes_admission(manifest):
@@ -191,6 +217,7 @@ class _HelmUpgrade:
         return _with_warnings(tried, answer) if is_edited and tried.is_unchanged else tried
 
     def _changes_admission(self, manifest: JSON) -> bool:
+        """Whether the upgrade has already changed an object of a kind that decides whether `manifest` is admitted."""
         return not self._changed.keys().isdisjoint(_ADMITTED_BY.get(manifest["kind"], ()))
 
     def _creates_namespace(self, name: str) -> bool:
@@ -206,7 +233,7 @@ class _HelmUpgrade:
 
 
 def _without_metadata(manifest: JSON) -> JSON:
-    """Most charts put their version into the labels of every object."""
+    """Drop the metadata before a comparison: most charts put their version into the labels of every object."""
     return manifest | {"metadata": None}
 
 
@@ -221,7 +248,10 @@ def _with_warnings(tried: TriedObject, answer: Response) -> TriedObject:
 
 
 def _with_unusual_node_ports(tried: TriedObject) -> TriedObject:
-    """A dry run accepts any nodePort, and no API shows the range that a cluster allows."""
+    """Add a doubt for each new nodePort of a Service that is outside the default range.
+
+    A dry run accepts any nodePort, and no API shows the range that a cluster allows.
+    """
     if tried.body["kind"] != "Service" or tried.refusal:
         return tried
     present = [get(port, "nodePort") for port in sequence(tried.live, "spec", "ports")]
@@ -244,6 +274,7 @@ def _defines(crd: JSON, manifest: JSON) -> bool:
 
 
 def _refusal(answer: Response, manifest: JSON) -> str:
+    """Return the sentence that reports the API server's refusal of `manifest`."""
     status = status_of(answer.body)
     if manifest["kind"] == "Secret" and answer.code in _INVALID:  # the answer ends up in the log of a CI job
         fix = ", ".join(field for field in status.fields if field != "patch") or "its quoting and its base64"
@@ -252,17 +283,23 @@ def _refusal(answer: Response, manifest: JSON) -> str:
 
 
 def _excuse(answer: Response, manifest: JSON) -> str:
+    """Return the note for a refusal that the upgrade's other changes may lift."""
     return f"without the upgrade's other changes, {_refusal(answer, manifest)}"
 
 
 def _if_valid(answer: Response, manifest: JSON, note: str) -> TriedObject:
-    """Judge the answer to `_validate`. Raises KubeError if there is no verdict, as when the API server is busy."""
+    """Interpret the response to `_validate`, in which only an invalid object counts as refused.
+
+    A conflict is expected, because the name may be taken. Another refusal by admission gives `note`. Raises KubeError
+    if there is no verdict, as when the API server is busy.
+    """
     if answer.code in _NOT_ADMITTED:
         return _with_warnings(TriedObject(manifest, note="" if answer.code == HTTPStatus.CONFLICT else note), answer)
     return replace(_outcome(answer, manifest, {}), body=manifest)
 
 
 def _outcome(answer: Response, manifest: JSON, live: JSON) -> TriedObject:
+    """Return the result of a dry run: a refusal, or the object as it would be stored, compared with `live`."""
     if answer.code in (*_INVALID, *_NOT_ADMITTED):
         return TriedObject(manifest, refusal=_refusal(answer, manifest))
     stored = json_object(answer)
@@ -270,9 +307,9 @@ def _outcome(answer: Response, manifest: JSON, live: JSON) -> TriedObject:
     stored.pop("status", None)
     stored["metadata"].pop("managedFields", None)
     # In a manifest, this annotation asks for a restart. Here it is left from an earlier one.
-    marks = ("spec", "template", "metadata", "annotations")
-    if get(stored, *marks, RESTARTED) == get(live, *marks, RESTARTED):
-        mapping(stored, *marks).pop(RESTARTED, None)
+    template_annotations = ("spec", "template", "metadata", "annotations")
+    if get(stored, *template_annotations, RESTARTED) == get(live, *template_annotations, RESTARTED):
+        mapping(stored, *template_annotations).pop(RESTARTED, None)
     tried = TriedObject(stored, is_unchanged)
     return tried if is_unchanged else _with_warnings(tried, answer)
 

@@ -1,4 +1,8 @@
-"""Tells whether a DaemonSet would create any Pod. Charts often bring one for Nodes that a cluster lacks, as Windows."""
+"""Tells whether a DaemonSet would create any Pod, for `berth simulate --helm`.
+
+Charts often bring a DaemonSet for Nodes that a cluster lacks, such as Windows Nodes. If the API server would refuse the
+Pods of such a DaemonSet, the upgrade still succeeds.
+"""
 
 from berth.application.values import JSON, get, mapping, text
 from berth_server.kinds.pod.model.node_selectors import compile_node_selector

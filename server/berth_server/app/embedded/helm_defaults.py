@@ -2,6 +2,9 @@
 
 The API server has given that Pod the defaults of the present LimitRanges and classes. The simulation fills in those of
 the release, but only where the Pod has no value. What the webhooks have added, such as a sidecar, must stay.
+
+For example, a release raises a LimitRange's default cpu request from 100m to 500m. The dry run returns a Pod with 100m.
+That request is removed here, so that the simulation gives the Pod 500m.
 """
 
 from collections.abc import Iterator, Sequence
@@ -19,7 +22,8 @@ _DEFAULTS: Final = {"requests": "defaultRequest", "limits": "default"}
 def without_old_defaults(pod: JSON, sent: JSON, returned: JSON, changes: Sequence[TriedObject]) -> JSON | None:
     """Return the `returned` Pod without the old defaults, or None if they cannot be told from a webhook's changes.
 
-    `sent` differs from `pod` if the Pod names a class that does not exist yet.
+    `pod` is the Pod as its controller would create it, and `sent` is the Pod of the dry run. They differ if `pod` names
+    a class that does not exist yet: `sent` then has a stand-in, which is the workload's present class or none.
     """
     result = deepcopy(returned)
     if not _restore_classes(result["spec"], pod["spec"], sent["spec"]):
@@ -56,8 +60,8 @@ def _restore_classes(result: JSON, wanted: JSON, sent: JSON) -> bool:
 
 def _remove_old_resources(result: JSON, sent: JSON, limit_range: TriedObject) -> bool:
     """Remove the requests and limits that came from the LimitRange. Return False if a webhook may have had a part."""
-    own = {text(container, "name"): container for container in _containers(sent)}
-    # The API server applies the LimitRanges again after a webhook, so this has the defaults of injected containers.
+    sent_containers = {text(container, "name"): container for container in _containers(sent)}
+    # The API server applies the LimitRanges again after a webhook, so its annotation covers injected containers too.
     defaulted = set(defaulted_resources(text(result, "metadata", "annotations", LIMIT_RANGER)))
     for part, resource, old in _changed_defaults(limit_range):
         if mapping(result, "spec", "resources"):  # the requests of the whole Pod may be the sum of the old defaults
@@ -65,9 +69,9 @@ def _remove_old_resources(result: JSON, sent: JSON, limit_range: TriedObject) ->
         for container in _containers(result):
             name = text(container, "name")
             values = mapping(container, "resources", part)
-            if name in own:
+            if name in sent_containers:
                 # A request without a value takes that of the limit, before any LimitRange is asked.
-                if any(resource in mapping(own[name], "resources", stated) for stated in (part, "limits")):
+                if any(resource in mapping(sent_containers[name], "resources", stated) for stated in (part, "limits")):
                     continue
                 if values.get(resource) != old:
                     return False

@@ -66,6 +66,7 @@ def _another_cluster(release: HelmRelease, cluster: str, difference: str) -> Sta
 
 
 def _revision_in(secret: JSON) -> HelmRelease:
+    """Decode the release in one of Helm's Secrets. It is gzipped JSON, in Helm's base64 inside the Secret's base64."""
     try:
         packed = b64decode(b64decode(text(secret, "data", "release")))
         return msgspec.json.decode(gzip.decompress(packed), type=HelmRelease)

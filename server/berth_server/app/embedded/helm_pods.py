@@ -2,6 +2,19 @@
 
 The API server accepts a StatefulSet whose Pods it will refuse. The controller then deletes a running Pod, and cannot
 replace it. A dry run of one Pod shows that beforehand, whether the cause is Pod Security, a policy or a webhook.
+
+For each workload that gets new Pods, `PodChecks` takes these steps:
+
+1. It builds one Pod as the controller would, and looks for the ConfigMaps and Secrets that the Pod needs.
+2. It sends the Pod as a dry run. If the Pod is refused, and names a ServiceAccount or class that the release has yet to
+   create, it sends a *stand-in*: the same Pod with the workload's present ServiceAccount or class.
+3. An admitted Pod goes to the simulation with what the webhooks have added, such as a sidecar.
+4. For a refused Pod, it asks whether the upgrade itself *lifts* the refusal, as by raising a LimitRange's maximum. If
+   so, the workload gets a note, and `helm_unchecked` reports what that refusal hides. Otherwise the workload gets a
+   refusal, or a doubt if the upgrade may succeed anyway.
+
+`changes` are the objects of the release that Helm will have created, changed or deleted when the Pod is created. A
+*gap* is a sentence about what a dry run could not check, and a *title* is a kind and a name, such as `Role reader`.
 """
 
 import re
@@ -25,7 +38,7 @@ from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects import admitted_pods, template
 
 _REFUSED: Final = (400, 403, 404, 413, 422, 500)
-"""A webhook that cannot be reached gives 500."""
+"""The status codes of a refused Pod. A webhook that cannot be reached gives 500."""
 _ENFORCE: Final = ("metadata", "labels", ENFORCE)
 _POD_SECURITY: Final = "violates PodSecurity"
 _NO_RIGHT: Final = 'cannot create resource "pods"'
@@ -33,6 +46,7 @@ _IN_EVERY_NAMESPACE: Final = "ConfigMap kube-root-ca.crt"
 """Kubernetes creates it, also in a namespace that does not exist yet."""
 _QUOTA_IS_FULL: Final = re.compile(r"is forbidden: (exceeded quota|status unknown for quota)")
 _OF_LIMITS: Final = re.compile(r"failed quota|insufficient quota|(usage|ratio) per (Container|Pod)|must be less than")
+"""Matches the refusals of a LimitRange, and those of a quota for another cause than being full."""
 _OF_QUOTA: Final = re.compile(r"(failed|insufficient) quota")
 _POLICIES: Final = ("ValidatingAdmissionPolicy", "MutatingAdmissionPolicy")
 _BINDINGS: Final = tuple(f"{kind}Binding" for kind in _POLICIES)
@@ -49,14 +63,15 @@ class PodChecks:
         self._unchecked = Unchecked(client)
 
     async def run(self) -> list[TriedObject]:
-        """Return the objects, with what was found out about their Pods."""
-        return [await self._check(one, self._changes_for(position)) for position, one in enumerate(self._tried)]
+        """Return all objects of the release, each workload with the refusal, doubts and notes about its Pods."""
+        return [await self._check(tried, self._changes_for(position)) for position, tried in enumerate(self._tried)]
 
     async def _check(self, tried: TriedObject, changes: list[TriedObject]) -> TriedObject:
+        """Check one object of the release and, if the object gets new Pods, one of those Pods."""
         namespace = tried.namespace or self._namespace
-        without_pods = await self._unchecked.with_new_labels(tried, namespace, None, changes)
+        object_only = await self._unchecked.with_new_labels(tried, namespace, None, changes)
         if not tried.creates_pods:
-            return without_pods
+            return object_only
         pod = _first_pod(tried.body, namespace)
         checked = await self._unchecked.with_new_labels(tried, namespace, pod, changes)
         checked = await self._with_missing_configuration(checked)
@@ -66,14 +81,14 @@ class PodChecks:
         # note, or at the name of an earlier hook.
         if tried.body["kind"] != "Pod" or tried.note or tried.live:
             checked = await self._try_pod(checked, pod, changes)
-        has_problem = checked.refusal or checked.doubt != without_pods.doubt
+        has_problem = checked.refusal or checked.doubt != object_only.doubt
         if has_problem and tried.body["kind"] == "DaemonSet" and await self._selects_no_node(pod):
             problems = "; ".join(filter(None, (checked.refusal, checked.doubt)))
-            return without_pods.noting(f"it selects no Node and so creates no Pod; once it selects one, {problems}")
+            return object_only.noting(f"it selects no Node and so creates no Pod; once it selects one, {problems}")
         return checked
 
     async def _selects_no_node(self, pod: JSON) -> bool:
-        """False if the Nodes cannot be listed."""
+        """Whether a DaemonSet's Pod is for none of the cluster's Nodes. False if the Nodes cannot be listed."""
         nodes = await self._client.list_if_allowed("/api/v1/nodes")
         return bool(nodes) and not any(selects(pod, node) for node in sequence(nodes, "items"))
 
@@ -82,14 +97,14 @@ class PodChecks:
 
         A pre-upgrade hook sees only the hooks before it. Any other controller retries until Helm has applied all.
         """
-        is_first_hook = "pre-upgrade" in self._tried[position].events
-        visible = self._tried[:position] if is_first_hook else self._tried
+        is_pre_upgrade_hook = "pre-upgrade" in self._tried[position].events
+        visible = self._tried[:position] if is_pre_upgrade_hook else self._tried
         return list(filter(_is_change, visible))
 
     async def _with_missing_configuration(self, workload: TriedObject) -> TriedObject:
         """Look for the ConfigMaps and Secrets that the Pods need and the release does not mention."""
         namespace = workload.namespace or self._namespace
-        of_release = {one.title for one in self._tried if (one.namespace or self._namespace) == namespace}
+        of_release = {tried.title for tried in self._tried if (tried.namespace or self._namespace) == namespace}
         for kind, name in required_configuration(workload.body):
             if f"{kind} {name}" in (*of_release, _IN_EVERY_NAMESPACE):
                 continue
@@ -103,6 +118,7 @@ class PodChecks:
         return workload
 
     async def _try_pod(self, workload: TriedObject, pod: JSON, changes: list[TriedObject]) -> TriedObject:
+        """Send the dry run of `pod`, or of its stand-in, and add the result to the workload."""
         namespace = pod["metadata"]["namespace"]
         answer = await self._send(pod)
         # The API server stops at a ServiceAccount or class that does not exist yet, before it asks any policy.
@@ -120,10 +136,10 @@ class PodChecks:
 
     def _created(self, namespace: str, changes: list[TriedObject]) -> set[str]:
         """Return the titles of the new objects that a Pod in this namespace can name."""
-        new = [one for one in changes if one.is_new]
-        accounts = [one for one in new if one.body["kind"] == "ServiceAccount"]
-        local = {one.title for one in accounts if (one.namespace or self._namespace) == namespace}
-        return local | {one.title for one in new if one.body["kind"] != "ServiceAccount"}
+        new = [change for change in changes if change.is_new]
+        accounts = [change for change in new if change.body["kind"] == "ServiceAccount"]
+        local = {change.title for change in accounts if (change.namespace or self._namespace) == namespace}
+        return local | {change.title for change in new if change.body["kind"] != "ServiceAccount"}
 
     async def _send(self, pod: JSON) -> Response:
         return await self._client.create(
@@ -148,7 +164,11 @@ class PodChecks:
     async def _with_refusal(
         self, workload: TriedObject, pod: JSON, answer: Response, changes: list[TriedObject], *, is_stand_in: bool
     ) -> TriedObject:
-        """Decide whether the refusal of a Pod is final, is in doubt, or will be lifted."""
+        """Interpret the API server's refusal of a Pod: it is final, is in doubt, or will be lifted by the upgrade.
+
+        Admission stops at the first refusal. So if the upgrade lifts that refusal, the later stages are still
+        unchecked, and are reported as a gap.
+        """
         namespace = pod["metadata"]["namespace"]
         message = _message(answer)
         if _NO_RIGHT in message:
@@ -163,26 +183,30 @@ class PodChecks:
         problem = f"the API server refuses its Pods: {reason}"
         if f'namespaces "{namespace}" not found' in message:  # the code 404 is not enough, as a webhook may choose it
             return await self._in_new_namespace(workload, pod, changes)
-        if lifting := await self._lifting(pod, message, changes):
-            stages = _hidden_by(_stage_of(message, changes))
-            if AdmissionStage.POD_SECURITY in stages and _OF_LIMITS.search(message):
+        if lifting_title := await self._lifting(pod, message, changes):
+            hidden_stages = _hidden_by(_stage_of(message, changes))
+            if AdmissionStage.POD_SECURITY in hidden_stages and _OF_LIMITS.search(message):
                 # Pod Security ignores resources, so a Pod without them gets past the LimitRange to the true answer.
-                second = await self._send(_without_resources(pod))
-                if second.code in _REFUSED and _POD_SECURITY in _message(second):
-                    return await self._with_refusal(workload, pod, second, changes, is_stand_in=is_stand_in)
-                if second.code not in _REFUSED or _stage_of(_message(second), changes) > AdmissionStage.POD_SECURITY:
-                    stages.remove(AdmissionStage.POD_SECURITY)
-            lifted = replace(workload, note=f"until the upgrade has changed {lifting}, {problem}")
+                retried = await self._send(_without_resources(pod))
+                if retried.code in _REFUSED and _POD_SECURITY in _message(retried):
+                    return await self._with_refusal(workload, pod, retried, changes, is_stand_in=is_stand_in)
+                if retried.code not in _REFUSED or _stage_of(_message(retried), changes) > AdmissionStage.POD_SECURITY:
+                    hidden_stages.remove(AdmissionStage.POD_SECURITY)
+            lifted = replace(workload, note=f"until the upgrade has changed {lifting_title}, {problem}")
             gap = "a refusal that the upgrade lifts hides what other webhooks and policies do with its Pods"
-            return await self._unchecked.report(lifted, pod, changes, gap, stages)
+            return await self._unchecked.report(lifted, pod, changes, gap, hidden_stages)
         if is_stand_in and _POD_SECURITY not in message:
             return workload.doubting(f"without the release's new ServiceAccount or class, {problem}")
+        # Only a doubt: the webhook may just be unreachable for now, or the upgrade succeeds without these Pods.
         if answer.code == HTTPStatus.INTERNAL_SERVER_ERROR or not _is_awaited(workload):
             return workload.doubting(problem)
         return replace(workload, refusal=problem)
 
     async def _in_new_namespace(self, workload: TriedObject, pod: JSON, changes: list[TriedObject]) -> TriedObject:
-        """The API server has checked nothing. Of ServiceAccounts, the namespace gets `default` and the release's."""
+        """Report a Pod whose namespace does not exist yet, so that the API server has checked nothing.
+
+        The new namespace will have only the ServiceAccount `default` and those of the release.
+        """
         account = text(pod, "spec", "serviceAccountName") or "default"
         is_created = f"ServiceAccount {account}" in self._created(pod["metadata"]["namespace"], list(self._tried))
         if account != "default" and not is_created:
@@ -199,7 +223,7 @@ class PodChecks:
         may_be_repaired = any(rule.stage is AdmissionStage.MUTATION for rule in switched.on)
         if may_be_repaired or any(rule.mention in message for rule in switched.off):
             return f"Namespace {namespace}"
-        return next((one.title for one in changes if _may_lift(one, message, namespace)), "")
+        return next((change.title for change in changes if _may_lift(change, message, namespace)), "")
 
     def _fix(self, workload: TriedObject, refusal: str, namespace: str) -> str:
         """Return what helps against a lasting refusal. For a pre-upgrade hook, the help may just come too late."""
@@ -212,24 +236,27 @@ class PodChecks:
 
     def _new_rule(self, namespace: str, changes: list[TriedObject]) -> str:
         """Return the title of an object with which the release may refuse Pods that the cluster admits today."""
-        for one in changes:
-            kind = one.body["kind"]
-            if one.is_dropped:
+        for change in changes:
+            kind = change.body["kind"]
+            if change.is_dropped:
                 continue
-            if _new_security_level(one, namespace) not in ("", "privileged"):
-                return one.title
-            if _changes_rules_for_pods(one):
-                return one.title
+            if _new_security_level(change, namespace) not in ("", "privileged"):
+                return change.title
+            if _changes_rules_for_pods(change):
+                return change.title
             if kind in _BINDINGS:
-                title = f"{kind.removesuffix('Binding')} {text(one.body, 'spec', 'policyName')}"
-                policies = [other.body for other in self._tried if other.title == title]
+                title = f"{kind.removesuffix('Binding')} {text(change.body, 'spec', 'policyName')}"
+                policies = [tried.body for tried in self._tried if tried.title == title]
                 if all(map(_matches_pods, policies)):  # a policy outside the release may match anything
-                    return one.title
+                    return change.title
         return ""
 
 
 def _is_change(tried: TriedObject) -> bool:
-    """`is_unchanged` ignores labels, and those of a Namespace set its Pod Security level."""
+    """Whether the upgrade may change the object.
+
+    A Namespace always counts: `is_unchanged` ignores labels, and those of a Namespace set its Pod Security level.
+    """
     return not tried.is_unchanged or text(tried.body, "kind") == "Namespace"
 
 
@@ -243,10 +270,10 @@ def _stage_of(message: str, changes: list[TriedObject]) -> AdmissionStage:
         return AdmissionStage.POLICIES
     if "webhook" in message:
         # The message does not say whether the webhook is a mutating one, but the release may know it.
-        validating = [one for one in changes if one.body["kind"] == "ValidatingWebhookConfiguration"]
+        validating = [change for change in changes if change.body["kind"] == "ValidatingWebhookConfiguration"]
         return (
             AdmissionStage.WEBHOOKS
-            if any(_has_refused(one, message) for one in validating)
+            if any(_has_refused(change, message) for change in validating)
             else AdmissionStage.MUTATION
         )
     if _POD_SECURITY in message:
@@ -272,7 +299,10 @@ def _without_resources(pod: JSON) -> JSON:
 
 
 def _is_awaited(workload: TriedObject) -> bool:
-    """Whether the upgrade fails without new Pods. OnDelete replaces no Pod."""
+    """Whether the upgrade fails without new Pods of this workload.
+
+    It does not if no Pod is replaced, as with the strategy OnDelete or a partition that covers all replicas.
+    """
     if workload.events:
         return text(workload.body, "kind") in ("Job", "Pod")  # Helm waits for no other hook
     strategy = mapping(workload.body, "spec", "updateStrategy")
@@ -296,6 +326,7 @@ def _may_lift(change: TriedObject, message: str, namespace: str) -> bool:
 
 
 def _has_refused(configuration: TriedObject, message: str) -> bool:
+    """Whether the refusal `message` names one of the live webhooks of this configuration."""
     return any(f'"{text(hook, "name")}"' in message for hook in sequence(configuration.live, "webhooks"))
 
 
@@ -322,7 +353,10 @@ def _matches_pods(body: JSON) -> bool:
 
 
 def _rules(body: JSON) -> object:
-    """Return what decides in a policy or a webhook. Many charts renew the certificate in each upgrade."""
+    """Return the parts of a policy or a webhook configuration that decide, for comparisons.
+
+    The CA bundle is left out, because many charts renew the certificate in each upgrade.
+    """
     return body.get("spec"), [put(webhook, ("clientConfig", "caBundle"), "") for webhook in sequence(body, "webhooks")]
 
 

@@ -51,15 +51,18 @@ class Rule(Frozen):
 
     title: str
     mention: str
-    """How the API server names it in a refusal."""
+    """The text by which the API server names the rule in a refusal."""
     stage: AdmissionStage
     scopes: Sequence[JSON]
     """Each has selectors and resource rules, and all must match: a binding narrows its policy."""
     expressions: str = ""
-    """The text of a policy."""
+    """The spec of a policy as text, in which `is_switched` looks for label keys. Empty for a webhook."""
 
     def applies(self, write: Write, namespace_labels: JSON | None) -> bool:
-        """Whether it may see the request. Unknown labels, exclusions and match conditions count as a match."""
+        """Whether the rule may see the request. `namespace_labels` is None if the labels are unknown.
+
+        Unknown labels count as a match, and exclusions and match conditions are ignored.
+        """
         for scope in self.scopes:
             if namespace_labels is not None and not _selects(scope.get("namespaceSelector"), namespace_labels):
                 return False
@@ -71,7 +74,7 @@ class Rule(Frozen):
         return True
 
     def is_switched(self, write: Write, old_labels: JSON, new_labels: JSON) -> bool:
-        """Whether a change of the namespace's labels turns it on or off, or changes a label that it reads."""
+        """Whether new labels of the namespace turn the rule on or off, or change a label that the rule reads."""
         applies_now = self.applies(write, new_labels)
         if applies_now != self.applies(write, old_labels):
             return True
@@ -81,7 +84,10 @@ class Rule(Frozen):
 
 
 class ClusterRules:
-    """Lists the rules once, and only on demand. Most upgrades need none of them. Its methods raise KubeError."""
+    """The cluster's webhooks and policies. The methods raise KubeError.
+
+    They are listed once, and only on demand, because most upgrades need none of them.
+    """
 
     def __init__(self, client: DryRunClient) -> None:
         self._client = client
@@ -132,6 +138,7 @@ def _stage_of(kind: str) -> AdmissionStage:
 
 
 def _rules_of(objects: dict[tuple[str, str], JSON]) -> Iterator[Rule]:
+    """Yield the rules that can change or refuse a request. `objects` are keyed by kind and name."""
     for (kind, _), body in objects.items():
         stage = _stage_of(kind)
         is_mutating = stage is AdmissionStage.MUTATION
@@ -154,6 +161,7 @@ def _selects(raw: object, labels: JSON) -> bool:
 
 
 def _covers(rule: JSON, write: Write) -> bool:
+    """Whether a resource rule matches the request's API group, resource and operation."""
     has_group = {api_group(write.body), "*"} & set(sequence(rule, "apiGroups"))
     has_resource = {write.resource, f"{write.resource}/*", "*", "*/*"} & set(sequence(rule, "resources"))
     has_operation = {write.operation, "*"} & set(get(rule, "operations") or ["*"])

@@ -1,7 +1,8 @@
 """Says in the answer of `berth simulate --helm` what the dry runs could not check.
 
-That is a warning if the cluster has a webhook or a policy that could change the result, or if the account may not look
-for one. Otherwise it is a note.
+Such a *gap* arises, for example, if a full quota refuses a Pod: no Pod comes back, so nobody knows whether a webhook
+would add a sidecar. A gap is a warning (a doubt) if the cluster has a *rule*, which is a webhook or an admission
+policy, that could change the result, or if the account may not look for one. Otherwise the gap is only a note.
 """
 
 from collections.abc import Sequence
@@ -25,7 +26,11 @@ class Switched(NamedTuple):
 
 
 class Unchecked:
-    """Each method takes the changes of the release that are in effect for the object. They raise KubeError."""
+    """Adds the gaps to the objects of a release. The methods raise KubeError.
+
+    Their parameter `changes` has the objects that Helm will have created, changed or deleted by the time of the
+    request.
+    """
 
     def __init__(self, client: DryRunClient) -> None:
         self._client = client
@@ -55,11 +60,14 @@ class Unchecked:
         return workload.noting(f"{gap}; Berth found none that could change the result")
 
     async def loses_mutation(self, pod: JSON, changes: Sequence[TriedObject]) -> bool:
-        """Whether the release may end a rule that changes the Pod today, by deleting it or by relabelling."""
+        """Whether the release may end a rule that mutates the Pod today.
+
+        The release can delete the rule, or change the namespace's labels so that the rule no longer applies.
+        """
         switched = await self.switched(pod, changes)
         if any(rule.stage is AdmissionStage.MUTATION for rule in switched.off):
             return True
-        dropped = [one for one in changes if one.is_dropped and one.body["kind"].startswith("Mutating")]
+        dropped = [change for change in changes if change.is_dropped and change.body["kind"].startswith("Mutating")]
         if not dropped:
             return False
         remaining = await self._rules.after(dropped)
@@ -97,21 +105,22 @@ class Unchecked:
     ) -> TriedObject:
         """Compare the rules for these writes under the old and the new labels of the namespace."""
         # The objects of a new namespace have had their dry runs in `default`.
-        old = (await self._labels("default", ()) or {}) if namespace.is_new else _labels_of(namespace.live)
-        new = _labels_of(namespace.body)
+        old_labels = (await self._labels("default", ()) or {}) if namespace.is_new else _labels_of(namespace.live)
+        new_labels = _labels_of(namespace.body)
         pairs = product(await self._rules.after(changes), writes)
-        seen = [(rule, write) for rule, write in pairs if rule.applies(write, new)]
+        applying = [(rule, write) for rule, write in pairs if rule.applies(write, new_labels)]
         gap = f"a dry run cannot check it with the new labels of {namespace.title}"
-        if titles := [rule.title for rule, write in seen if rule.is_switched(write, old, new)]:
+        if titles := [rule.title for rule, write in applying if rule.is_switched(write, old_labels, new_labels)]:
             return tried.doubting(f"{gap}; that concerns {_listed(titles)}")
         if unlisted := self._rules.unlisted(list(AdmissionStage)):
             return tried.doubting(f"{gap}; {_may_not_list(unlisted)}")
-        if titles := [rule.title for rule, _ in seen if not rule.expressions]:
+        # A rule without expressions is a webhook, and Berth cannot see which labels a webhook reads.
+        if titles := [rule.title for rule, _ in applying if not rule.expressions]:
             return tried.noting(f"{gap}; they turn on nothing, but {_listed(titles)} may read them")
         return tried
 
     async def _writes(self, tried: TriedObject, namespace: str) -> list[Write]:
-        """Return Helm's own request for an object, if it changes something in the namespace."""
+        """Return Helm's own request for the object, or [] if that request changes nothing inside the namespace."""
         if tried.is_unchanged or tried.is_dropped or tried.refusal:
             return []
         path = await self._client.path_of(tried.body, namespace)
@@ -142,6 +151,7 @@ def _relabelled(name: str, changes: Sequence[TriedObject]) -> TriedObject | None
 
 
 def _labels_of(namespace: JSON) -> JSON:
+    """Return a Namespace's labels, with the name label that the API server adds to every Namespace."""
     return mapping(namespace, "metadata", "labels") | {_NAME_LABEL: text(namespace, "metadata", "name")}
 
 
@@ -150,4 +160,5 @@ def _may_not_list(resources: Sequence[str]) -> str:
 
 
 def _listed(titles: Sequence[str]) -> str:
+    """Join the titles with commas, without repeats."""
     return ", ".join(dict.fromkeys(titles))

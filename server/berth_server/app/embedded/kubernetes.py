@@ -1,6 +1,9 @@
 """An embedded server on a snapshot of a real cluster, for `berth --cluster kubernetes`.
 
 The connection to the API server refuses writes. It stays open, because explanations read Events on demand.
+
+This is how `berth why` answers without an installed server. `question` decides which resources are listed, once and
+without a watch, and `gaps` reports those that could not be listed. The server's clock is stopped.
 """
 
 import time
@@ -80,7 +83,11 @@ async def serving(
     as_user: str = "",
     as_groups: Sequence[str] = (),
 ) -> AsyncIterator[tuple[str, list[str]]]:
-    """Serve a snapshot of the cluster. Yield its address and the warnings. Raises StartError."""
+    """Serve a snapshot of the cluster until the block ends. Yield its address and the warnings. Raises StartError.
+
+    `subjects` say what the command asks about; see `gaps` and `Question.of`. `progress` gets a line of status at each
+    step. `as_user` and `as_groups` impersonate, as in kubectl.
+    """
     source = Source(kubeconfig, context, like_kubectl=True, as_user=as_user, as_groups=tuple(as_groups))
     total = 0
     warnings: list[str] = []
@@ -148,7 +155,7 @@ async def _start(
         parts = new_parts()
         if await question.read_namespace(store, parts.service):
             return store, parts
-    # This takes a new service, because one takes over the cluster's nominations only when it starts.
+    # The whole cluster needs a new service, because a service takes over existing nominations only when it starts.
     parts = new_parts()
     await question.read_cluster(store, parts.service)
     return store, parts
@@ -164,7 +171,10 @@ async def _server_time(connection: Connection) -> datetime:
 
 
 async def _is_far(connection: Connection) -> bool:
-    """Time a small request. An earlier one must have opened the socket."""
+    """Whether the API server is far enough away for compression to pay off.
+
+    This times a small request, so an earlier request must have opened the socket.
+    """
     began = time.monotonic()
     await version_and_clock(connection)
     return time.monotonic() - began > _NEAR_SECONDS

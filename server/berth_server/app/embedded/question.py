@@ -1,8 +1,11 @@
-"""Decides which resources of a real cluster are listed for a command.
+"""Decides which resources of a real cluster are listed for a command that runs without an installed server.
 
-`why` first reads one namespace, which is enough unless something in question has yet to be placed. Even then, a
-question about single Pods defers the resources that are large and that few Pods use, until the Pods show which of them
-can change the answer.
+Listing a large cluster is slow, so `berth why` reads as little as its answer needs:
+
+1. It first reads one namespace. That is enough for a Pod that is bound but crashes, for example.
+2. If an item in question has yet to be placed, it reads all namespaces, because the free capacity of Nodes matters.
+3. Even then, a question about single Pods *defers* the resources that are large and that few Pods use, such as volumes
+   and devices. They are listed only if the Pods show that they can change the answer.
 """
 
 import re
@@ -53,16 +56,16 @@ class Question(Frozen):
     """What a command asks about. If there are `names`, it asks only why these objects of `namespace` wait."""
 
     subjects: Sequence[str]
-    """See `gaps`."""
+    """What the command asks about, such as `Pod` or `causes`. The module `gaps` lists the subjects."""
     namespace: str
     names: Sequence[tuple[str, str]]
-    """Kinds and names in lower case. Either may be `*`."""
+    """The (kind, name) of each object in question, in lower case. Either may be `*`, which matches all."""
 
     @classmethod
     def of(cls, subjects: Collection[str], namespace: str) -> Self:
         """Separate the subjects `KIND/NAME` from the others."""
         names = [(kind, name) for kind, _, name in (subject.lower().partition("/") for subject in subjects) if name]
-        if not re.fullmatch(r"[a-z0-9-]+", namespace):  # it goes into paths
+        if not re.fullmatch(r"[a-z0-9-]+", namespace):  # the namespace becomes part of request paths
             names = []
         return cls([subject for subject in subjects if "/" not in subject], namespace, names)
 
@@ -73,7 +76,7 @@ class Question(Frozen):
         return any(map(is_waiting, self._asked(state)))
 
     def affecting(self, state: ClusterState) -> set[str] | None:
-        """Return the resources whose absence changes the answer without a word in it. None means all."""
+        """Return the kinds whose absence would silently change the answer, and so needs a warning. None means all."""
         if not self.names or self._names_group(state):
             return None
         kinds = {POD, NODE}
@@ -85,17 +88,18 @@ class Question(Frozen):
                 kinds.add(_CONTROLLERS[kind])
         if self._may_wait_for_held_volume(state):
             kinds.update(_VOLUMES)
-        lowest = min((item.priority for item in state.items.values()), default=0)
+        lowest_priority = min((item.priority for item in state.items.values()), default=0)
         for item in filter(is_waiting, asked):
             kinds.update(_claimed(item) if item.kind == POD else _RUNS)
             if item.group or item.declaration:
                 kinds.update(_GROUPS, [JOBS.kind])
-            if item.group or item.priority > lowest:
+            # Budgets matter only for an item that may preempt.
+            if item.group or item.priority > lowest_priority:
                 kinds.add("PodDisruptionBudget")
         return kinds
 
     async def read_namespace(self, store: SnapshotStore, service: PlacementService) -> bool:
-        """Start the service on one namespace. Return whether that is enough."""
+        """Start the service on one namespace. Return False if the question needs the whole cluster after all."""
         state = service.state
         # The unbound Pods come first, so that a large namespace is not read twice.
         store.request([POD], ListScope(self.namespace, "spec.nodeName="))
@@ -106,12 +110,13 @@ class Question(Frozen):
         await _relist(store, service, namespaced, ListScope(self.namespace))
         if self.needs_cluster(store, state) or self._may_wait_for_held_volume(state):
             return False
-        # These two show whether the namespace exists.
+        # List the namespace in question and kube-system, which together show whether the former exists.
         await _relist(store, service, [Namespace.kind], ListScope(names={self.namespace, "kube-system"}))
         nodes = {pod.assigned_name for pod in self._asked(state) if has_trouble(pod) and pod.assigned}
         if 0 < len(nodes) <= _MAX_NAMED_NODES:
             await _relist(store, service, [NODE], ListScope(names=nodes))
-        # Only beside other Nodes does a missing one count as gone. A DaemonSet's answer counts those it leaves out.
+        # Two cases need all Nodes. If no Node is listed so far, a missing Node would not count as gone. And the answer
+        # about a DaemonSet counts the Nodes that the DaemonSet leaves out.
         daemons = [
             (POD, DaemonSet.kind, self.namespace, name) for kind, name in self.names if kind in (_ANY, "daemonset")
         ]
@@ -128,6 +133,7 @@ class Question(Frozen):
         await _relist(store, service, self._needed(deferred, service.state))
 
     def _asked(self, state: ClusterState) -> list[Item]:
+        """Return the items in question: those that are named, and those of a named owner."""
         local = (item for item in state.items.values() if item.namespace == self.namespace)
         if any(kind != _ANY and is_custom(kind) for kind, _ in self.names):
             # The Pods of a RayJob name only its RayCluster, so any Pod with an owner may be meant.
@@ -142,24 +148,27 @@ class Question(Frozen):
         waiting = list(filter(may_wait_for_volume, self._asked(state)))
         if not waiting:
             return False
-        nodes: dict[object, set[str]] = {use: set() for pod in waiting for use in volumes_of(pod)}
+        nodes_by_volume: dict[object, set[str]] = {volume: set() for pod in waiting for volume in volumes_of(pod)}
         for item in state.items.values():
             if item.kind == POD and item.namespace == self.namespace and item.stage is Stage.ACTIVE:
-                for use in volumes_of(item) & nodes.keys():
-                    nodes[use].add(item.assigned_name)
-        return any(len(names) > 1 for names in nodes.values())
+                for volume in volumes_of(item) & nodes_by_volume.keys():
+                    nodes_by_volume[volume].add(item.assigned_name)
+        return any(len(names) > 1 for names in nodes_by_volume.values())
 
     def _is_named(self, title: str) -> bool:
+        """Whether the question names the object `Kind/name`, exactly or with `*`."""
         kind, _, name = title.lower().partition("/")
         return any(pattern in self.names for pattern in ((kind, name), (_ANY, name), (_ANY, _ANY)))
 
     def _names_group(self, state: ClusterState) -> bool:
+        """Whether a name that was given without a kind is the name of a group."""
         return any(group.namespace == self.namespace and (_ANY, group.name) in self.names for group in state.groups)
 
     def _needed(self, deferred: Sequence[str], state: ClusterState) -> list[str]:
         """Return the deferred resources that can change the answer. `state` must have all the others."""
         uids = [state.item_uids.get((POD, self.namespace, name)) for _, name in self.names]
         asked = [state.items[uid] for uid in uids if uid is not None]
+        # All deferred kinds are needed, unless every name is that of an unbound Pod outside any group.
         if not deferred or len(asked) < len(uids) or any(pod.group or pod.declaration or pod.assigned for pod in asked):
             return list(deferred)
         # A group that is evicted as a whole may have Runs as members. Jobs say which Pods a declared gang has.
@@ -174,6 +183,7 @@ class Question(Frozen):
 async def _relist(
     store: SnapshotStore, service: PlacementService, kinds: Sequence[str], scope: ListScope = WHOLE
 ) -> None:
+    """List these kinds within `scope`, and wait until the service has taken them in."""
     store.request(kinds, scope)
     for kind in kinds:
         await service.ingest.relist(kind)

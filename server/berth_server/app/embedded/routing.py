@@ -1,4 +1,8 @@
-"""Reads from the chart's admission policy which Pods go to Berth, so that a snapshot answers as the server would."""
+"""Reads from the chart's admission policy which Pods go to Berth, so that a snapshot answers as the server would.
+
+The chart can install a MutatingAdmissionPolicy that gives new Pods Berth's schedulerName. That policy has the server's
+configuration in an annotation.
+"""
 
 from dataclasses import replace
 from typing import Final
@@ -23,7 +27,9 @@ _ASSUMED: Final = "so answers assume that no new Pod is routed to Berth; if some
 
 
 async def with_routing(given: Config, connection: Connection) -> tuple[Config, str]:
-    """Add the settings of the Berth that gets routed Pods, if there is one. Also return a warning if that is unknown.
+    """Return `given` with the settings of Pods and preemption of the Berth that gets routed Pods, if there is one.
+
+    The second value is a warning if the routing cannot be found out, and otherwise "".
 
     The user's own settings win. Profiles are never taken, because the cluster must not choose which plugins run here.
     """

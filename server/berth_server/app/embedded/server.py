@@ -106,7 +106,7 @@ async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcSer
 
 
 def _note_missing_groups(parts: Parts, lacking: frozenset[str], reporter: LoadReporter) -> None:
-    """Say so if a gang may be refused only because the files leave out the PodGroups of its project."""
+    """Add a note if a gang may be refused only because the files lack the PodGroups of another project."""
     refused = {group.source for group in parts.service.state.groups if group.refusal}
     for source, followed in FOREIGN_GROUPS.items():
         if source in refused and followed.kind in lacking:
@@ -115,7 +115,10 @@ def _note_missing_groups(parts: Parts, lacking: frozenset[str], reporter: LoadRe
 
 
 def _note_unreadable_capacity(parts: Parts, reporter: LoadReporter) -> None:
-    """The loader trusts the quantities of an object with a resourceVersion, but somebody may have edited the file."""
+    """Warn about the first Node, or item on a candidate, that has an invalid quantity.
+
+    The loader trusts the quantities of an object with a resourceVersion, but somebody may have edited the file.
+    """
     state = parts.service.state
     faults = {f"Node {node.name}": facts_of(node).fault for node in state.candidates.values() if node.pool == NODES}
     faults |= {item.title: item.fault for item in state.items.values() if item.fault and item.holds_capacity}
@@ -128,7 +131,7 @@ def _note_unreadable_capacity(parts: Parts, reporter: LoadReporter) -> None:
 def _build(
     sources: tuple[str, ...], config_file: str, scheduler_file: str, reporter: LoadReporter, *, driver: bool
 ) -> tuple[Parts, frozenset[str]]:
-    """Return the server's parts, and the kinds about which the files say nothing."""
+    """Return the server's parts, and the kinds of which the files have no information."""
     if KUBERNETES in sources:
         raise StartError("an embedded server cannot use a live cluster: pass a file, a folder, or -")
     warnings: list[str] = []
