@@ -1,4 +1,10 @@
-"""What the API server would do with a manifest that was never submitted, as predicted by a `Kind`."""
+"""The predicted result of admission: what the API server would do with a manifest that was never submitted.
+
+A simulation or a dry run gets manifests, which have not passed admission as stored objects have. A LimitRange may still
+add requests to such a Pod, and a ResourceQuota may refuse it. Each `Kind` predicts that, and returns an `Admitted`.
+
+A caller can send any manifest, so this module also estimates memory, for the limits on what one simulation creates.
+"""
 
 from collections.abc import Iterable
 from dataclasses import replace
@@ -10,26 +16,32 @@ from berth_server.objects.frozen import Frozen
 APPLIED: Final = "applied:"
 """The UID prefix of an object that exists only in a simulation."""
 SMALLEST_OBJECT: Final = 1024
+"""The fewest bytes that one object counts toward a memory limit."""
 _SMALLEST_VALUE: Final = 32
+"""The fewest bytes that one JSON value counts. The number of values is estimated from the commas."""
 
 
 def size_of(content: bytes) -> int:
-    """Return the bytes that an object counts toward a limit. Even an empty object or value takes memory."""
+    """Return the bytes that an object's JSON counts toward a limit. Even an empty object or value takes memory."""
     return max(len(content), _SMALLEST_VALUE * content.count(b","), SMALLEST_OBJECT)
 
 
 class TooCostlyError(Exception):
-    """One manifest would block the event loop. The message has the cause and the fix."""
+    """Evaluating one manifest would block the event loop for too long. The message has the cause and the fix."""
 
 
 class MissingObject(str):  # noqa: SLOT000 -- a subclass of str cannot have slots that hold values
-    """The text of a caveat that is about an object which Berth did not find, with the kind of that object."""
+    """The text of a caveat about an object that Berth did not find. `kind` is the kind of that object.
+
+    A response lists these kinds in `missing_kinds`, so that a client that reads files can say which kinds the files
+    lack.
+    """
 
     kind: str
 
     @classmethod
     def of(cls, kind: str, text: str) -> "MissingObject":
-        """Return the caveat."""
+        """Return the caveat `text`, marked with the kind of the missing object."""
         caveat = cls(text)
         caveat.kind = kind
         return caveat
@@ -48,6 +60,7 @@ class Charge(Frozen):
     """The resource that `limit` counts, such as `cpu`."""
     amount: int | Fraction
     hard: int | Fraction
+    """The limit's value in `spec.hard`."""
     used: int | Fraction | None
     """The usage that the cluster reports, or None if it is to be summed from the requests in the namespace."""
     entry: str = ""
@@ -65,19 +78,22 @@ class Admitted(Frozen):
     """The parts of admission that could not be predicted."""
     charges: tuple[Charge, ...] = ()
     pinned_to: str = ""
-    """The candidate that the manifest of a new item is assigned to. The item only asks for it."""
+    """The candidate that the manifest names, as in `spec.nodeName`, or empty. The new item only asks for it."""
 
     @property
     def size(self) -> int:
-        """The bytes that the object counts toward a limit. Each charge is summed in one step with all the others."""
+        """The bytes that the object counts toward a memory limit.
+
+        Each charge counts as a small object, because all charges are summed in one step of the event loop.
+        """
         return size_of(self.manifest) + SMALLEST_OBJECT * len(self.charges)
 
     def of_part(self, title: str) -> "Admitted":
-        """Return the result with the object's title in its refusal, for `with_parts`."""
+        """Prefix the refusal with a `title` such as "the claim of volume data", for use in `with_parts`."""
         return replace(self, refusal=f"{title}: {self.refusal}") if self.refusal else self
 
     def with_parts(self, parts: Iterable["Admitted"]) -> "Admitted":
-        """Add the refusals and charges of objects that are created for this one, such as its claims."""
+        """Add the charges of the objects that are created for this one, such as its claims. The first refusal wins."""
         whole = self
         for part in parts:
             whole = replace(whole, refusal=whole.refusal or part.refusal, charges=whole.charges + part.charges)

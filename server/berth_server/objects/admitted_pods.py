@@ -1,5 +1,8 @@
 """Carries what a real API server has made of a Pod to the simulation, in an annotation of the Pod's workload.
 
+`berth simulate --helm` sends a Pod of a workload to the API server as a dry run. A webhook may add a sidecar to that
+Pod, whose requests the simulation must count. `annotated` stores such changes, and `admitted_spec` applies them.
+
 The template itself stays as it is. Its controller compares it with the stored templates, and a DaemonSet selects its
 Nodes by it, before any webhook has added a sidecar or a toleration.
 """
@@ -15,16 +18,26 @@ _OF_POD: Final = (
     *("nodeSelector", "tolerations", "schedulerName", "schedulingGates", "priorityClassName", "runtimeClassName"),
     *("hostNetwork", "resources", "resourceClaims"),
 )
+"""The fields of the admitted Pod's spec that are copied whole."""
 _OF_CONTAINER: Final = ("name", "image", "resources", "ports", "restartPolicy")
+"""The fields that are kept of each admitted container."""
 
 
 def annotated(workload: JSON, *, sent: JSON, returned: JSON) -> JSON:
-    """Return the workload with the parts of the `returned` Pod that affect placement."""
+    """Return the workload with an annotation that has the parts of the admitted Pod which affect placement.
+
+    `sent` is the Pod of the dry run, and `returned` is the API server's version of that Pod. A bare Pod gets no
+    annotation: the changes are applied to it directly.
+    """
     admitted = at(returned, "spec")
     spec = {field: admitted.get(field) for field in _OF_POD}
     for field in ("containers", "initContainers"):
-        spec[field] = [{key: one[key] for key in _OF_CONTAINER if key in one} for one in admitted.get(field) or ()]
-    # The API server writes the values of matchLabelKeys into the selectors, and the hash of `sent` is made up.
+        spec[field] = [
+            {key: container[key] for key in _OF_CONTAINER if key in container}
+            for container in admitted.get(field) or ()
+        ]
+    # The API server writes the values of matchLabelKeys into the selectors. The template hash in the labels of `sent`
+    # is made up, so such a selector would match no real Pod. These rules therefore stay as the template has them.
     affinity = {name: rules for name, rules in at(admitted, "affinity").items() if not _has_label_keys(rules)}
     spec["affinity"] = at(sent, "spec", "affinity") | affinity
     if not _has_label_keys(admitted.get("topologySpreadConstraints")):
@@ -33,7 +46,7 @@ def annotated(workload: JSON, *, sent: JSON, returned: JSON) -> JSON:
     labels = {key: value for key, value in at(returned, "metadata", "labels").items() if own_labels.get(key) != value}
     changes = {"labels": labels, "spec": spec}
     if workload["kind"] == "Pod":
-        # It has no template to keep. Its containers stay whole, because later checks read the Secrets that they name.
+        # A Pod has no template to keep. Its containers stay whole, because later checks read the Secrets they name.
         spec |= {field: admitted.get(field) for field in ("containers", "initContainers")}
         return workload | _changed(workload, changes)
     encoded = msgspec.json.encode(changes).decode()
@@ -56,6 +69,7 @@ def admitted_spec(workload: JSON) -> JSON | None:
 
 
 def _changed(template: JSON, changes: JSON) -> JSON:
+    """Return a Pod template with the `labels` and `spec` of `changes` merged in. None removes a field of the spec."""
     labels = at(template, "metadata", "labels") | at(changes, "labels")
     spec = at(template, "spec") | at(changes, "spec")
     return {
@@ -65,6 +79,7 @@ def _changed(template: JSON, changes: JSON) -> JSON:
 
 
 def _replaced(parent: JSON, path: tuple[str, ...], value: JSON) -> JSON:
+    """Return a copy of `parent` with `value` at `path`."""
     return parent | {path[0]: _replaced(at(parent, path[0]), path[1:], value)} if path else value
 
 

@@ -1,4 +1,8 @@
-"""What an explanation says, as plain values: why something waits, and which changes would end the wait."""
+"""What an explanation says, as plain values: why something waits, and which changes would end the wait.
+
+For a Pod that needs more cpu than any Node has free, the `Cause` says so, and a `Remedy` may be "1 more Node".
+`kinds.pod.advice` and `inspection` build these values, and `berth why` prints them.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import field, replace
@@ -16,7 +20,7 @@ REFUSED: Final = "FailedCreate"
 
 
 class Mention(NamedTuple):
-    """Another item that a cause names, which not every caller may know of."""
+    """Another item that a cause names. Its title is hidden from a caller who may not list Pods in its namespace."""
 
     namespace: str
     title: str
@@ -30,6 +34,7 @@ class Cause(Frozen):
     message: str
     """A clause about the item, such as `it needs 3 cpu, more than is free`."""
     facts: Sequence[str] = ()
+    """Sentences that support the message."""
     others: Sequence[str] = ()
     """Sentences about the candidates that were ruled out before."""
     summary: str = ""
@@ -46,7 +51,10 @@ class Cause(Frozen):
     """The facts that are hidden from a caller who gets `public`. None means all."""
 
     def as_facts(self, lead: str) -> list[str]:
-        """Return the message and the facts as sentences, for a cause that goes before this one."""
+        """Return the message and the facts as sentences, to be the facts of a more important cause.
+
+        `lead` begins the first sentence, as in "Besides, it needs 3 cpu, more than is free."
+        """
         return [f"{lead}, {self.message.removesuffix('.')}.", *self.facts]
 
 
@@ -92,7 +100,7 @@ class ClaimFix(NamedTuple):
 
 
 class Awaited(NamedTuple):
-    """A terminating item."""
+    """A terminating item that the remedy WAIT waits for."""
 
     namespace: str
     name: str
@@ -100,7 +108,7 @@ class Awaited(NamedTuple):
 
 
 class Remedy(Frozen):
-    """A change with which a whole request fits. Only the fields of its kind, and of its steps, are set."""
+    """A change with which a whole request fits. Only the fields that `kind` and `steps` need are set."""
 
     kind: RemedyKind
     message: str
@@ -114,8 +122,11 @@ class Remedy(Frozen):
     tolerations: Sequence[NewToleration] = ()
     selector: SelectorFix | None = None
     requests: Mapping[str, int] = msgspec.field(default_factory=dict)
+    """For REQUESTS: the largest total requests of one Pod that fit, by resource."""
     nodes: Sequence[str] = ()
+    """For UNCORDON and REPAIR: the Nodes to uncordon or to make healthy."""
     like: str = ""
+    """For ADD: the name of the candidate to copy."""
     count: int = 0
     """The number of candidates to add, or of items to wait for."""
     claim: ClaimFix | None = None
@@ -125,10 +136,12 @@ class Remedy(Frozen):
     steps: Sequence[str] = ()
     """Sentences with what else must be done, so that the controller acts on the change."""
     delete_pods: Sequence[str] = ()
+    """The Pods to delete, so that their controller creates them from its current template."""
     max_unavailable: int = 0
+    """The new value for the Deployment's `strategy.rollingUpdate.maxUnavailable`."""
 
     def placing(self, candidates: Sequence[str]) -> "Remedy":
-        """Return the remedy as one that puts an item on each of the named candidates."""
+        """Return the remedy with its result filled in. `candidates` has the candidate's name for each placed item."""
         is_named = len(candidates) == 1 and not self.added
         return replace(self, items=len(candidates), candidate=candidates[0] if is_named else "")
 
@@ -152,6 +165,7 @@ class MissingReplicas:
     """As in `Item.owners`."""
     reason: str
     created: int
+    """How many of the `wanted` items the controller has created."""
     wanted: int
     labels: Mapping[str, str] = field(default_factory=dict, metadata=PSEUDONYM)
     """The controller's own labels, which are usually those of its Pods."""

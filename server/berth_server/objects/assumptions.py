@@ -1,4 +1,8 @@
-"""What a reservation holds besides capacity: the volumes and devices that were chosen for the item's claims."""
+"""What a reservation holds besides capacity: the volumes and devices that were chosen for the item's claims.
+
+For example, a Pod is reserved with GPU 0 for its ResourceClaim. Until the watch shows that allocation, only the
+reservation's `Assumption` keeps the next Pod from getting GPU 0 too.
+"""
 
 from collections.abc import Hashable
 from dataclasses import replace
@@ -9,7 +13,7 @@ from berth_server.objects.frozen import Frozen
 ClaimKey = tuple[str, str]
 """The namespace and name of a claim."""
 OF_GROUP: Final = "group/"
-"""Starts the name of a claim that a simulation imagines for a group. No real name has a slash."""
+"""The name prefix of a group's claim that exists only in a simulation. No real name has a slash."""
 
 
 class Assumption(Frozen):
@@ -42,7 +46,11 @@ class ReservedDevice(Frozen):
 
 
 def of_copy(assumed: Assumptions, copy: int) -> Assumptions:
-    """Rename the imagined claims of a group, so that the next copy of that group gets claims of its own."""
+    """Return the assumptions with the number `copy` appended to the name of each simulated claim of a group.
+
+    A simulation may place several copies of one group. Under equal names, all copies would share the first one's
+    claims.
+    """
     return tuple(
         replace(assumption, claim=(assumption.claim[0], f"{assumption.claim[1]}/{copy}"))
         if assumption.claim[1].startswith(OF_GROUP)

@@ -1,4 +1,7 @@
-"""The model of a PodDisruptionBudget. The state stores it as the value of a related object."""
+"""The model of a PodDisruptionBudget, for preemption and for the forecast of a drain.
+
+The state stores a `Budget` as the value of a related object.
+"""
 
 from typing import Final
 
@@ -10,7 +13,7 @@ BUDGET: Final = "PodDisruptionBudget"
 
 
 class Budget(Referring):
-    """Which items a budget covers, and how many of them may be disrupted now. `target` is its namespace."""
+    """Which items a budget covers, and how many of them may be disrupted now. `target` is the budget's namespace."""
 
     selector: Selector
     allowed: int = 0
@@ -24,9 +27,9 @@ class Budget(Referring):
     """`status.desiredHealthy` or, without a status, the field of the spec."""
     max_unavailable: int | str | None = None
     evicts_unready: bool = False
-    """Whether its unhealthyPodEvictionPolicy is AlwaysAllow."""
+    """Whether `spec.unhealthyPodEvictionPolicy` is AlwaysAllow."""
     is_failing: bool = False
-    """Whether it allows nothing however many items are ready, as when their controller has no scale."""
+    """Whether the budget allows no eviction however many items are ready, as when their controller has no scale."""
 
     def covers(self, item: Item) -> bool:
         """Whether the eviction of an item counts against this budget, as it would in the Eviction API."""

@@ -1,6 +1,6 @@
-"""The engine's model of a candidate.
+"""The engine's model of a candidate, which is a Node or a Runtime Pod, and the key of a pool of candidates.
 
-The adapter for each kind of item translates its own Kubernetes objects into these values.
+The adapter for each kind of item (`kinds.pod`, `kinds.run`) translates its own Kubernetes objects into these values.
 """
 
 from collections.abc import Mapping
@@ -48,6 +48,7 @@ class Candidate:
     pool: PoolKey
     name: str
     version: int
+    """The resourceVersion, as an integer."""
     capacity: Mapping[str, int] | None
     """Whole units by resource name, or None if the capacity cannot be determined."""
     unavailable: int = 0
@@ -78,12 +79,19 @@ class Candidate:
 
     @property
     def traits(self) -> object:
-        """The fields that decisions read besides capacity, availability and images. `node` gives the topology."""
+        """The fields that decisions read besides capacity, availability and images, as one value to compare.
+
+        The state compares the traits of two versions to see whether the candidate has changed. `node` gives the
+        topology.
+        """
         return self.labels, getattr(self.status, "traits", self.status), self.node, self.annotations
 
     @property
     def images(self) -> Mapping[str, int]:
-        """The size of each image that it has. They change often and only affect a score, so they are no trait."""
+        """The size of each container image on the candidate, by image name.
+
+        Images change often and only affect a score, so they are not part of `traits`.
+        """
         return getattr(self.status, "images", None) or {}
 
     @property

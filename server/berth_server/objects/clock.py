@@ -72,7 +72,7 @@ class SystemClock(Clock):
 
     @override
     def call_at(self, when: float, call: Callable[[], object]) -> Timer:
-        """It never fires early: timers, like the clock, pause while the machine is suspended."""
+        """The timer never fires early: timers, like the clock, pause while the machine is suspended."""
         if when == math.inf:
             return _Never()
         return asyncio.get_running_loop().call_later(max(when - self.monotonic(), 0.0) + _RESOLUTION, call)

@@ -19,10 +19,11 @@ FALSE: Final = "False"
 SCHEDULER_ERROR: Final = "SchedulerError"
 """The reason of a condition after an attempt that failed with an error."""
 NO_CALLER: Final = "; no caller waits in line"
-"""Ends the message of a rejected item that is left to a caller, while no caller has a turn for it.
+"""Ends the condition's message of a rejected item that a caller is to place, while no caller waits in line for it.
 
-A new leader expects a caller for each such item that lacks these words. The absence is marked, and not the presence,
-because a leader of version 0.2.0 marks nothing, and its waiting callers must keep their turns in an upgrade.
+After a failover, the new leader does not know who was waiting. It assumes a caller for each such item whose message
+lacks these words. The absence of a caller is marked, and not the presence, because a leader of version 0.2.0 marks
+nothing, and its waiting callers must keep their turns in an upgrade.
 """
 _COUNTS: Final = re.compile(r"[0-9]+")
 
@@ -90,22 +91,24 @@ def transition_time(raw: bytes, of: str, status: str) -> int | None:
 def with_own(
     raw: bytes, own: Iterable[OwnCondition], now: datetime, generation: int | None = None
 ) -> list[dict[str, Any]]:
-    """Return all conditions of `raw` (a JSON list, null or empty) with `own` set; order is kept, new ones come last.
+    """Return all conditions of `raw` (a JSON list, null or empty), with Berth's `own` conditions set.
 
-    `lastTransitionTime` moves only when a status changes (Kubernetes API conventions).
+    The order is kept, and new conditions come last. `lastTransitionTime` moves only when a status changes (Kubernetes
+    API conventions). `generation` is the object's `metadata.generation`.
     """
     conditions = _decoded(raw)
     for condition in own:
         before = next((known for known in conditions if known.get("type") == condition.type), None)
         if condition.final and before is not None and before.get("status") == TRUE:
             continue
-        moved = before is None or before.get("status") != condition.status
+        has_new_status = before is None or before.get("status") != condition.status
+        changed_at = format_time(now) if has_new_status or before is None else before.get("lastTransitionTime")
         values: dict[str, Any] = {
             "type": condition.type,
             "status": condition.status,
             "reason": condition.reason,
             "message": condition.message,
-            "lastTransitionTime": format_time(now) if moved or before is None else before.get("lastTransitionTime"),
+            "lastTransitionTime": changed_at,
         }
         if condition.observes and generation is not None:
             values["observedGeneration"] = generation
@@ -117,7 +120,10 @@ def with_own(
 
 
 def without_counts(message: str) -> str:
-    """Return a message with its numbers masked, so that messages with the same reasons compare equal."""
+    """Return a message with its numbers masked, so that messages with the same reasons compare equal.
+
+    For example, "0/3 nodes" and "0/4 nodes" both become "#/# nodes".
+    """
     return _COUNTS.sub("#", message)
 
 

@@ -1,7 +1,11 @@
 """Reads the gangs that are declared outside the Workload API: by other projects' PodGroups, or by Pods alone.
 
+For example, Pods with the label `berth.dev/pod-group-name: train` and the annotation `berth.dev/min-count: "4"` are a
+gang of at least four. Pods may also name a PodGroup of Volcano or of scheduler-plugins (coscheduling), which then has
+the minimum. Each such Pod and PodGroup gives one `Declaration`, and `groups.model.declared` makes a Group of them.
+
 Nothing here raises for a bad value. What Berth cannot honour becomes a `refusal`, so that the gang waits and is not
-split. `groups.model.declared` makes a Group of the declarations.
+split.
 """
 
 import re
@@ -49,6 +53,7 @@ _UNREAD: Final = {
 }
 """The keys of a Pod that declare a gang which Berth does not read, each with its scheduler."""
 _TERMS: Final = (MIN_COUNT, TOPOLOGY_KEY, DISRUPTION_MODE)
+"""The annotations that describe a gang, as opposed to the `LINKS`, which name it."""
 _KEYS: Final = frozenset((*LINKS, *_UNREAD, *_TERMS))
 _COUNT: Final = re.compile(r"[1-9][0-9]{0,8}")
 _LABEL_KEY: Final = re.compile(r"([a-z0-9][-a-z0-9.]{0,252}/)?[A-Za-z0-9][-A-Za-z0-9_.]{0,62}")
@@ -56,15 +61,17 @@ _NAME: Final = re.compile(r"[A-Za-z0-9][-A-Za-z0-9_.]{0,252}")
 
 
 class Declaration(Frozen):
-    """What one Pod or one PodGroup says about a gang. An empty value means that it does not say."""
+    """What one Pod or one PodGroup declares about a gang. An empty value means that the object does not state it."""
 
     source: str = ""
-    """See `GangLink.source`."""
+    """The API group of the gang's PodGroup, or Berth's label if the members' annotations describe the gang."""
     name: str = ""
     """Empty for a gang that Berth cannot identify. It then has a `refusal`."""
     minimum: int = 0
     key: str = ""
+    """The topology key: a Node label of which all members must get the same value."""
     disruption_mode: str = ""
+    """`all` if the members are evicted only together, `single`, or empty."""
     refusal: str = ""
     """What Berth cannot honour, and the fix."""
     accepts_split: bool = False
@@ -80,11 +87,11 @@ class Declaration(Frozen):
     task: str = ""
     """The task of a Pod in a PodGroup of Volcano."""
     tasks: tuple[tuple[str, int], ...] = ()
-    """See `Group.tasks`."""
+    """(task, minimum) pairs from Volcano's minTaskMember. A task is a role within the gang, such as `worker`."""
     hint: str = ""
-    """For a Pod whose fellow members may be created only after it is placed: why, and the fix."""
+    """For a Pod whose fellow members may be created only after it is placed: the cause of that, and the fix."""
     revision: int = 0
-    """For the template of a ReplicaSet: its number among those of its Deployment."""
+    """For the template of a ReplicaSet: the revision number that its Deployment gave the ReplicaSet."""
     sub_groups: tuple[tuple[str, int], ...] = ()
     """For each entry of Volcano's subGroupPolicy: its name, and how many Pods of the minimum it has."""
 
@@ -189,7 +196,7 @@ def declaration_of_pod(metadata: ObjectMeta) -> Declaration | None:
 
 
 def declaration_of_group(resource: ForeignGroup) -> Declaration:
-    """Return what another project's PodGroup says."""
+    """Return the gang that another project's PodGroup declares."""
     metadata = resource.metadata
     spec = resource.spec or ForeignGroupSpec()
     status = resource.status or ForeignGroupStatus()
@@ -210,12 +217,17 @@ def declaration_of_group(resource: ForeignGroup) -> Declaration:
 
 
 def is_split_by_operator(declaration: Declaration | None, labels: Mapping[str, str], minimum: int) -> bool:
-    """Whether a Pod is a worker of a LeaderWorkerSet whose PodGroup asks only for the leader."""
+    """Whether a Pod is a worker of a LeaderWorkerSet whose PodGroup asks only for the leader.
+
+    With `startupPolicy: LeaderReady`, the operator gives its PodGroup a minimum of 1, so the group can start in part.
+    `minimum` is that of the Pod's group.
+    """
     is_worker = labels.get(_WORKER_INDEX, "0") != "0"
     return is_worker and minimum == 1 and declaration is not None and declaration.source == VOLCANO
 
 
 def _order_hint(source: str, labels: Mapping[str, str], annotations: Mapping[str, str]) -> str:
+    """Return `Declaration.hint` for a Pod of a JobSet or a LeaderWorkerSet, or "" if nothing can hold back its gang."""
     if binds_leader_first(annotations):
         return LEADER_BOUND_FIRST
     # A Pod does not show the startup policy, only whether one could hold back the others.
@@ -228,7 +240,10 @@ def _order_hint(source: str, labels: Mapping[str, str], annotations: Mapping[str
 
 
 def _tasks(spec: ForeignGroupSpec) -> tuple[tuple[str, int], ...]:
-    """Volcano ignores the minimums of tasks if they exceed minMember in sum, as they do in every elastic Job."""
+    """Return the (task, minimum) pairs of minTaskMember, or () if they do not apply.
+
+    Volcano ignores the minimums of tasks if they exceed minMember in sum, as they do in every elastic Job.
+    """
     if _malformed(spec) or not spec.min_task_member or sum(spec.min_task_member.values()) > (spec.min_member or 0):
         return ()
     return tuple(sorted((task, count) for task, count in spec.min_task_member.items() if count))
@@ -247,16 +262,20 @@ def _sub_groups(spec: ForeignGroupSpec) -> tuple[tuple[str, int], ...]:
         if not (_is_count(size) and _is_count(count)):
             return ()
         pods[str(entry.get("name"))] += size * count
+    # The unary plus drops the subgroups that require no Pods.
     return tuple(sorted((+pods).items())) if pods.total() == spec.min_member else ()
 
 
 def _is_hard(topology: Any) -> bool:
-    """A soft topology is only a preference. The default mode is hard."""
+    """Whether a `networkTopology` of Volcano is required. The default mode is hard, and soft is only a preference."""
     return bool(topology) and not (isinstance(topology, dict) and topology.get("mode") == "soft")
 
 
 def _unlinked(keys: set[str]) -> Declaration | None:
-    """Return the refusal for a Pod that has keys of a gang, but no name of a group that Berth reads."""
+    """Return the refusal for a Pod that has keys of a gang, but no name of a group that Berth reads.
+
+    `keys` are those of the Pod's labels and annotations. Return None if none of them is about a gang.
+    """
     for key, scheduler in _UNREAD.items():
         if key in keys:
             return Declaration(refusal=f"{key} of {scheduler} is not supported: {USE_THE_LABEL}")
@@ -267,6 +286,7 @@ def _unlinked(keys: set[str]) -> Declaration | None:
 
 
 def _annotated(declaration: Declaration, annotations: Mapping[str, str]) -> Declaration:
+    """Add the topology key and the disruption mode from the annotations, or a refusal if either is invalid."""
     key = annotations.get(TOPOLOGY_KEY, "")
     mode = annotations.get(DISRUPTION_MODE, "")
     # Running members may have a bad value too. In doubt they are evicted together.
@@ -283,6 +303,7 @@ def _is_count(value: Any) -> bool:
 
 
 def _malformed(spec: ForeignGroupSpec) -> str:
+    """Return the refusal for a count that is not a whole number of at least 0, or ""."""
     if spec.min_member is not None and not _is_count(spec.min_member):
         return "spec.minMember must be a whole number of at least 0"
     tasks = spec.min_task_member or {}
@@ -292,6 +313,7 @@ def _malformed(spec: ForeignGroupSpec) -> str:
 
 
 def _unsupported(spec: ForeignGroupSpec) -> str:
+    """Return the refusal for a feature of Volcano that Berth lacks, or ""."""
     if spec.sub_group_policy and not _sub_groups(spec):
         return (
             "spec.subGroupPolicy is supported only if its subgroups add up to spec.minMember and have no hard "

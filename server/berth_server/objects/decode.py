@@ -2,6 +2,9 @@
 
 Nothing that the state keeps of a decoded struct refers to its input buffer. This module checks only the shape of an
 object. An invalid spec still decodes, and the adapter for Pods or Runs reports the error later.
+
+One bad object must not hide the capacity that it uses. If an object from the API server has a field of the wrong type,
+the error therefore carries its `Remains`: the object decoded without that field.
 """
 
 import re
@@ -30,6 +33,7 @@ class _AnyMetadata(msgspec.Struct):
 
 TOO_DEEP: Final = "it is nested too deeply to be read"
 _METADATA_LEVEL: Final = 2
+"""The nesting level of `metadata`. The object itself is level 1."""
 _identified: Final = msgspec.json.Decoder(_Identified)
 _PATH: Final = re.compile(r" - at `\$(?P<path>\.[^`]*)`$")
 """The end of msgspec's messages, as in ``Expected `str`, got `int` - at `$.spec.containers[0].name` ``."""
@@ -44,7 +48,7 @@ class Remains(Frozen):
     resource: Resource
     """The object without those fields."""
     lost: tuple[str, ...]
-    """Their paths without the indexes of lists, such as `spec.containers.name`."""
+    """The paths of the removed fields, without the indexes of lists, such as `spec.containers.name`."""
 
     def lacks(self, *paths: str) -> bool:
         """Whether one of these fields is lost, alone or with a field that contains it."""
@@ -126,7 +130,7 @@ class Decoder:
             raise DecodeError(replace(error.undecodable, remains=remains)) from None
 
     def _remains(self, kind: str, data: bytes) -> Remains | None:
-        """Remove the field that the decoder rejects, until it accepts the rest."""
+        """Remove each field that the decoder rejects, until it accepts the rest. Return None if it never does."""
         content = msgspec.json.decode(data)
         lost: list[str] = []
         while len(lost) < _MOST_LOST_FIELDS:
@@ -138,8 +142,8 @@ class Decoder:
                 if not steps:
                     return None
                 # An object with a fault in each of its 500 entries loses whole sections, so that this ends soon.
-                is_patient = len(lost) < _MOST_LOST_FIELDS // 2
-                lost.append(_remove(content, steps if is_patient else steps[:2]))
+                removes_single_fields = len(lost) < _MOST_LOST_FIELDS // 2
+                lost.append(_remove(content, steps if removes_single_fields else steps[:2]))
             else:
                 return Remains(resource, tuple(lost))
         return None
@@ -161,15 +165,15 @@ class Decoder:
     def decode_all(
         self, kind: str, every: Iterable[bytes | msgspec.Raw | Resource]
     ) -> tuple[list[Resource], list[Undecodable]]:
-        """Decode the objects of a list, in order, unless they are decoded. Return the objects and the failures."""
+        """Decode the objects of a list in order, and return (objects, failures). A `Resource` is taken as it is."""
         resources: list[Resource] = []
-        odd: list[Undecodable] = []
+        failures: list[Undecodable] = []
         for data in every:
             try:
                 resources.append(data if isinstance(data, Resource) else self.decode_served(kind, data))
             except DecodeError as error:
-                odd.append(error.undecodable)
-        return resources, odd
+                failures.append(error.undecodable)
+        return resources, failures
 
 
 def version_of(resource: Resource) -> int:
@@ -178,6 +182,7 @@ def version_of(resource: Resource) -> int:
 
 
 def _contains(outer: str, inner: str) -> bool:
+    """Whether the dotted path `inner` is `outer` or lies below it, as `spec.containers` lies below `spec`."""
     return f"{inner}.".startswith(f"{outer}.")
 
 
@@ -187,6 +192,7 @@ def _steps_to_field(message: str) -> list[str | int]:
     # msgspec writes `[...]` for the key of a map, so the path ends at the map.
     path = found["path"].partition("[...]")[0] if found else ""
     steps: list[str | int] = [step["field"] or int(step["index"]) for step in _PATH_STEP.finditer(path)]
+    # A path that ends at an entry of a list is cut back to the field that has the list.
     while steps and isinstance(steps[-1], int):
         steps.pop()
     return steps
@@ -223,6 +229,7 @@ def _undecodable(kind: str, data: bytes | msgspec.Raw, fault: str) -> Undecodabl
 
 
 def _identity(data: bytes | msgspec.Raw) -> Identity:
+    """Decode only the name, namespace, UID and version. Of too deep an object, the deeper levels are cut off first."""
     whole = bytes(data)
     if is_too_deep(whole):
         whole = without(whole, containers(whole, _METADATA_LEVEL + 1))

@@ -1,8 +1,9 @@
 """Validation errors in users' objects, represented as values.
 
-An unsupported value may be valid in a newer API version, so the object waits. An invalid value breaks a known rule, so
-the object fails. An object with both types of error waits. A parser must therefore continue after the first error: it
-reports each error to a `Faults` collector instead of raising.
+An unsupported value, such as a selector's operator `Matches`, may be valid in a newer API version, so the object waits.
+An invalid value, such as the operator `In` without values, breaks a known rule, so the object fails. An object with
+both types of error waits. A parser must therefore continue after the first error: it reports each error to a `Faults`
+collector instead of raising.
 """
 
 from dataclasses import field

@@ -1,7 +1,7 @@
 """Declares which resources Berth watches, which structs they decode into, and the options of each watch.
 
-The adapter for each kind of item declares the resources that it needs. `kube` lists and watches them, and `placement`
-applies the events.
+To *follow* a resource is to list it and then watch it. The adapter for each kind of item (`kinds.pod`, `kinds.run`)
+declares the resources that it needs. `kube` follows them, and `placement` applies the events.
 """
 
 from collections.abc import Callable, Iterable
@@ -20,6 +20,7 @@ class Api(Frozen):
     """
 
     name: str
+    """The name under which a store keeps the objects: their kind, in some cases followed by the API group."""
     group: str = ""
     version: str = "v1"
     plural: str = ""
@@ -127,12 +128,12 @@ class Followed(Frozen):
         return version in (self.api.version, *self.older_versions)
 
     def served_as(self, older: OlderApi | None) -> Api:
-        """Return the endpoint to read."""
+        """Return the endpoint to read: `api`, in the version of `older` if the cluster serves the resource that way."""
         return self.api if older is None else replace(self.api, version=older.version)
 
     @property
     def optional(self) -> bool:
-        """Whether Berth works without the right to list it."""
+        """Whether Berth works without the right to list the resource."""
         return bool(self.limitation)
 
     @property
@@ -144,33 +145,35 @@ class Followed(Frozen):
 def merged(every: Iterable[Followed]) -> dict[str, Followed]:
     """Merge the declarations of each resource into one that satisfies them all. Return the results by `kind`.
 
+    For example, Pods are the items of one kind, and some Pods are the candidates of Runs. One watch serves both.
     Raises TypeError if a resource is declared with two structs and neither is a subclass of the other.
     """
     by_kind: dict[str, Followed] = {}
     for wanted in every:
-        other = by_kind.get(wanted.kind)
-        by_kind[wanted.kind] = wanted if other is None else _merged(other, wanted)
+        earlier = by_kind.get(wanted.kind)
+        by_kind[wanted.kind] = wanted if earlier is None else _merged(earlier, wanted)
     return by_kind
 
 
-def _merged(one: Followed, other: Followed) -> Followed:
-    if not issubclass(one.struct, other.struct):
-        one, other = other, one
-    if not issubclass(one.struct, other.struct):
-        structs = f"{one.struct.__name__} and as {other.struct.__name__}"
-        raise TypeError(f"{one.kind} is read as {structs}: one must subclass the other")
-    selector = one.selector if one.selector == other.selector else ""
-    heartbeat = one.heartbeat if other.heartbeat is no_heartbeat else other.heartbeat
-    limitation = one.limitation if other.optional else ""
-    is_metadata_only = one.metadata_only and other.metadata_only
+def _merged(first: Followed, second: Followed) -> Followed:
+    """Return a declaration that watches all that either one needs, with the struct that has more fields."""
+    if not issubclass(first.struct, second.struct):
+        first, second = second, first
+    if not issubclass(first.struct, second.struct):
+        structs = f"{first.struct.__name__} and as {second.struct.__name__}"
+        raise TypeError(f"{first.kind} is read as {structs}: one must subclass the other")
+    selector = first.selector if first.selector == second.selector else ""
+    heartbeat = first.heartbeat if second.heartbeat is no_heartbeat else second.heartbeat
+    limitation = first.limitation if second.optional else ""
+    is_metadata_only = first.metadata_only and second.metadata_only
     return replace(
-        one,
+        first,
         selector=selector,
         metadata_only=is_metadata_only,
-        moderation=max(one.moderation, other.moderation),
+        moderation=max(first.moderation, second.moderation),
         heartbeat=heartbeat,
-        writes=one.writes or other.writes,
-        write_limitation=one.write_limitation or other.write_limitation,
-        addon=one.addon and other.addon,
+        writes=first.writes or second.writes,
+        write_limitation=first.write_limitation or second.write_limitation,
+        addon=first.addon and second.addon,
         limitation=limitation,
     )

@@ -18,18 +18,19 @@ _DATACLASS_PARAMS: Final = SimpleNamespace(repr=False)
 
 @cache
 def _dataclass_fields(cls: type) -> dict[str, Field[Any]]:
+    """Return a struct's fields as `dataclasses.Field` objects by name, taken from a dataclass with the same fields."""
     declared = []
     for each in structs.fields(cls):
         defaults: dict[str, Any] = {"default": each.default, "default_factory": each.default_factory}
         given = {name: value for name, value in defaults.items() if value is not NODEFAULT}
         declared.append((each.name, each.type, field(**given)))
     # Without a docstring, `dataclass` would spend most of its time on making one.
-    twin = make_dataclass(cls.__name__, declared, namespace={"__doc__": "-"}, init=False, repr=False, eq=False)
-    return {each.name: each for each in fields(twin)}
+    equivalent = make_dataclass(cls.__name__, declared, namespace={"__doc__": "-"}, init=False, repr=False, eq=False)
+    return {each.name: each for each in fields(equivalent)}
 
 
 class _DataclassFields:
-    """Describes a struct's fields to the functions of `dataclasses`, when one first asks."""
+    """A descriptor that builds `__dataclass_fields__` on first use, for `dataclasses.replace` and `fields`."""
 
     def __get__(self, _record: object, cls: type) -> dict[str, Field[Any]]:
         return _dataclass_fields(cls)

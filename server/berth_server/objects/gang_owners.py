@@ -1,4 +1,8 @@
-"""What the controllers of a gang's members say about it. Pods alone cannot tell how many more are to come."""
+"""The controllers of a gang's members, and how many Pods each of them wants.
+
+Pods alone cannot tell how many more are to come. Three Pods may be all that a Job of eight still needs, or only the
+first that it has created. `groups.model` uses these values to decide which Pods must start together.
+"""
 
 from collections.abc import Mapping
 from typing import Final, NamedTuple
@@ -13,29 +17,31 @@ WATCHED_KINDS: Final = (JOB, "ReplicaSet", "StatefulSet")
 NAMESAKE: Final = "namesake:"
 """Precedes the UID of a controller that only shares the name of a watched kind, as OpenKruise's StatefulSet does."""
 _JOB_SET_START: Final = ("jobset.sigs.k8s.io/jobset-uid", "jobset.sigs.k8s.io/restart-attempt")
+"""The labels that together identify one start of a JobSet. A restart changes the second one."""
 
 
 class WorkloadStart(NamedTuple):
     """One start of a workload, such as one Job of a CronJob. It is the same on every replica of Berth."""
 
     workload: str
+    """The `Kind/name` of the top owner."""
     token: str
-    """What tells it from the other starts."""
+    """Distinguishes this start from the other starts of the same workload."""
 
 
 class GangOwner(NamedTuple):
-    """The direct controller of some members. All Pods without one share the empty value."""
+    """The direct controller of some members, such as a Job. All Pods without a controller share `GangOwner()`."""
 
     titles: tuple[str, ...] = ()
-    """As `Item.owners`."""
+    """The `Kind/name` of each owner, top first, as in `Item.owners`: a CronJob, then its Job."""
     uid: str = ""
-    """Empty in a manifest, which then stands for any controller of that name."""
+    """The controller's UID. It is empty in a manifest, which then stands for any controller of that name."""
     job_set: str = ""
     """Equal for the Jobs of one start of a JobSet."""
 
     @property
     def title(self) -> str:
-        """Its `Kind/name`."""
+        """The `Kind/name` of the direct controller, or empty."""
         return self.titles[-1] if self.titles else ""
 
     @property
@@ -45,23 +51,28 @@ class GangOwner(NamedTuple):
 
     @property
     def kind(self) -> str:
-        """Its kind, without the API group."""
+        """The kind of the direct controller, without the API group."""
         return self.title.partition("/")[0]
 
     @property
     def start(self) -> WorkloadStart:
-        """A rollout replaces a few Pods at a time, so all ReplicaSets of a Deployment are one start."""
+        """The start of the workload that this controller belongs to.
+
+        A controller without an owner is a start of its own, and so is each Job of a CronJob. The Jobs of a JobSet are
+        one start until the JobSet restarts. All ReplicaSets of a Deployment are one start, because a rollout replaces a
+        few Pods at a time.
+        """
         is_one_of_several = len(self.titles) > 1 and not self.workload.startswith("CronJob/")
         return WorkloadStart(self.workload, self.job_set if is_one_of_several else f"{self.title} {self.uid}")
 
     @property
     def is_job(self) -> bool:
-        """Whether its Pods run to completion."""
+        """Whether the controller is a Job, whose Pods run to completion."""
         return self.title.startswith(f"{JOB}/")
 
     @property
     def is_custom(self) -> bool:
-        """Whether Berth does not watch its kind, as that of a RayCluster. Only its Pods show how large it is."""
+        """Whether Berth does not watch the controller's kind, such as RayCluster. Only its Pods then show its size."""
         return bool(self.titles) and (self.kind not in WATCHED_KINDS or self.uid.startswith(NAMESAKE))
 
     def replicas(self, related: Mapping[RelatedKey, Related], namespace: str) -> int:
@@ -77,26 +88,32 @@ class GangOwner(NamedTuple):
 
 
 class JobProgress(Referring):
-    """The value of a Job. `target` is the `namespace/name` of the group that its template names, or empty."""
+    """How many Pods a Job runs, has finished and still needs. The state stores it as the value of a related object.
+
+    `target` is the `namespace/name` of the group that the Job's template names, or empty. A Job with `parallelism: 4`
+    and `completions: 6`, of which four have succeeded, has `size` 4, `done` 4 and `owed` 2.
+    """
 
     owner: GangOwner
+    """The Job itself, as the controller of its Pods."""
     size: int
-    """The Pods of a full wave."""
+    """How many Pods the Job runs at once at its start: its parallelism, or its completions if those are fewer."""
     owed: int = 0
-    """The Pods that it runs at once from now on, or will once it is resumed."""
+    """How many Pods the Job runs at once from now on, or will once it is resumed. 0 once the Job has ended."""
     done: int = 0
-    """The Pods that have ended and will not be replaced."""
+    """How many Pods have ended and will not be replaced."""
     created: int = 0
-    """In wall microseconds, as is `ended`."""
+    """The Job's creationTimestamp, in wall microseconds."""
     ended: int | None = None
+    """When the Job ended, in wall microseconds, or None if it has not."""
     declaration: Declaration | None = None
-    """What its template says."""
+    """The gang that the Job's template declares outside the Workload API, if any."""
     evictions_left: int | None = None
-    """How many evictions of its Pods it survives, or None for any number."""
+    """How many more evictions of its Pods the Job survives, or None for any number."""
 
     @property
     def task(self) -> str:
-        """The task of its Pods. See `Group.tasks`."""
+        """The role of the Job's Pods in a gang of Volcano, such as `worker`, or empty. See `Group.tasks`."""
         return self.declaration.task if self.declaration else ""
 
 
@@ -106,5 +123,5 @@ def job_set_of(labels: Mapping[str, str]) -> str:
 
 
 def progress_of(job: Related | None) -> JobProgress | None:
-    """Return the value of a Job. Another object has none, and neither has a Job of an older dump."""
+    """Return the progress of a stored Job. Return None for another object, and for a Job from an older dump."""
     return job.value if job is not None and isinstance(job.value, JobProgress) else None

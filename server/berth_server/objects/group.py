@@ -1,4 +1,8 @@
-"""The model of a PodGroup or CompositePodGroup, independent of the API version that it was read in."""
+"""The model of a PodGroup or CompositePodGroup, independent of the API version that it was read in.
+
+A *derived* group is no object of the Workload API. Berth builds it from the labels and annotations of Pods, or from
+another project's PodGroup. A *run* of such a group is a gang run: the workloads under its name that start together.
+"""
 
 from dataclasses import field
 from typing import Any, Final
@@ -70,11 +74,14 @@ class Group:
     refusal: str = ""
     """Why Berth cannot honour what the members of a derived group declare, with the fix. Empty if it can."""
     past_runs: frozenset[str] = frozenset()
-    """The controllers, such as `Job/train-1`, of other runs of a derived group. Set in drafts and older dumps."""
+    """The controllers, such as `Job/train-1`, of the other runs under a derived group's name.
+
+    It is set only for a group that is built from a request's manifests, and in older dumps.
+    """
     jobs: frozenset[str] = frozenset()
-    """The names of the Jobs whose run a derived group is."""
+    """For a derived group: the names of the Jobs in its run."""
     tasks: tuple[tuple[str, int], ...] = ()
-    """How many members of each task must be among the minimum: Volcano's minTaskMember."""
+    """(task, count) pairs: how many members of each role must be among the minimum. Volcano's minTaskMember."""
     hint: str = ""
     """Why a derived group that lacks members may never get them, with the fix."""
 

@@ -11,49 +11,52 @@ from typing import Any, Generic, TypeVar
 KeyT = TypeVar("KeyT", bound=Hashable)
 RankT = TypeVar("RankT", bound=Any)
 _SLACK = 64
+"""The stale entries that are always tolerated, so that a small heap is not rebuilt at every change."""
 
 
 class LazyHeap(Generic[KeyT, RankT]):
     """Keys in ascending order of rank, with ties broken by key. Keys are unique. Changes cost amortised O(log n)."""
 
-    __slots__ = ("_heap", "_orders")
+    __slots__ = ("_heap", "_ranks")
 
     def __init__(self) -> None:
         self._heap: list[tuple[RankT, KeyT]] = []
-        self._orders: dict[KeyT, RankT] = {}
+        """(rank, key) entries. An entry is stale unless `_ranks` has that rank for its key."""
+        self._ranks: dict[KeyT, RankT] = {}
+        """The current rank of each key that is present."""
 
     def __len__(self) -> int:
-        return len(self._orders)
+        return len(self._ranks)
 
     def __contains__(self, key: object) -> bool:
-        return key in self._orders
+        return key in self._ranks
 
     def __iter__(self) -> Iterator[KeyT]:
         """Yield the keys in arbitrary order."""
-        return iter(self._orders)
+        return iter(self._ranks)
 
     def __getitem__(self, key: KeyT) -> RankT:
-        return self._orders[key]
+        return self._ranks[key]
 
-    def push(self, key: KeyT, order: RankT) -> None:
-        """Insert `key` with rank `order`, or update its rank."""
-        self._orders[key] = order
-        heappush(self._heap, (order, key))
+    def push(self, key: KeyT, rank: RankT) -> None:
+        """Insert `key` with this rank, or update its rank."""
+        self._ranks[key] = rank
+        heappush(self._heap, (rank, key))
         self._compact()
 
     def discard(self, key: KeyT) -> None:
         """Remove `key` if it is present."""
-        if self._orders.pop(key, None) is not None:
+        if self._ranks.pop(key, None) is not None:
             self._compact()
 
     def head(self) -> tuple[RankT, KeyT] | None:
         """Return the first (rank, key) without removing it, or None if the heap is empty."""
         heap = self._heap
-        orders = self._orders
+        ranks = self._ranks
         while heap:
-            order, key = first = heap[0]
+            rank, key = first = heap[0]
             # A key that was removed and pushed again with the same rank has two entries. Either one is valid.
-            if orders.get(key) == order:
+            if ranks.get(key) == rank:
                 return first
             heappop(heap)
         return None
@@ -64,20 +67,20 @@ class LazyHeap(Generic[KeyT, RankT]):
         if first is None:
             return None
         heappop(self._heap)
-        del self._orders[first[1]]
+        del self._ranks[first[1]]
         return first[1]
 
     def copy(self) -> "LazyHeap[KeyT, RankT]":
         """Return an independent copy."""
         twin = LazyHeap[KeyT, RankT]()
-        twin._orders = self._orders.copy()
+        twin._ranks = self._ranks.copy()
         twin._heap = self._heap.copy()
         return twin
 
     def _compact(self) -> None:
-        if len(self._heap) > 2 * len(self._orders) + _SLACK:
+        if len(self._heap) > 2 * len(self._ranks) + _SLACK:
             self._rebuild()
 
     def _rebuild(self) -> None:
-        self._heap = [(order, key) for key, order in self._orders.items()]
+        self._heap = [(rank, key) for key, rank in self._ranks.items()]
         heapify(self._heap)

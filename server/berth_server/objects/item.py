@@ -45,6 +45,7 @@ class Item:
     namespace: str
     name: str
     version: int
+    """The resourceVersion, as an integer."""
     pool: PoolKey
     """Identifies the set of candidates that this item can be placed on."""
     requests: Requests
@@ -60,12 +61,14 @@ class Item:
     """The phase as the object spells it."""
     priority: int = 0
     attempt: int = 1
+    """For a Run, the number of its current execution attempt. It is not an attempt of the queue."""
     arrival: int = 0
     """creationTimestamp, in wall microseconds."""
     terminating: bool = False
     cancelled: bool = False
     """Whether the item was cancelled, and so must not be placed."""
     assigned_name: str = ""
+    """The name of the candidate that the item is assigned to, or empty."""
     assigned_uid: str = ""
     group: str | None = None
     """The name of the item's PodGroup, or None."""
@@ -92,7 +95,7 @@ class Item:
     owner_uid: str = ""
     """The UID of the direct controller. Only a member of a gang has it."""
     had_its_turn: bool = False
-    """Whether another queue has ordered and admitted the item, so that no standing reservation counts against it."""
+    """Whether another queue, such as Kueue, has admitted the item. No standing reservation then counts against it."""
     annotations: Mapping[str, str] | None = field(default=None, metadata=OMITTED)
     """The annotations that custom plugins read."""
     gone_by: int | None = None
@@ -104,11 +107,11 @@ class Item:
     eviction_mark: str = ""
     """Set once the eviction of the item's whole group has been announced. See `placement.preemption.marks`."""
     resizing_from: Requests | None = None
-    """While its candidate defers a resize: what the item has been granted. `requests` includes the new size."""
+    """While the kubelet defers an in-place resize: the requests granted so far. `requests` includes the new size."""
     ended: int | None = None
-    """When a Pod ended, in wall microseconds, if its status says so. The Pod of a Job does not need it."""
+    """When a Pod ended, in wall microseconds, if its status says so. It is not needed for the Pod of a Job."""
     draft_group: Group | None = field(default=None, metadata=OMITTED)
-    """The PodGroup of a member in a request's manifests, if it has claims. The state may not have that group."""
+    """For a member that a request gives as a manifest: its PodGroup, if that has claims. The state may lack it."""
     admitted: Admitted | None = field(default=None, compare=False, metadata=OMITTED)
     """What the API server would do with an item that exists only as a manifest. None for an item of the cluster."""
 
@@ -147,10 +150,10 @@ class Item:
 
     @property
     def passes_kept_capacity(self) -> bool:
-        """Whether no standing reservation blocks the item.
+        """Whether the item may use the capacity that a standing reservation keeps for another item.
 
-        Kueue has its own order, and frees capacity for what it admits. The Pod of a DaemonSet has no other Node, and
-        its Node may not work without it.
+        That is true of what Kueue has admitted, because Kueue has its own order and frees capacity for it. It is also
+        true of the Pod of a DaemonSet, which has no other Node, and whose Node may not work without it.
         """
         return self.had_its_turn or self.is_daemon
 

@@ -1,4 +1,9 @@
-"""The three times of leader election, and the timeouts that follow from them. `config` checks what `kube` uses."""
+"""The three durations of leader election, and the timeouts that follow from them.
+
+`kube` runs the election with a `Timing`, and `config` checks the user's values with `Timing.faults`. A leader's last
+write must be applied before a standby can take over. With the defaults, the Lease lasts 15 s, a write may take 9 s and
+the margin is 1 s, so a write may start until 5 s after a renewal was sent.
+"""
 
 from collections.abc import Iterator
 from typing import ClassVar, Final
@@ -22,7 +27,7 @@ class Timing(Frozen):
     retry: float = 2.0
     """The interval between renewals."""
     write: ClassVar[float] = 9.0
-    """The longest time between sending a write without extra time and the API server applying it."""
+    """The longest time between sending an ordinary write and the API server applying it. Some writes get extra time."""
     margin: ClassVar[float] = 1.0
     """The safety margin between the last write and the end of the lease."""
 

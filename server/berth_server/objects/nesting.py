@@ -22,6 +22,7 @@ _TOKENS: Final = re.compile(STRING + rb"|[\[\]{}]", re.DOTALL)
 _STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
 """Maps each bracket to its change of depth, as a signed byte."""
 _NO_TOKENS: Final = bytes(set(range(256)) - set(b'"[]{}'))
+"""All bytes except quotes and brackets."""
 
 
 def is_too_deep(data: bytes, most: int = MAX_DEPTH) -> bool:
@@ -30,7 +31,9 @@ def is_too_deep(data: bytes, most: int = MAX_DEPTH) -> bool:
     if len(data) - len(data.replace(b"{", b"").replace(b"[", b"")) <= most:
         return False
     # Large objects with managedFields get here, so no step runs Python code for each token.
+    # First drop the escapes, so that each remaining quote begins or ends a string. Then keep only quotes and brackets.
     tokens = data.replace(b"\\\\", b"").replace(b'\\"', b"").translate(_STEPS, _NO_TOKENS)
+    # Every second part between quotes lies outside of strings. The running sum of its steps is the depth.
     steps = b"".join(tokens.split(b'"')[::2])
     return max(accumulate(memoryview(steps).cast("b")), default=0) > most
 

@@ -19,7 +19,10 @@ class PriorityClasses:
         """The name of the class with `globalDefault`. If there are several, the lowest priority wins."""
 
     def needed_by(self, spec: Mapping[str, Any]) -> str | None:
-        """Return the name of the class that gives a spec its priority. None if it has a priority or no class."""
+        """Return the name of the class that gives a spec its priority.
+
+        Return None if the spec already has a `priority`, or if it names no class and there is no default class.
+        """
         name = spec.get("priorityClassName") or self.default
         return name if isinstance(name, str) and spec.get("priority") is None else None
 

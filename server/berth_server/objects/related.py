@@ -17,10 +17,10 @@ from berth_server.objects.sensitive import OMITTED
 RelatedKey = tuple[str, str, str, str]
 """(kind of the affected items, the object's own kind, namespace, name)."""
 FORBIDDEN: Final = "ForbiddenResource"
-"""The `kind` of a marker object, which records that Berth may not list a resource.
+"""The `kind` of a marker object, which records that Berth cannot list a resource.
 
 The marker's `name` is the kind of that resource. The marker is stored as a related object, so it wakes waiting items
-and is part of dumps, replays and simulations. Its value is true if the resource is unavailable instead.
+and is part of dumps, replays and simulations. Its value is true if the resource is unavailable, not forbidden.
 """
 UNDECODABLE: Final = "Undecodable"
 """The value of a FORBIDDEN marker if the resource is unavailable because one of its objects cannot be decoded."""
@@ -31,11 +31,14 @@ NOT_SERVED: Final = "UnservedResource"
 OLDER_API: Final = "OlderApi"
 """Like FORBIDDEN, for a resource that an older cluster serves differently. Its value is an `OlderApi`."""
 DEVICE_CLASS: Final = "DeviceClass"
-"""A related object that can add capacity: it makes devices provide a resource that no candidate advertises."""
+"""The kind of a related object that can add capacity: its devices can provide a resource that no Node advertises."""
 
 
 class Referring(Frozen):
-    """The value of a related object that plugins find by the name it refers to, with `View.referring`."""
+    """The base of a related object's value that is looked up by the name in `target`, with `View.referring`.
+
+    For example, the target of a VolumeAttachment is its Node, so a plugin finds all attachments of one Node.
+    """
 
     target: str
 
@@ -62,11 +65,11 @@ class Related:
     value: Any
     """The object's content, as translated by the adapter for items of the kind `near.kind`."""
     missing_replicas: MissingReplicas | None = None
-    """For a controller that has not created all its items. No decision reads it."""
+    """Set for a controller that has not created all its items. No decision reads it."""
     revision: str = field(default="", kw_only=True, compare=False, metadata=OMITTED)
     """A digest of the template of a controller. Only simulations read it."""
     controller: bytes = field(default=b"", kw_only=True, compare=False, repr=False, metadata=OMITTED)
-    """What the model of a controller is built from, as JSON. No decision reads it."""
+    """For a controller: the JSON from which a forecast builds its model of that controller. No decision reads it."""
     gang: Declaration | None = field(default=None, kw_only=True)
     """The gang that the template of a ReplicaSet or a StatefulSet describes."""
     parent: ParentRef | None = field(default=None, kw_only=True)

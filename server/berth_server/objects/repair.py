@@ -24,8 +24,10 @@ T = TypeVar("T")
 REJECTED: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 """What msgspec raises for input that it cannot decode."""
 _FOLDED: Final = b"berth.dev/folded:"
+"""The prefix of a string that holds a folded value: `1e999` becomes `"berth.dev/folded:1e999"`."""
 _FOLDED_LEVEL: Final = 64
-"""Far below every field that Berth reads."""
+"""The nesting level at which too deep an object is folded. Every field that Berth reads is far shallower."""
+# The escapes of the two halves of a UTF-16 surrogate pair.
 _HIGH: Final = rb"\\u[dD][89abAB][0-9a-fA-F]{2}"
 _LOW: Final = rb"\\u[dD][c-fC-F][0-9a-fA-F]{2}"
 # An escaped backslash and a whole pair are matched too, so that neither is mistaken for half a pair.

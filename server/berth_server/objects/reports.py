@@ -1,4 +1,8 @@
-"""Events, workloads and Kueue's Workloads, in which other programs say why a Pod waits. Only explanations read them."""
+"""The structs of Events, workloads and Kueue's Workloads, in which other programs report why a Pod waits.
+
+For example, a kubelet reports a failed mount in an Event, and Kueue reports a full quota in a Workload's condition.
+`inspection.reports` quotes such texts in explanations. No scheduling decision reads them.
+"""
 
 from dataclasses import replace
 from typing import Any, Final
@@ -9,7 +13,7 @@ from berth_server.objects.followed import Api
 from berth_server.objects.timestamps import micros
 
 CORE_EVENTS: Final = Api("Event", plural="events", has_status=False)
-"""It also serves the Events of events.k8s.io, and is what `kubectl describe` reads."""
+"""This endpoint also serves the Events of events.k8s.io, and is what `kubectl describe` reads."""
 KUEUE_WORKLOADS: Final = Api("Workload.kueue.x-k8s.io", "kueue.x-k8s.io", "v1beta2", "workloads")
 KUEUE_VERSIONS: Final = (KUEUE_WORKLOADS, replace(KUEUE_WORKLOADS, version="v1beta1"))
 DEPLOYMENTS: Final = Api("Deployment.apps", "apps", plural="deployments")
@@ -34,7 +38,7 @@ LIMITATIONS: Final = {
     **{api.name: f"`why` leaves out the state of a {kind}" for kind, api in WORKLOAD_APIS.items()},
     **{api.name: f"`why` cannot see what owns a {kind}" for kind, api in INTERMEDIATE_APIS.items()},
 }
-"""What is lost if a resource cannot be listed."""
+"""By `Api.name`: what explanations lose if Berth cannot list that resource."""
 
 
 class _Part(msgspec.Struct, frozen=True, gc=False, rename="camel"):
@@ -100,7 +104,7 @@ class Event(_Part, frozen=True):
 
     @property
     def about(self) -> Reference:
-        """The object that it is about."""
+        """The object that the Event is about."""
         return self.involved_object or self.regarding or Reference()
 
     @property
@@ -110,23 +114,23 @@ class Event(_Part, frozen=True):
 
     @property
     def program(self) -> str:
-        """The name of its writer, or empty."""
+        """The name of the program that wrote the Event, such as `kubelet`, or empty."""
         source = self.source or self.deprecated_source or _Source()
         return source.component or self.reporting_component or self.reporting_controller or ""
 
     @property
     def occurrences(self) -> int:
-        """How often it has happened."""
+        """How often the Event has occurred."""
         return (self.series or _Series()).count or self.count or self.deprecated_count or 1
 
     @property
     def last_seen(self) -> int:
-        """When it last happened, in wall microseconds. 0 if it has no time."""
+        """When the Event last occurred, in wall microseconds. 0 if it has no time."""
         return micros(self._last_time) or micros(self.metadata.creation_timestamp) or 0
 
     @property
     def first_seen(self) -> int:
-        """Like `last_seen`, for the first time."""
+        """When the Event first occurred, in wall microseconds. It defaults to `last_seen`."""
         return micros(self.first_timestamp or self.deprecated_first_timestamp or self.event_time) or self.last_seen
 
     @property
@@ -167,7 +171,7 @@ class Conditioned(_Part, frozen=True):
     status: _WorkloadStatus = _WorkloadStatus()
 
     def condition(self, name: str, status: str = "True") -> WorkloadCondition | None:
-        """Return a condition if it has that status."""
+        """Return the condition of type `name` if it has this status, or else None."""
         conditions = self.status.conditions or ()
         return next((entry for entry in conditions if (entry.type, entry.status) == (name, status)), None)
 

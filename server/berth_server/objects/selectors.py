@@ -56,9 +56,11 @@ class Requirement:
         """Format the requirement in the syntax of `kubectl --selector`."""
         if self.operator not in (_IN, _NOT_IN):
             return self.key if self.operator is _EXISTS else f"!{self.key}"
-        one, many = ("=", "in") if self.operator is _IN else ("!=", "notin")
+        for_one_value, for_several = ("=", "in") if self.operator is _IN else ("!=", "notin")
         values = ",".join(sorted(self.values))
-        return f"{self.key}{one}{values}" if len(self.values) == 1 else f"{self.key} {many} ({values})"
+        if len(self.values) == 1:
+            return f"{self.key}{for_one_value}{values}"
+        return f"{self.key} {for_several} ({values})"
 
 
 class Selector(Frozen):
@@ -67,7 +69,7 @@ class Selector(Frozen):
     requirements: tuple[Requirement, ...] | None
 
     def matches(self, labels: Mapping[str, str]) -> bool:
-        """Whether it selects an object with these labels."""
+        """Whether the selector selects an object with these labels."""
         if self.requirements is None:
             return False
         for requirement in self.requirements:  # noqa: SIM110 -- all() costs a generator in the hottest loop of affinity
@@ -88,18 +90,21 @@ class Selector(Frozen):
 
 
 class SelectingTerm:
-    """The base of a term in `Item.terms` that affects only the items which it selects. The state indexes it by that."""
+    """The base of an affinity term in `Item.terms` that affects only the items which it selects.
+
+    An example is a placed Pod's anti-affinity to `app=web`. The state indexes such terms by selector and namespace.
+    """
 
     __slots__ = ()
 
     @property
     def selector(self) -> Selector:
-        """What it requires of an item's labels."""
+        """The selector that an affected item's labels must match."""
         raise NotImplementedError
 
     @property
     def only_namespace(self) -> str | None:
-        """The one namespace whose items it can select, or None if there may be several."""
+        """The one namespace whose items the term can select, or None if there may be several."""
         raise NotImplementedError
 
 
@@ -131,6 +136,7 @@ def _order(requirement: Requirement) -> tuple[str, str, list[str]]:
 
 
 def _match_labels(raw: object, path: str, faults: Faults) -> list[Requirement] | None:
+    """Compile `matchLabels`. Like each helper below that takes `faults`, return None if it has reported an error."""
     if raw is None:
         return []
     if not isinstance(raw, dict):
@@ -149,7 +155,10 @@ def _match_labels(raw: object, path: str, faults: Faults) -> list[Requirement] |
 
 @lru_cache(maxsize=4096)
 def _equals(key: str, value: str) -> Requirement:
-    """The Service, the budget, the ReplicaSets and the terms of one workload repeat the same labels."""
+    """Return the requirement `key=value`.
+
+    It is cached, because the Service, the budget, the ReplicaSets and the terms of one workload repeat the same labels.
+    """
     return Requirement(key, Operator.IN, frozenset((value,)))
 
 
@@ -159,7 +168,7 @@ def _match_expressions(raw: object, path: str, faults: Faults) -> list[Requireme
     if not isinstance(raw, list):
         faults.unsupported(path, raw)
         return None
-    compiled = [_requirement(one, f"{path}[{index}]", faults) for index, one in enumerate(raw)]
+    compiled = [_requirement(expression, f"{path}[{index}]", faults) for index, expression in enumerate(raw)]
     requirements = [requirement for requirement in compiled if requirement is not None]
     return requirements if len(requirements) == len(raw) else None
 

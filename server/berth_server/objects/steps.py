@@ -1,6 +1,9 @@
 """Splits long computations into short steps, so that they do not block the event loop.
 
 A step ends by elapsed time and not after a number of objects, because users decide what one object costs.
+
+A computation creates one `ShortSteps`, and calls `await pause()` on it between two objects. That returns at once until
+10 ms have passed, and then lets the other tasks run, such as the one that renews the Lease.
 """
 
 import asyncio
@@ -20,32 +23,35 @@ async def _next_iteration() -> None:
 
 
 NEXT_STEP: Final[ContextVar[Callable[[], Awaitable[None]]]] = ContextVar("next step", default=_next_iteration)
-"""How the current task waits between two steps. Reads take turns, because many short steps make a long iteration."""
+"""How the current task waits between two steps. By default it waits for the next iteration of the event loop.
+
+`rpc.read_throttle` replaces it, so that read calls take turns: many short steps would make one long iteration.
+"""
 
 
 class ShortSteps:
     """Yields to the event loop at intervals during one computation. Implements `groups.algorithm.context.Pause`."""
 
-    __slots__ = ("_clock", "_until")
+    __slots__ = ("_clock", "_step_end")
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._until = clock.monotonic() + STEP_SECONDS
+        self._step_end = clock.monotonic() + STEP_SECONDS
 
     def is_used_up(self) -> bool:
         """Whether the current step has taken its time. Code that cannot await returns early if so."""
-        return self._clock.monotonic() >= self._until
+        return self._clock.monotonic() >= self._step_end
 
     async def __call__(self) -> bool:
         """Yield to the event loop if the current step is used up. Return whether it yielded."""
         if not self.is_used_up():
             return False
         while True:
-            ended = self._until
+            previous_end = self._step_end
             await NEXT_STEP.get()()
             # Tasks can share an instance. The first to wake begins the next step, and the others get what it leaves.
-            if self._until == ended:
-                self._until = self._clock.monotonic() + STEP_SECONDS
+            if self._step_end == previous_end:
+                self._step_end = self._clock.monotonic() + STEP_SECONDS
                 return True
             if not self.is_used_up():
                 return True
@@ -58,11 +64,11 @@ class ShortSteps:
             yield value
 
     async def filtered(self, values: Sequence[T], wants: Callable[[T], object]) -> list[T]:
-        """Return the wanted values. This is faster than `each`."""
+        """Return the values for which `wants` is true, in short steps. This is faster than `each`."""
         wanted: list[T] = []
         now = self._clock.monotonic
         for value in values:
-            if now() >= self._until:
+            if now() >= self._step_end:
                 await self()
             if wants(value):
                 wanted.append(value)

@@ -27,7 +27,10 @@ class Tasks:
         task.add_done_callback(self._forget)
 
     def start(self, work: Coroutine[Any, Any, None], name: str) -> None:
-        """Run `work` outside the current trace, which may be that of any call that happened to run the timers."""
+        """Run `work` in the background, with empty context variables.
+
+        The task thus does not join the current trace, which may be that of any call that happened to run the timers.
+        """
         self.add(asyncio.create_task(work, name=name, context=Context()))
 
     async def run(self, work: Coroutine[Any, Any, T]) -> T:

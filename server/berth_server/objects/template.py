@@ -12,7 +12,7 @@ import msgspec
 
 JSON = dict[str, Any]
 Complain = Callable[[str, str], object]
-"""Takes the path of an invalid field, and the problem."""
+"""Reports an invalid field. It takes the field's path and the problem."""
 JOB_NAME_LABEL: Final = "batch.kubernetes.io/job-name"
 REVISION_LABEL: Final = "controller-revision-hash"
 TEMPLATES: Final = {
@@ -40,7 +40,7 @@ _ON_HOST_NETWORK: Final = ("node.kubernetes.io/network-unavailable", "NoSchedule
 
 
 def no_complaint(_path: str, _problem: str) -> None:
-    """The `Complain` for an object that an API server has accepted."""
+    """Do nothing. This is the `Complain` for an object that an API server has already accepted."""
 
 
 def at(value: Any, *path: str) -> JSON:
@@ -51,18 +51,22 @@ def at(value: Any, *path: str) -> JSON:
 
 
 def pod_of(owner: JSON, field: str, complain: Complain) -> JSON:
-    """Return what all Pods of `owner` have in common, as a Pod with the owner's name and namespace."""
+    """Return what all Pods of the workload `owner` have in common, as a Pod with the owner's name and namespace.
+
+    `field` is the path of `owner` in the request, and begins the paths that `complain` gets. If there is no template,
+    `owner` itself is returned after the complaint.
+    """
     kind = owner["kind"]
     path = field
-    node: Any = owner
+    template: Any = owner
     for step in TEMPLATES[kind][1]:
-        node = node.get(step)
+        template = template.get(step)
         path = f"{path}.{step}"
-        if not isinstance(node, dict):
+        if not isinstance(template, dict):
             complain(path, "must be an object")
             return owner
-    metadata = node.get("metadata") or {}
-    spec = node.get("spec")
+    metadata = template.get("metadata") or {}
+    spec = template.get("spec")
     if not isinstance(metadata, dict):
         complain(f"{path}.metadata", "must be an object")
         metadata = {}
@@ -72,16 +76,20 @@ def pod_of(owner: JSON, field: str, complain: Complain) -> JSON:
     if kind == "DaemonSet":
         spec = _on_every_node(spec)
     # The real hashes and UIDs cannot be predicted. For placement it only matters that no other Pod has them.
-    named = {key: owner["metadata"][key] for key in ("name", "namespace")}
-    unique = sha256(msgspec.json.encode([named, node], order="sorted")).hexdigest()[:10]
-    metadata = _with_labels({**metadata, **named}, _controller_labels(owner, unique))
+    identity = {key: owner["metadata"][key] for key in ("name", "namespace")}
+    fake_hash = sha256(msgspec.json.encode([identity, template], order="sorted")).hexdigest()[:10]
+    metadata = _with_labels({**metadata, **identity}, _controller_labels(owner, fake_hash))
     if kind != "PodTemplate":
-        metadata["ownerReferences"] = [_controller(owner, at(metadata, "labels"), unique)]
+        metadata["ownerReferences"] = [_controller(owner, at(metadata, "labels"), fake_hash)]
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
 
 
 def with_unmade_claims(pod: JSON, owner: JSON) -> JSON:
-    """Give each volume whose claim would be created for the Pod the claim's template instead of its name."""
+    """Return the Pod with a claim's template in place of the name of each claim that does not exist yet.
+
+    These are the claims of ephemeral volumes and of a StatefulSet's `volumeClaimTemplates`. Their volumes become
+    `persistentVolumeClaim: {template: ...}`, which is Berth's own field.
+    """
     sources = {
         name: {"template": {"metadata": {**at(template, "metadata"), "name": name}, "spec": at(template, "spec")}}
         for name, (_, template) in claim_templates(pod, owner).items()
@@ -90,12 +98,15 @@ def with_unmade_claims(pod: JSON, owner: JSON) -> JSON:
 
 
 def is_numbered(pod: JSON, owner: JSON) -> bool:
-    """Whether the Pods of `owner` differ in their labels or claims."""
+    """Whether the Pods of `owner` differ in their labels or claims, as those of a StatefulSet or an Indexed Job do."""
     return bool(_ordinal_labels(owner, "", 0) or claim_templates(pod, owner))
 
 
 def numbered(pod: JSON, owner: JSON, index: int) -> list[JSON]:
-    """Return one particular Pod of `owner`, followed by the claims that are created for it."""
+    """Return the Pod of `owner` with this index, such as `db-2`, followed by the claims that are created for it.
+
+    `pod` is the result of `pod_of`.
+    """
     start = at(owner, "spec", "ordinals").get("start")
     ordinal = index + (start if type(start) is int else 0)
     name = f"{pod['metadata']['name']}-{ordinal}"
@@ -110,7 +121,10 @@ def numbered(pod: JSON, owner: JSON, index: int) -> list[JSON]:
 
 
 def claim_templates(pod: JSON, owner: JSON) -> dict[str, tuple[str, Any]]:
-    """Return the pattern of the claim's name and the claim's template, by volume name."""
+    """Return the claims that are created for each Pod, as volume name -> (pattern of the claim's name, template).
+
+    A pattern has the placeholders `{pod}` and `{volume}`.
+    """
     by_name = {
         volume["name"]: ("{pod}-{volume}", at(volume, "ephemeral").get("volumeClaimTemplate"))
         for volume in _objects(at(pod, "spec").get("volumes"))
@@ -134,23 +148,25 @@ def _with_volumes(pod: JSON, claims: dict[str, JSON]) -> JSON:
     return {**pod, "spec": {**spec, "volumes": [*kept, *added]}}
 
 
-def _controller_labels(owner: JSON, unique: str) -> dict[str, str]:
+def _controller_labels(owner: JSON, fake_hash: str) -> dict[str, str]:
+    """Return the labels that the controller adds to all its Pods. `fake_hash` stands in for hashes and UIDs."""
     name = owner["metadata"]["name"]
     match owner["kind"]:
         case "Deployment":
-            return {"pod-template-hash": unique}
+            return {"pod-template-hash": fake_hash}
         case "StatefulSet":
-            return {REVISION_LABEL: f"{name}-{unique}"}
+            return {REVISION_LABEL: f"{name}-{fake_hash}"}
         case "DaemonSet":
-            return {REVISION_LABEL: unique, "pod-template-generation": "1"}
+            return {REVISION_LABEL: fake_hash, "pod-template-generation": "1"}
         case "Job" | "CronJob" if not _job_spec(owner).get("manualSelector"):
-            job = name if owner["kind"] == "Job" else f"{name}-{unique}"
-            uids = dict.fromkeys(("batch.kubernetes.io/controller-uid", "controller-uid"), unique)
+            job = name if owner["kind"] == "Job" else f"{name}-{fake_hash}"
+            uids = dict.fromkeys(("batch.kubernetes.io/controller-uid", "controller-uid"), fake_hash)
             return {JOB_NAME_LABEL: job, "job-name": job, **uids}
     return {}
 
 
 def _ordinal_labels(owner: JSON, name: str, ordinal: int) -> dict[str, str]:
+    """Return the labels that only the Pod with this name and ordinal has."""
     if owner.get("kind") == "StatefulSet":
         return {"statefulset.kubernetes.io/pod-name": name, "apps.kubernetes.io/pod-index": str(ordinal)}
     if _job_spec(owner).get("completionMode") == "Indexed":
@@ -162,22 +178,25 @@ def _job_spec(owner: JSON) -> JSON:
     return at(owner, "spec", "jobTemplate", "spec") if owner.get("kind") == "CronJob" else at(owner, "spec")
 
 
-def _controller(owner: JSON, labels: JSON, unique: str) -> JSON:
-    """Return the Pod's controller reference. Its extra field `selector` stands in for the unsubmitted controller."""
+def _controller(owner: JSON, labels: JSON, fake_hash: str) -> JSON:
+    """Return the Pod's owner reference to its direct controller, such as the ReplicaSet of a Deployment.
+
+    That controller was never submitted, so its selector cannot be looked up. The reference has it in an extra field.
+    """
     kind = owner["kind"]
     name = owner["metadata"]["name"]
     selector = at(owner, "spec", "selector")
     reference = {"apiVersion": TEMPLATES[kind][0], "kind": kind, "name": name, "controller": True}
     match kind:
         case "Deployment":
-            selector = {**selector, "matchLabels": {**at(selector, "matchLabels"), "pod-template-hash": unique}}
-            return {**reference, "kind": "ReplicaSet", "name": f"{name}-{unique}", "selector": selector}
+            selector = {**selector, "matchLabels": {**at(selector, "matchLabels"), "pod-template-hash": fake_hash}}
+            return {**reference, "kind": "ReplicaSet", "name": f"{name}-{fake_hash}", "selector": selector}
         case "ReplicationController":
             return {**reference, "selector": {"matchLabels": selector or labels}}
         case "ReplicaSet" | "StatefulSet":
             return {**reference, "selector": selector}
         case "CronJob":
-            return {**reference, "kind": "Job", "name": f"{name}-{unique}"}
+            return {**reference, "kind": "Job", "name": f"{name}-{fake_hash}"}
     return reference
 
 
@@ -187,12 +206,13 @@ def _with_labels(metadata: JSON, added: dict[str, str]) -> JSON:
 
 
 def _on_every_node(spec: JSON) -> JSON:
-    there = spec.get("tolerations") or []
-    if not isinstance(there, list):
+    """Return a Pod's spec with the tolerations that the DaemonSet controller adds."""
+    tolerations = spec.get("tolerations") or []
+    if not isinstance(tolerations, list):
         return spec
     taints = (*_ON_EVERY_NODE, *((_ON_HOST_NETWORK,) if spec.get("hostNetwork") is True else ()))
     added = [{"key": key, "operator": "Exists", "effect": effect} for key, effect in taints]
-    return {**spec, "tolerations": [*there, *added]}
+    return {**spec, "tolerations": [*tolerations, *added]}
 
 
 def _objects(value: Any) -> list[JSON]:

@@ -1,4 +1,8 @@
-"""Reads from the manifest of a workload when and how it replaces its Pods."""
+"""Reads from the manifest of a workload when and how it replaces its Pods.
+
+The forecast of an upgrade needs both. *How* is the update strategy, such as RollingUpdate with a maxSurge of 25%.
+*When* follows from Helm's hooks: a Job with `helm.sh/hook: pre-upgrade` runs to its end before the rollouts begin.
+"""
 
 import re
 from dataclasses import replace
@@ -21,7 +25,7 @@ class Strategy(Enum):
 
 
 class ReleasePhase(Enum):
-    """When the Pods of a manifest run in an upgrade. Those before and after the rollouts run one Job at a time."""
+    """When the Pods of a manifest run in an upgrade. The Jobs before and after the rollouts run one at a time."""
 
     BEFORE = auto()
     ROLLOUT = auto()
@@ -37,7 +41,7 @@ class IntOrPercent(Frozen):
 
     @classmethod
     def parse(cls, value: object) -> "IntOrPercent | None":
-        """Return None unless the value is like 2 or "25%"."""
+        """Parse a value such as 2 or "25%". Return None for anything else."""
         if type(value) is int and value >= 0:
             return cls(value)
         if isinstance(value, str) and re.fullmatch(r"[0-9]{1,9}%", value):
@@ -45,7 +49,7 @@ class IntOrPercent(Frozen):
         return None
 
     def of(self, pods: int, *, round_up: bool) -> int:
-        """Return the number of Pods."""
+        """Return the number of Pods that this value means for a workload of `pods` Pods."""
         if not self.is_percent:
             return self.amount
         whole, rest = divmod(self.amount * pods, 100)
@@ -58,29 +62,31 @@ _QUARTER = IntOrPercent(25, is_percent=True)
 
 
 class UpdatePolicy(Frozen):
-    """How the Pods of a manifest replace those that run."""
+    """How and when the Pods of a manifest replace the running Pods of the same workload."""
 
     strategy: Strategy
     max_surge: IntOrPercent = _NONE
     max_unavailable: IntOrPercent = _NONE
     partition: int | None = 0
-    """The number of ordinals that are not replaced. None if the API server would store no `rollingUpdate`."""
+    """For a StatefulSet: the number of ordinals that are not replaced. None if no `rollingUpdate` would be stored."""
     first_ordinal: int = 0
+    """`spec.ordinals.start` of a StatefulSet."""
     is_parallel: bool = False
+    """Whether a StatefulSet has `podManagementPolicy: Parallel`."""
     is_paused: bool = False
     phase: ReleasePhase = ReleasePhase.ROLLOUT
     template: bytes = b"null"
-    """The Pod template as JSON. If it is the one that runs, nothing is replaced."""
+    """The Pod template as JSON. If it equals the template that runs, nothing is replaced."""
     spec: bytes = b"{}"
     """The rest of the spec as JSON."""
     is_hook: bool = False
     """Whether Helm or Argo CD deletes the object before it applies the manifest."""
     runs_twice: bool = False
-    """Whether it is a hook both before and after the rollouts."""
+    """Whether the object is a hook both before and after the rollouts."""
     is_merged: bool = False
     """Whether the manifest comes from an API server, and so has the fields that others have set."""
     starts_early: bool = False
-    """Whether it is a pre-upgrade hook of any kind. Helm creates a DaemonSet that early too, but does not wait."""
+    """Whether the object is a pre-upgrade hook of any kind, even a DaemonSet, for which Helm does not wait."""
     hook_weight: int = 0
     admitted: bytes = b""
     """The kind and spec as JSON, with the template as admission has changed it. Empty unless a Pod had a dry run."""
@@ -96,7 +102,11 @@ REPLICA_SETS: Final = ("ReplicaSet", "ReplicationController")
 
 
 def update_of(owner: JSON, field: str, complain: Complain) -> UpdatePolicy:
-    """Return the policy of a manifest. A kind without a strategy recreates its Pods, or else keeps them."""
+    """Return the policy of a workload's manifest. `field` is the manifest's path, which begins each complaint.
+
+    ReplicaSets and ReplicationControllers keep their Pods. Any other kind without a strategy, such as a Job, recreates
+    them.
+    """
     kind = str(owner.get("kind"))
     spec = at(owner, "spec")
     if kind in _ROLLING:
@@ -123,7 +133,7 @@ def update_of(owner: JSON, field: str, complain: Complain) -> UpdatePolicy:
 
 
 def _hook_weight(manifest: JSON) -> int:
-    """Helm takes 0 for a weight that is no integer."""
+    """Return the weight that orders a hook of Helm. As in Helm, a weight that is no integer counts as 0."""
     weight = str(at(manifest, "metadata", "annotations").get("helm.sh/hook-weight"))
     return int(weight) if re.fullmatch(r"[+-]?[0-9]{1,18}", weight) else 0
 
@@ -135,6 +145,7 @@ def hooks_of(manifest: JSON) -> set[str]:
 
 
 def _phase(kind: str, owner: JSON) -> ReleasePhase:
+    """Return when the Pods of a workload run. Those of a suspended workload, or of a hook such as `test`, never do."""
     hooks = hooks_of(owner)
     # Kueue resumes the Jobs that it admits.
     is_queued = kind == "Job" and "kueue.x-k8s.io/queue-name" in at(owner, "metadata", "labels")
@@ -147,6 +158,7 @@ def _phase(kind: str, owner: JSON) -> ReleasePhase:
 
 
 def _strategy(kind: str, spec: JSON, path: str, complain: Complain) -> UpdatePolicy:
+    """Read the strategy of a Deployment, StatefulSet or DaemonSet, with the API server's defaults and checks."""
     key, allowed, surge, unavailable = _ROLLING[kind]
     given = at(spec, key)
     names = [strategy.value for strategy in allowed]
@@ -160,6 +172,7 @@ def _strategy(kind: str, spec: JSON, path: str, complain: Complain) -> UpdatePol
     partition = None
     if kind != "StatefulSet":
         surge = _limit(rolling, "maxSurge", surge, path, complain)
+    # With an explicit `type: RollingUpdate` alone, the API server adds no `rollingUpdate`, so there is no partition.
     elif given.get("rollingUpdate") is not None or not given.get("type"):
         partition = _limit(rolling, "partition", _NONE, path, complain).amount
     unavailable = _limit(rolling, "maxUnavailable", unavailable, path, complain)
@@ -171,6 +184,7 @@ def _strategy(kind: str, spec: JSON, path: str, complain: Complain) -> UpdatePol
 
 
 def _limit(rolling: JSON, key: str, default: IntOrPercent, path: str, complain: Complain) -> IntOrPercent:
+    """Read maxSurge, maxUnavailable or partition. Return `default` if the field is unset or invalid."""
     limit = IntOrPercent.parse(rolling.get(key))
     allows_percent = key != "partition"
     if limit is not None and (allows_percent or not limit.is_percent):

@@ -1,4 +1,10 @@
-"""Edits protobuf messages without their schema. Every field that is not edited keeps its bytes."""
+"""Edits protobuf messages without their schema. Every field that is not edited keeps its bytes.
+
+An `ExactPatch` needs this to replace one list in a ResourceClaim without encoding its raw JSON parameters again.
+
+In the wire format, a message is a sequence of fields. Each field begins with a varint tag, whose low three bits are the
+wire type and whose other bits are the field number. A varint has seven bits in each byte, lowest first.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
@@ -6,16 +12,21 @@ from typing import Final
 _VARINT: Final = 0
 _DELIMITED: Final = 2
 _FIXED_BYTES: Final = {1: 8, 5: 4}
+"""The size of the payload for each wire type of fixed size."""
 _MORE: Final = 0x80
+"""The bit of a varint's byte which says that another byte follows."""
 
 
 def strings(values: Mapping[int, str]) -> bytes:
-    """Encode a message of string fields, by number."""
+    """Encode a message of string fields. `values` has them by field number."""
     return b"".join(_field(number, value.encode()) for number, value in values.items())
 
 
 def replaced(message: bytes, path: Sequence[int], values: Sequence[bytes]) -> bytes:
-    """Replace all values of a nested string or message field. Raises ValueError if the message is malformed."""
+    """Return the message with `values` as all values of a nested string or message field.
+
+    `path` has the field numbers that lead to that field. Raises ValueError if the message is malformed.
+    """
     fields = list(_fields(message))
     if len(path) > 1:
         values = [replaced(b"".join(body for number, _, body in fields if number == path[0]), path[1:], values)]
@@ -27,17 +38,19 @@ def _fields(message: bytes) -> Iterator[tuple[int, bytes, bytes]]:
     """Yield each field's number, its whole encoding and its payload."""
     start = 0
     while start < len(message):
-        tag, body = _read(message, start)
-        if tag & 7 == _VARINT:
-            _, end = _read(message, body)
-        elif tag & 7 == _DELIMITED:
-            size, body = _read(message, body)
-            end = body + size
+        tag, payload_start = _read(message, start)
+        wire_type = tag & 7
+        if wire_type == _VARINT:
+            _, end = _read(message, payload_start)
+        elif wire_type == _DELIMITED:
+            size, payload_start = _read(message, payload_start)
+            end = payload_start + size
         else:
-            end = body + _FIXED_BYTES.get(tag & 7, len(message))
+            # An unknown wire type gets a size that fails the check below.
+            end = payload_start + _FIXED_BYTES.get(wire_type, len(message))
         if end > len(message):
             raise ValueError("malformed protobuf message")
-        yield tag >> 3, message[start:end], message[body:end]
+        yield tag >> 3, message[start:end], message[payload_start:end]
         start = end
 
 

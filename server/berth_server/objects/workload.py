@@ -1,6 +1,11 @@
-"""What a workload is. It has two meanings: the controller that users know, and one revision of that controller.
+"""Decides which items belong to one workload.
 
-Both go by name. Two other types answer narrower questions:
+The word has two meanings here:
+
+- The controller that users know, such as `Deployment/web`: see `controller_name`.
+- One revision of that controller, such as `ReplicaSet/web-5d9c`: see `revision_name` and `Workload`.
+
+Both are identified by name, not by UID. Two types in other modules answer narrower questions:
 
 - `GangOwner` is a revision with its UID, because a controller that is created again begins a new run of its gang.
 - `OwnerKey` is the object that decides which Pods exist. That is a Deployment and not its ReplicaSet, but a Job and not
@@ -15,22 +20,24 @@ from berth_server.objects.item import Item
 
 
 class Tenant(NamedTuple):
-    """The items of one kind in one namespace. Each kind is written with its own right."""
+    """The items of one kind in one namespace. Kinds are kept apart, because each is written with its own right."""
 
     kind: str
     namespace: str
 
 
 class Workload(NamedTuple):
-    """The items of one revision or, without a controller, those with equal labels and one group.
+    """The items of one revision or, without a controller, the items with equal labels and the same group.
 
-    Admission is likely to treat them alike. Each revision is its own, because a rollout may be the fix.
+    Admission is likely to treat these items alike, so `placement.binding.health` counts their failed binds together.
+    Each revision is a workload of its own, because a rollout may be the fix.
     """
 
     tenant: Tenant
     revision: str
-    """Empty without a controller."""
+    """The `Kind/name` of the direct controller, or empty without one."""
     likeness: Hashable
+    """What else the items have in common: their pool and, without a controller, also their group and labels."""
 
 
 def top_owner(owners: Sequence[str]) -> str:

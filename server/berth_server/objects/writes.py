@@ -37,7 +37,10 @@ Write = StatusPatch | Binding | Deletion
 
 
 class EvictionWrites(Frozen):
-    """The writes that evict an item, in order. `withdraw` undoes `announce` if the eviction is called off."""
+    """The writes that evict an item: first `announce` in its status, then `remove`.
+
+    `withdraw` undoes `announce` if the eviction is called off.
+    """
 
     announce: StatusPatch | None
     remove: Write
