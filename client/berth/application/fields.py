@@ -1,4 +1,9 @@
-"""Finds misspelled and misplaced fields in manifests. It does not check values, or the objects of a cluster."""
+"""Finds misspelled and misplaced fields in manifests. It does not check values, or the objects of a cluster.
+
+A simulation ignores an unknown field, so a typo such as `nodeSelecter` would silently change its answer. Built-in kinds
+are checked against all their fields, which `fields.json` lists. A custom kind is checked only for near misses of the
+fields that Berth reads.
+"""
 
 import pathlib
 from collections.abc import Collection, Iterable, Iterator
@@ -43,12 +48,12 @@ def type_of(manifest: Any) -> str:
 
 
 def unknown_fields(value: Any, path: Path, of_type: str) -> Findings:
-    """Check a value of a built-in type."""
+    """Yield the unknown fields at any depth of a value, which is at `path` and has the built-in type `of_type`."""
     return _unknown(value, ((path, of_type),)) if of_type else iter(())
 
 
 def _unknown(value: Any, trail: tuple[tuple[Path, str], ...]) -> Findings:
-    """`trail` has the path and the type of the value, and then of each object around it."""
+    """Yield the unknown fields in `value`. `trail` has (path, type) of the value, then of each object around it."""
     path, of_type = trail[0]
     known = _types()[of_type]
     for key, field in mapping(value).items():
@@ -62,7 +67,12 @@ def _unknown(value: Any, trail: tuple[tuple[Path, str], ...]) -> Findings:
 
 
 def _hint(key: str, known: Collection[str], trail: tuple[tuple[Path, str], ...]) -> str:
-    """A near miss is the best guess, then the nearest object that has such a field, then a similar name."""
+    """Return a guess at what an unknown key was meant to be, or "".
+
+    A very similar name in the same object is the best guess. Next is the nearest other object that has a field of
+    exactly this name, and last a loosely similar name.
+    """
+    # (distance, path) of each object that has such a field. The distance counts the steps up and then down.
     homes = [
         (steps_up + len(below), dotted((*path, *below)))
         for steps_up, (path, of_type) in enumerate(trail)
@@ -89,7 +99,10 @@ def _homes(root: str) -> dict[str, Path]:
 
 
 def near_misses(value: Any, paths: Iterable[str]) -> Findings:
-    """Check a custom object, of which Berth knows only these dotted paths. Any other field may be a valid one."""
+    """Yield the likely typos in a custom object, of which Berth knows only these dotted paths.
+
+    Any other field may be valid. So a key is reported only if it closely resembles a known field that is absent.
+    """
     known: dict[Path, set[str]] = {}
     for steps in (path.split(".") for path in paths if path):
         for depth, step in enumerate(steps):
@@ -103,7 +116,7 @@ def near_misses(value: Any, paths: Iterable[str]) -> Findings:
 
 
 def beside_template(value: Any, template: Path) -> Findings:
-    """Find the rules of a Pod that a custom object has on the way to its template, and not in it."""
+    """Yield the placement rules, such as `nodeSelector`, that a custom object has above its Pod template."""
     for depth in range(len(template)):
         for key in _PLACEMENT_RULES:
             if get(value, *template[:depth], key):
@@ -111,6 +124,7 @@ def beside_template(value: Any, template: Path) -> Findings:
 
 
 def _similar(key: str, names: Iterable[str], cutoff: float) -> str:
+    """Return the name most like `key`, ignoring case, or "" if none reaches the similarity `cutoff` (0 to 1)."""
     by_lowercase = {name.lower(): name for name in names}
     return "".join(by_lowercase[close] for close in get_close_matches(str(key).lower(), by_lowercase, 1, cutoff))
 

@@ -1,4 +1,9 @@
-"""Finds the gangs that their operator creates in another way than a simulation does, which has all Pods at once."""
+"""Adds caveats for the gangs whose Pods an operator does not create all at once, as a simulation assumes.
+
+For example, a LeaderWorkerSet with `startupPolicy: LeaderReady` creates its workers only after the leader is ready. If
+leader and workers are one gang, the leader waits for the workers, and nothing ever starts. A simulation would still say
+that the gang fits.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
@@ -24,13 +29,17 @@ _LAUNCHER_LAST: Final = (
 
 
 def gang_caveats(workload: JSON, sets: Sequence[PodSet], copies: int, operator_minimum: int) -> Iterator[str]:
-    """Yield the caveats of a custom workload's gangs. `operator_minimum` is 0 unless its spec asks for a gang."""
+    """Yield the caveats of a custom workload's gangs.
+
+    `copies` is the number of copies of all Pod sets, such as the replicas of a LeaderWorkerSet. `operator_minimum` is
+    the minimum of the gang that the operator creates, or 0 if the workload's spec asks for none.
+    """
     gangs: dict[str, list[PodSet]] = {}
-    for pods in sets:
-        if name := _gang_name(pods.template):
-            gangs.setdefault(name, []).append(pods)
-    joined = [pods for members in gangs.values() for pods in members]
-    if ALL_PODS in map(_min_count, joined) and sum(pods.replicas for pods in joined) * copies > 1:
+    for pod_set in sets:
+        if name := _gang_name(pod_set.template):
+            gangs.setdefault(name, []).append(pod_set)
+    gang_members = [pod_set for members in gangs.values() for pod_set in members]
+    if ALL_PODS in map(_min_count, gang_members) and sum(pod_set.replicas for pod_set in gang_members) * copies > 1:
         yield f"{MIN_COUNT}: all makes each Job a gang of its own, and works only for Jobs; all are placed as one gang"
     problems: list[str] = []
     for members in gangs.values():
@@ -44,21 +53,23 @@ def gang_caveats(workload: JSON, sets: Sequence[PodSet], copies: int, operator_m
 
 
 def _problems_of_gang(workload: JSON, members: Sequence[PodSet], copies: int) -> list[str]:
-    """Return the settings that hold back so many members that the gang cannot reach its minimum."""
+    """Return the problem of each setting that holds back so many members that the gang cannot reach its minimum."""
     minimums = set(map(_min_count, members))
     total = copies * _count(members)
+    # A minimum that is no number, such as `all` or none, counts as all Pods.
     needed = max(int(minimum[:9]) if minimum.isdecimal() else total for minimum in minimums)
     return [problem for at_first, problem in _orders(workload, members) if copies * at_first < needed]
 
 
 def _orders(workload: JSON, members: Sequence[PodSet]) -> Iterator[tuple[int, str]]:
-    """For each setting that holds back members until others run, yield how many exist at first, and the problem."""
+    """For each setting that holds back members until others run, yield (Pods that exist at first, the problem)."""
     spec = mapping(workload, "spec")
     annotations = mapping(workload, "metadata", "annotations")
     if text(workload, "kind") == "LeaderWorkerSet":
         yield from _orders_of_leader(workload, members)
         return
     if exclusive := [pods for pods in members if binds_leader_first(annotations | _of_job(pods))]:
+        # With an exclusive topology, only the first Pod of each Job exists until that Pod is bound.
         yield _count(members) - sum(pods.replicas * (pods.size - 1) for pods in exclusive), LEADER_BOUND_FIRST
     is_in_order = get(spec, "startupPolicy", "startupPolicyOrder") == "InOrder"
     later = members[1:] if is_in_order else _dependants(spec, members)
@@ -69,6 +80,7 @@ def _orders(workload: JSON, members: Sequence[PodSet]) -> Iterator[tuple[int, st
 
 
 def _orders_of_leader(workload: JSON, members: Sequence[PodSet]) -> Iterator[tuple[int, str]]:
+    """Like `_orders`, for one group of a LeaderWorkerSet. A gang without the leader is not held back."""
     if not any(pods.name == "leader" for pods in members):
         return
     if binds_leader_first(mapping(workload, "metadata", "annotations")):
@@ -78,7 +90,10 @@ def _orders_of_leader(workload: JSON, members: Sequence[PodSet]) -> Iterator[tup
 
 
 def _dependants(spec: JSON, members: Sequence[PodSet]) -> list[PodSet]:
-    """Return the members that depend on another one, also through other Jobs. JobSet lists dependencies first."""
+    """Return the members whose Job waits for another member by `dependsOn`, directly or through other Jobs.
+
+    One pass is enough, because a JobSet lists each Job after the Jobs that it depends on.
+    """
     names = {pods.name for pods in members}
     waiting: set[str] = set()
     for job in sequence(spec.get("replicatedJobs")):
@@ -89,11 +104,14 @@ def _dependants(spec: JSON, members: Sequence[PodSet]) -> list[PodSet]:
 
 
 def _of_operators_groups(workload: JSON, sets: Sequence[PodSet]) -> Iterator[str]:
-    """Only the operator's configuration says whether a LeaderWorkerSet gets PodGroups. Its scheduler suggests it."""
+    """Yield the problems of the PodGroups that the operator of a LeaderWorkerSet may create.
+
+    Only the operator's configuration says whether it creates them. A scheduler other than the default one suggests so.
+    """
     schedulers = {text(pods.template, "spec", "schedulerName") for pods in sets}
     if _count(sets) <= 1 or schedulers <= {"", "default-scheduler"}:
         return
-    # The lower minimum lets the leader be bound, so exclusive-topology then does not hang.
+    # With LeaderReady the operator lowers the minimum to 1. The leader is then bound, so exclusive-topology works.
     if get(workload, "spec", "startupPolicy") == "LeaderReady":
         yield LEADER_READY_SPLITS
     elif binds_leader_first(mapping(workload, "metadata", "annotations")):
@@ -101,29 +119,34 @@ def _of_operators_groups(workload: JSON, sets: Sequence[PodSet]) -> Iterator[str
 
 
 def note_separate_runs(entries: Sequence[Entry], pod_groups: Mapping[tuple[str, str], Entry]) -> None:
-    """Add a caveat to workloads that share a gang's name, but would each start alone. One step places them all."""
-    parts: dict[tuple[int, str], list[Entry]] = {}
+    """Add a caveat to workloads that share a gang's name, but would each start as a gang of its own.
+
+    For example, two Jobs of four Pods both name the gang `train` with a minimum of 4. A cluster starts each Job alone,
+    but the simulation places both in one step. `pod_groups` has other projects' PodGroups by (namespace, name).
+    """
+    by_workload_and_gang: dict[tuple[int, str], list[Entry]] = {}
     for entry in entries:
         link = gang_of(entry.manifest)
         if link is not None and entry.manifest["kind"] != "Pod":
-            parts.setdefault((id(entry.origin), link.name), []).append(entry)
+            by_workload_and_gang.setdefault((id(entry.origin), link.name), []).append(entry)
 
-    whole: set[tuple[str, str, str]] = set()
-    for (_, name), of_workload in parts.items():
+    complete_gangs: set[tuple[str, str, str]] = set()
+    for (_, name), of_workload in by_workload_and_gang.items():
         origin = of_workload[0].origin
         if not _has_own_minimum(of_workload, pod_groups.get((origin.namespace, name))):
             continue
         # A Job and another workload always join, as a launcher and its workers do.
         is_job = of_workload[0].manifest["kind"] in ("Job", "CronJob") and not origin.translated
-        what = "Job" if is_job else "workload"
-        if (origin.namespace, name, what) in whole:
+        noun = "Job" if is_job else "workload"
+        if (origin.namespace, name, noun) in complete_gangs:
             origin.caveats.append(
-                f"that each {what} with the minimum of {name} is a gang of its own: give each its own gang name"
+                f"that each {noun} with the minimum of {name} is a gang of its own: give each its own gang name"
             )
-        whole.add((origin.namespace, name, what))
+        complete_gangs.add((origin.namespace, name, noun))
 
 
 def _has_own_minimum(of_workload: Sequence[Entry], pod_group: Entry | None) -> bool:
+    """Whether one workload names a gang, and has enough Pods to reach that gang's minimum alone."""
     stated = text(template_of(of_workload[0].manifest), "metadata", "annotations", MIN_COUNT)
     of_group = str(get(pod_group.manifest, "spec", "minMember")) if pod_group else ""
     minimum = max((int(count[:9]) for count in (stated, of_group) if count.isdecimal()), default=0)
@@ -132,6 +155,7 @@ def _has_own_minimum(of_workload: Sequence[Entry], pod_group: Entry | None) -> b
 
 
 def _count(sets: Sequence[PodSet]) -> int:
+    """Return the number of Pods in the Pod sets."""
     return sum(pods.replicas * pods.size for pods in sets)
 
 
@@ -145,4 +169,5 @@ def _gang_name(template: JSON) -> str:
 
 
 def _of_job(pods: PodSet) -> JSON:
+    """Return the annotations of the object around a Pod set's template, such as a Job of a JobSet."""
     return mapping(pods.parent, "metadata", "annotations")

@@ -1,4 +1,11 @@
-"""Expresses Pod sets as Jobs, and the gangs and topologies of operators and of Kueue as PodGroups."""
+"""Expresses Pod sets as Jobs, and the gangs and topologies of operators and of Kueue as PodGroups.
+
+The server does not know custom kinds. `expanded` therefore replaces each Pod set (the Pods of one template) with Jobs
+of the same size. A RayCluster with a head and four workers becomes a Job of one Pod and a Job of four. If the Pods must
+start together or share a topology domain, a PodGroup is added, and the Jobs name it.
+
+`linked` runs afterwards on all manifests. It adds the PodGroups that they name or that Kueue's annotations imply.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -28,14 +35,16 @@ from berth.manifests.gangs import DISRUPTION_MODE, LABEL, MIN_COUNT, TOPOLOGY_KE
 _KUEUE: Final = "kueue.x-k8s.io/"
 _REQUIRED: Final = f"{_KUEUE}podset-required-topology"
 _MAX_GANGS: Final = 1000
-"""The steps of a request. Each replica with a topology is one."""
+"""The most steps in one request. Each replica with a topology is a gang, and takes one step."""
 _MAX_BYTES: Final = 4 * 2**20
-"""The size of a request. Jobs that take more could not be sent."""
+"""The largest size of a request. Jobs that take more could not be sent."""
 _FIX: Final = "give fewer workloads, or fewer replicas of them"
 
 
 @dataclass(slots=True)
 class _Gang:
+    """The Jobs that must all run in one domain of the label `topology`."""
+
     topology: str
     members: list[Entry] = field(default_factory=list)
 
@@ -53,7 +62,10 @@ class Names:
 
 
 class Expansion:
-    """Counts the Jobs that stand in for the custom objects of one input, while they still share their templates."""
+    """Limits the Jobs that stand in for the custom objects of one input to what a request can hold.
+
+    The Jobs are counted as they are built, while they still share their templates and so take little memory.
+    """
 
     def __init__(self) -> None:
         self._bytes = 0
@@ -82,7 +94,14 @@ def _least_size(content: object) -> int:
 
 
 def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, expansion: Expansion) -> Iterator[Entry]:
-    """Yield Jobs and PodGroups that need the same capacity as the Pod sets of an object. Raises InputError."""
+    """Yield Jobs and PodGroups that need the same capacity as the Pod sets of an object. Raises InputError.
+
+    `whole` is the custom object, and `name` begins the names of the results.
+
+    1. The Pods that need a topology become gangs, each with a PodGroup that requires all its Pods.
+    2. The object's own minimum is the one that it states, or all its Pods if it is a gang without one.
+    3. If the gangs of step 1 do not reach that minimum, the other Jobs get one PodGroup for the rest.
+    """
     copies = whole.number(kind.copies, 1)
     sets = [pod_set for pod_set in sets if pod_set.replicas * pod_set.size * copies]
     expander = _Expander(whole, kind, name, copies, Labeller(whole, kind, sets, name, copies), expansion)
@@ -117,6 +136,7 @@ class _Expander:
     loose: list[Entry] = field(default_factory=list)
 
     def add(self, number: int, pod_set: PodSet) -> None:
+        """Add the Jobs of the Pod set at position `number`."""
         exclusive = self._exclusive_topology(pod_set)
         if topology := exclusive or text(pod_set.template, "metadata", "annotations", _REQUIRED):
             self._add_gangs(number, pod_set, topology, is_exclusive=bool(exclusive))
@@ -128,16 +148,18 @@ class _Expander:
             self.loose.append(job)
 
     def _exclusive_topology(self, pod_set: PodSet) -> str:
+        """Return the topology key of which each replica wants a domain to itself, or ""."""
         if self.labeller.has_own_nodes(pod_set):
             return ""
         path = ("metadata", "annotations", self.kind.exclusive.annotation if self.kind.exclusive else "")
         return text(pod_set.parent, *path) or text(self.whole.value, *path)
 
     def _add_gangs(self, number: int, pod_set: PodSet, topology: str, *, is_exclusive: bool) -> None:
+        """Add a Pod set's Jobs to `gangs`, with one gang for each unit of Pods that must share a topology domain."""
         kind = self.kind
         origin = self.whole.origin
         origin.exclusive |= is_exclusive
-        own = f"{self.name}-{pod_set.name}-{number}"
+        set_name = f"{self.name}-{pod_set.name}-{number}"
         where = Scope(pod_set.template, pod_set.path, origin)
         # A copy is a unit of its own. Without copies, an exclusive topology applies to each replica.
         if is_exclusive and not kind.copies:
@@ -146,22 +168,24 @@ class _Expander:
         else:
             units = self.copies
             size = pod_set.replicas * pod_set.size
+        # Pod sets with the same `shared` name join one gang, as the leader and the workers of a LeaderWorkerSet do.
         shared = text(pod_set.template, "metadata", "annotations", f"{_KUEUE}podset-group-name")
         if is_exclusive and kind.copies:
             shared = "group"
         for unit in range(units):
-            group = f"{self.name}-{shared}-{unit}" if shared else f"{own}-{unit}"
+            group = f"{self.name}-{shared}-{unit}" if shared else f"{set_name}-{unit}"
             specs = self.labeller.job_specs(number, range(unit * size, (unit + 1) * size))
             if kind.exclusive and is_exclusive:
                 specs = (_apart(spec, kind.exclusive, group, topology) for spec in specs)
             if group not in self.gangs:
                 self.expansion.add_gang(where)
-            for job in _jobs(origin, f"{own}-{unit}", pod_set, specs):
+            for job in _jobs(origin, f"{set_name}-{unit}", pod_set, specs):
                 self.expansion.add(where, [job.manifest, group])
                 self.gangs.setdefault(group, _Gang(topology)).members.append(job)
 
 
 def _is_gang(whole: Scope, kind: KindRule, sets: Sequence[PodSet]) -> bool:
+    """Whether the operator makes one gang of all Pods: always for this kind, or because of a label or a scheduler."""
     labels = (kind.gang_label,) if isinstance(kind.gang_label, str) else kind.gang_label
     is_labelled = any(get(whole.value, "metadata", "labels", label) is not None for label in labels)
     schedulers = {text(pods.template, "spec", "schedulerName") for pods in sets}
@@ -169,32 +193,38 @@ def _is_gang(whole: Scope, kind: KindRule, sets: Sequence[PodSet]) -> bool:
 
 
 def linked(entries: Sequence[Entry], foreign: Sequence[Entry], names: Names) -> list[Entry]:
-    """Add the other projects' PodGroups that the entries name, and apply Kueue's topology to built-in kinds.
+    """Return the entries, with each PodGroup that they need inserted before its first member.
 
-    The server translates such a PodGroup, just as it does one of the cluster.
+    `foreign` has the PodGroups of other projects in the input. Those that an entry names are added, and the server
+    translates them just as it does those of the cluster. A built-in kind with Kueue's required topology gets a new
+    PodGroup.
     """
     known = {(group.origin.namespace, group.origin.source.name): group for group in foreign}
     note_separate_runs(entries, known)
     result: list[Entry] = []
-    made: set[tuple[str, str]] = set()
+    added: set[tuple[str, str]] = set()
     for entry in entries:
         origin = entry.origin
         link = gang_of(entry.manifest)
         _note_kueue(origin, mapping(template_of(entry.manifest), "metadata"))
         if link is None:
-            *heads, member = _kueue_gang(entry, names)
+            *pod_groups, member = _kueue_gang(entry, names)
         else:
-            heads, member = _declared_gang(entry, link, known.get((origin.namespace, link.name)))
-        for head in heads:
-            key = origin.namespace, text(head.manifest, "metadata", "name")
-            result += [] if key in made else [head]
-            made.add(key)
+            pod_groups, member = _declared_gang(entry, link, known.get((origin.namespace, link.name)))
+        for pod_group in pod_groups:
+            key = origin.namespace, text(pod_group.manifest, "metadata", "name")
+            result += [] if key in added else [pod_group]
+            added.add(key)
         result.append(member)
     return result
 
 
 def _declared_gang(entry: Entry, link: GangLink, group: Entry | None) -> tuple[list[Entry], Entry]:
-    """Return the PodGroup that the entry needs, if the input has it, and the entry with Kueue's topology as its own."""
+    """Return (the PodGroups to add, the entry) for an entry that names a gang by a label or an annotation.
+
+    `group` is that gang's PodGroup, or None if the input lacks it. Kueue's required topology becomes Berth's topology
+    annotation, unless the entry has that already.
+    """
     manifest = entry.manifest
     if group is None and not has_berth_gang(manifest):
         entry.origin.caveats.append(f"its PodGroup {link.name}, which is not in the input")
@@ -240,9 +270,9 @@ def _kueue_gang(entry: Entry, names: Names) -> list[Entry]:
 
 
 def _operator_terms(members: Sequence[Entry]) -> JSON | None:
-    """Return the annotations with which the templates describe a gang that their operator declares.
+    """Return Berth's topology and disruption annotations from the templates, for a gang that the operator declares.
 
-    Return None if the templates declare the gang themselves.
+    Return None if a template names a gang and its minimum itself. No PodGroup must be added then.
     """
     terms: JSON = {}
     for member in members:
@@ -259,6 +289,7 @@ def _note_kueue(origin: Origin, metadata: JSON) -> None:
 
 
 def _grouped(name: str, minimum: int, topology: str, members: Sequence[Entry], origin: Origin) -> Iterator[Entry]:
+    """Yield a new PodGroup, and then the members with their templates changed to name that group."""
     origin.translated = True
     spec: JSON = {"schedulingPolicy": {"gang": {"minCount": minimum}}}
     if topology:
@@ -273,15 +304,20 @@ def _grouped(name: str, minimum: int, topology: str, members: Sequence[Entry], o
 
 
 def _jobs(origin: Origin, name: str, source: PodSet, parts: Iterable[JSON]) -> Iterator[Entry]:
+    """Yield one Job for each Job spec in `parts`. The second is named `NAME-part1`, and so on."""
     for number, spec in enumerate(parts):
         metadata = {"name": f"{name}-part{number}" if number else name, "namespace": origin.namespace}
         yield Entry({"kind": "Job", "metadata": metadata, "spec": spec}, origin, source.path, source.name)
 
 
 def _apart(job: JSON, rule: Exclusive, value: str, topology: str) -> JSON:
-    """Keep the Pods of a Job's spec out of every domain that has a Pod with another value of the rule's label."""
+    """Keep the Pods of a Job's spec out of every domain that has a Pod with another value of the rule's label.
+
+    This expresses an exclusive topology as anti-affinity. `value` identifies the replica, and becomes its Pods' label.
+    """
     template = job["template"]
     label = rule.label
+    # A label value has at most 63 characters, and begins with a letter or digit. The end has the replica's number.
     value = value[-63:].lstrip("-.")
     others = [{"key": label, "operator": "Exists"}, {"key": label, "operator": "NotIn", "values": [value]}]
     term: JSON = {"labelSelector": {"matchExpressions": others}, "topologyKey": topology}

@@ -1,4 +1,11 @@
-"""Reads the release that `helm upgrade --dry-run=server -o json` prints, and picks what its upgrade changes."""
+"""Reads the release that `helm upgrade --dry-run=server -o json` prints, and picks what its upgrade changes.
+
+`berth simulate --helm` works in three steps:
+
+1. `read_release` parses Helm's output.
+2. `berth.embedded.try_release` sends each object to the API server as a dry run, which gives a `TriedObject`.
+3. `of_upgrade` returns the objects to simulate, with warnings about what a simulation cannot see.
+"""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -24,6 +31,7 @@ _FIX: Final = "--helm needs the output of helm upgrade --dry-run=server -o json"
 _SUPPRESSED: Final = "# HIDDEN: The Secret output has been suppressed"
 """What Helm prints in place of a Secret under --hide-secret."""
 _IN_THE_WAY: Final = (*TEMPLATES, "ResourceQuota", "LimitRange")
+"""The kinds that use capacity or limit it, so that deleting such an object may let other Pods fit."""
 
 
 class ReleaseHook(msgspec.Struct, frozen=True):
@@ -63,14 +71,17 @@ class HelmRelease(msgspec.Struct, frozen=True):
         return self.apply_method == "ssa"
 
     def resources(self) -> Iterator[JSON]:
-        """Yield the objects that are no hooks, with the marks that Helm adds. A policy may require those."""
+        """Yield the objects that are not hooks, with Helm's label and annotations, which a policy may require."""
         for body in self._parsed(self.manifest):
             marked = put(body, ("metadata", "labels", "app.kubernetes.io/managed-by"), "Helm")
             marked = put(marked, ("metadata", "annotations", "meta.helm.sh/release-name"), self.name)
             yield put(marked, ("metadata", "annotations", "meta.helm.sh/release-namespace"), self.namespace)
 
     def in_order(self) -> list[JSON]:
-        """Return all objects that Helm applies. The hooks of a first install are marked like those of an upgrade."""
+        """Return all objects in the order that Helm applies them: the first hooks, the resources, the last hooks.
+
+        The hooks of a first install are annotated like those of an upgrade, so later code knows only those two events.
+        """
         action = "install" if self.version == 1 else "upgrade"
         before: list[JSON] = []
         after: list[JSON] = []
@@ -96,7 +107,10 @@ class HelmRelease(msgspec.Struct, frozen=True):
 
 
 def _with_repeated_keys(fault: Fault) -> Document:
-    """Many charts repeat a label, and Helm takes the last one. Raises InputError for any other fault."""
+    """Parse a rejected document again, and allow duplicate keys. Raises InputError if it has another fault.
+
+    Many charts repeat a label, and Helm takes the last one.
+    """
     try:
         return Document(fault.source, 0, fault.line, yaml_value(fault.text, unique_keys=False), "")
     except UnreadableError:
@@ -110,43 +124,44 @@ class TriedObject:
     body: JSON
     is_unchanged: bool = False
     refusal: str = ""
+    """Why the upgrade would certainly fail at this object, or empty."""
     doubt: str = ""
     """A failure that is not certain, as when Helm first changes the object's CRD or deletes its namesake."""
     note: str = ""
-    """Why a dry run could not validate it. Harmless upgrades have such objects too, so this is no warning."""
+    """Why a dry run could not validate the object. Harmless upgrades have such objects too, so this is no warning."""
     is_new: bool = False
     is_dropped: bool = False
-    """Whether Helm deletes it, because only the last revision has it. `body` is then the live object."""
+    """Whether Helm deletes the object, because only the previous revision has it. `body` is then the live object."""
     live: JSON = field(default_factory=dict)
     """The object as the cluster has it now; empty if it is new."""
     remarks: tuple[str, ...] = ()
     """The API server's warnings that stop no upgrade, such as one about a deprecated field."""
     notes: tuple[str, ...] = ()
-    """What the answer must say about it, although nothing in the cluster suggests that the upgrade fails."""
+    """What the answer must say about the object, although nothing in the cluster suggests that the upgrade fails."""
 
     def noting(self, note: str) -> "TriedObject":
-        """Return it with one more note."""
+        """Return a copy with one more entry in `notes`."""
         return replace(self, notes=(*self.notes, note))
 
     def doubting(self, doubt: str) -> "TriedObject":
-        """Return it with one more doubt."""
+        """Return a copy with one more doubt."""
         return replace(self, doubt=f"{self.doubt}; {doubt}" if self.doubt else doubt)
 
     @property
     def namespace(self) -> str:
-        """Its namespace; empty if it has none, or is a manifest that leaves it to Helm."""
+        """The object's namespace. Empty for a cluster-scoped object, and for a manifest that leaves it to Helm."""
         return text(self.body, "metadata", "namespace")
 
     @property
     def creates_pods(self) -> bool:
-        """Whether it is a built-in workload that gets new Pods in this upgrade."""
+        """Whether the object is a built-in workload that gets new Pods in this upgrade."""
         kind = self.body["kind"]
         is_workload = api_group(self.body) in ("", "apps", "batch") and kind != "PodTemplate"
         if self.refusal or self.is_dropped or not (is_workload and get(template_of(self.body), "spec")):
             return False
         if not pod_count(self.body) or get(self.body, "spec", "suspend") is True:
             return False
-        if self.events or not self.live:
+        if self.events or not self.live:  # a hook, or a new workload
             return True
         if get(self.live, "spec", "suspend") is True:  # the upgrade resumes it
             return True
@@ -155,7 +170,7 @@ class TriedObject:
         return _pod_template(self.body) != _pod_template(self.live) or self._lacks_pods()
 
     def _lacks_pods(self) -> bool:
-        """Whether it is scaled up, or an earlier rollout of the same template has not created all its Pods."""
+        """Whether the workload is scaled up, or an earlier rollout of this template has not created all its Pods."""
         status = self.live.get("status")
         match self.body["kind"]:
             case "CronJob":
@@ -168,19 +183,22 @@ class TriedObject:
 
     @property
     def events(self) -> list[str]:
-        """The events for which it is a hook."""
+        """The events for which the object is a hook, such as `pre-upgrade`. Empty for an ordinary resource."""
         annotation = text(self.body, "metadata", "annotations", HOOK)
         return annotation.split(",") if annotation else []
 
     @property
     def title(self) -> str:
-        """Its kind and name, for messages."""
+        """The object's kind and name, for messages."""
         name = text(self.body, "metadata", "name") or text(self.body, "metadata", "generateName")
         return shown(f"{self.body['kind']} {name}")
 
 
 def _pod_template(workload: JSON) -> JSON:
-    """Return a template for comparison. A dry run's result has lost the mark of an earlier restart."""
+    """Return a workload's Pod template for comparison, with the annotation of `kubectl rollout restart` blanked.
+
+    The result of a dry run has lost that annotation, so the template would otherwise seem to have changed.
+    """
     return dict(put(template_of(workload), ("metadata", "annotations", "kubectl.kubernetes.io/restartedAt"), ""))
 
 
@@ -204,19 +222,31 @@ def read_release(source: str, stdin: BinaryIO | None) -> HelmRelease:
 
 
 def of_upgrade(tried: Sequence[TriedObject], namespace: str, kinds: str) -> Application:
-    """Return what there is to simulate. An unchanged object adds no caveat. Raises InputError."""
+    """Return the objects of an upgrade that there are to simulate. Raises InputError.
+
+    Refused and deleted objects are left out. So are unchanged objects, unless others may refer to them or their
+    rollout may be unfinished. An unchanged object adds no caveat. `kinds` is a file that describes more kinds, or "".
+    """
     rules = load(kinds)
-    accepted = [one for one in tried if not (one.refusal or one.is_dropped)]
-    accepted = [replace(one, is_unchanged=True) if _keeps_placement(one, rules) else one for one in accepted]
+    accepted = [result for result in tried if not (result.refusal or result.is_dropped)]
+    accepted = [
+        replace(result, is_unchanged=True) if _keeps_placement(result, rules) else result for result in accepted
+    ]
+    # A changed TrainJob is built from its runtime, so runtimes are kept even if they are unchanged.
     runtimes: set[str] = set()
-    if any(one.body["kind"] == "TrainJob" and not one.is_unchanged for one in accepted):
+    if any(result.body["kind"] == "TrainJob" and not result.is_unchanged for result in accepted):
         runtimes.update(trainer.RUNTIMES)
-    kept = [one for one in accepted if not one.is_unchanged or one.body["kind"] in runtimes or _always_counts(one.body)]
-    application = of_manifests([one.body for one in kept], namespace=namespace, kinds=kinds)
+    kept = [
+        result
+        for result in accepted
+        if not result.is_unchanged or result.body["kind"] in runtimes or _always_counts(result.body)
+    ]
+    application = of_manifests([result.body for result in kept], namespace=namespace, kinds=kinds)
     for entry in application.entries:
+        # `of_manifests` has numbered the documents from 1, in the order of `kept`.
         if kept[entry.origin.source.document.number - 1].is_unchanged:
             entry.origin.caveats.clear()
-    doubts = [shown(f"{one.title}: {one.doubt}") for one in accepted if one.doubt]
+    doubts = [shown(f"{result.title}: {result.doubt}") for result in accepted if result.doubt]
     doubts += _unmet_needs(tried, namespace)
     skipped = application.skipped + Counter(unchanged=len(accepted) - len(kept))
     return replace(application, skipped=skipped, warnings=[*application.warnings, *doubts])
@@ -224,7 +254,7 @@ def of_upgrade(tried: Sequence[TriedObject], namespace: str, kinds: str) -> Appl
 
 def dropped_obstacles(tried: Sequence[TriedObject]) -> list[str]:
     """Name the workloads and limits that the upgrade deletes. A forecast still counts them."""
-    return [one.title for one in tried if one.is_dropped and one.body["kind"] in _IN_THE_WAY]
+    return [result.title for result in tried if result.is_dropped and result.body["kind"] in _IN_THE_WAY]
 
 
 def _keeps_placement(tried: TriedObject, rules: Rules) -> bool:
@@ -238,40 +268,46 @@ def _keeps_placement(tried: TriedObject, rules: Rules) -> bool:
 
 def _unmet_needs(tried: Sequence[TriedObject], namespace: str) -> Iterator[str]:
     """Warn of what a forecast does not see: the objects that Helm deletes or creates too late, and missing keys."""
-    workloads = [(at, one) for at, one in enumerate(tried) if template_of(one.body) and not one.is_dropped]
+    workloads = [
+        (index, result) for index, result in enumerate(tried) if template_of(result.body) and not result.is_dropped
+    ]
     for position, needed in enumerate(tried):
-        for user_position, user in workloads:
-            if not needs(user.body, needed.body, namespace):
+        for workload_position, workload in workloads:
+            if not needs(workload.body, needed.body, namespace):
                 continue
-            if problem := _why_unmet(user, needed, comes_later=position > user_position):
-                yield f"{user.title}: its Pods need {needed.title}, {problem}"
+            if problem := _why_unmet(workload, needed, comes_later=position > workload_position):
+                yield f"{workload.title}: its Pods need {needed.title}, {problem}"
 
 
-def _why_unmet(user: TriedObject, needed: TriedObject, *, comes_later: bool) -> str:
-    """Return why the Pods of `user` will not find an object that they need, or "" if they will."""
+def _why_unmet(workload: TriedObject, needed: TriedObject, *, comes_later: bool) -> str:
+    """Return why the Pods of `workload` will not find the object `needed`, or "" if they will.
+
+    `comes_later` is true if Helm applies `needed` after the workload. An object with `events` is a hook.
+    """
     if needed.is_dropped:
-        return "" if user.events == ["pre-upgrade"] else "which the upgrade deletes; keep it in the chart"
+        return "" if workload.events == ["pre-upgrade"] else "which the upgrade deletes; keep it in the chart"
     kind = needed.body["kind"]
-    # A forecast runs the first hooks without the release's claims and classes, but with all those that are hooks.
+    # A forecast runs the first hooks without the release's ordinary claims and classes, so it finds that problem
+    # itself. It does have all claims and classes that are hooks.
     is_foreseen = not needed.events and kind not in ("ServiceAccount", *CONFIGURATION)
-    if user.events and comes_later and needed.is_new and not is_foreseen:
+    if workload.events and comes_later and needed.is_new and not is_foreseen:
         return "which Helm creates after this hook; make it a hook too, with a lower weight"
-    if needed.is_new and needed.events == ["post-upgrade"] and not user.events:
+    if needed.is_new and needed.events == ["post-upgrade"] and not workload.events:
         return "which is a post-upgrade hook, so that --wait would hang; make it a pre-upgrade hook"
     is_temporary = "hook-succeeded" in text(needed.body, "metadata", "annotations", "helm.sh/hook-delete-policy")
-    if needed.events and is_temporary and not (user.events and set(user.events) <= set(needed.events)):
+    if needed.events and is_temporary and not (workload.events and set(workload.events) <= set(needed.events)):
         return "which Helm deletes after its hooks; remove hook-succeeded from its helm.sh/hook-delete-policy"
     # A hook that runs earlier still sees the old content.
-    content = needed.live if user.events and comes_later and needed.live else needed.body
+    content = needed.live if workload.events and comes_later and needed.live else needed.body
     # The keys of a ServiceAccount's token are filled in later.
     is_filled = text(content, "type") == "kubernetes.io/service-account-token"
-    if not is_filled and (keys := missing_keys(user.body, content)):
+    if not is_filled and (keys := missing_keys(workload.body, content)):
         return shown(f"which has no key {', '.join(keys)}; add it, or correct the reference")
     return ""
 
 
 def _always_counts(body: JSON) -> bool:
-    """Whether it matters even if unchanged: other objects refer to it, or its last rollout may be unfinished."""
+    """Whether an object is simulated even if unchanged: others refer to it, or its last rollout may be unfinished."""
     is_looked_up = api_group(body) in BUILT_IN_GROUPS and body["kind"] in (*APPLIED, "HorizontalPodAutoscaler")
     return is_looked_up or _rolls_out(body)
 

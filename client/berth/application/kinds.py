@@ -1,4 +1,8 @@
-"""Loads the descriptions of custom kinds: the built-in ones from kinds.yaml, and a user's from a file like it."""
+"""Loads the descriptions of custom kinds: the built-in ones from kinds.yaml, and a user's from a file like it.
+
+A description says where a kind, such as JobSet, keeps its Pod templates, their counts and the minimum of its gang. The
+structs here are the schema of that file, and docs/reference/workload-kinds.md explains each key.
+"""
 
 from functools import cache
 from pathlib import Path
@@ -16,25 +20,37 @@ class _Strict(msgspec.Struct, frozen=True, kw_only=True, rename="camel", forbid_
 
 
 class PodSetRule(_Strict, frozen=True, kw_only=True):
-    """Where a kind describes Pods that are alike. Paths are dotted, and relative to each element of `each`."""
+    """Where a kind describes a Pod set: `replicas` times `size` Pods of one template.
+
+    Most fields are dotted paths. `each` is the path of a list or map with one Pod set in each element, such as
+    `spec.replicatedJobs`, and the other paths are relative to that element.
+    """
 
     each: str = ""
     name: str = ""
     name_from: str = "name"
     template: tuple[str, ...] = ()
+    """The paths of the Pod template. The first that is set is used."""
     default_template: dict[str, Any] | None = None
     pod_fields: str = ""
+    """Without a template: the path of an object that has the fields of a Pod spec."""
     resources: tuple[str, ...] = ()
+    """With `pod_fields`: other paths of the main container's resources. The first that is set is used."""
     replicas: str = ""
     default_replicas: int | dict[str, int] = 1
+    """The count if `replicas` is not set, or such a count for each lowercase name of a Pod set."""
     min_replicas: str | int = 0
     max_replicas: str = ""
     size: str = ""
     max_size: str = ""
     size_offset: int = 0
+    """Added to the size. It is -1 for the workers of a LeaderWorkerSet, whose size includes the leader."""
     when: dict[str, list[Any]] = {}
+    """By path: the values for which the Pod set exists."""
     unless: str = ""
+    """The path of a field that turns the Pod set off."""
     caveats: dict[str, str] = {}
+    """By path: the caveat to print if that field is set."""
 
     def __post_init__(self) -> None:
         if not (self.template or self.pod_fields or self.default_template):
@@ -42,7 +58,7 @@ class PodSetRule(_Strict, frozen=True, kw_only=True):
 
     @property
     def paths(self) -> list[str]:
-        """The paths of all fields that it reads."""
+        """The paths of the fields that this rule reads in one element. Unused paths are empty."""
         least = self.min_replicas if isinstance(self.min_replicas, str) else ""
         counts = (self.replicas, least, self.max_replicas, self.size, self.max_size)
         return [*counts, self.name_from, self.unless, *self.template, *self.resources, *self.when, *self.caveats]
@@ -73,18 +89,23 @@ class KindRule(_Strict, frozen=True, kw_only=True):
     pod_sets: tuple[PodSetRule, ...] = ()
     embeds: Embeds | None = None
     copies: str = ""
+    """The path of the number of copies of all Pod sets, such as the replicas of a LeaderWorkerSet."""
     gang: bool = False
+    """Whether all Pods are a gang if no minimum is set. The next two fields say so for some labels or schedulers."""
     gang_label: str | tuple[str, ...] = ()
     gang_schedulers: tuple[str, ...] = ()
     minimum: str = ""
+    """The path of the gang's minimum."""
     exclusive: Exclusive | None = None
     labels: dict[str, str] = {}
+    """The labels that the operator adds to Pods. A value may have placeholders, such as `{name}` and `{index}`."""
     placement_fields: tuple[str, ...] = ()
+    """All paths that can affect placement. In a Helm upgrade, an object that changes none of them is unchanged."""
     caveats: dict[str, str] = {}
 
     @property
     def paths(self) -> list[str]:
-        """The paths of all fields that it reads, except those inside lists and maps."""
+        """The paths of all fields that this description reads, except those inside lists and maps."""
         of_sets = (path for rule in self.pod_sets for path in ([rule.each] if rule.each else rule.paths))
         embedded = self.embeds.each or self.embeds.path if self.embeds else ""
         return [self.copies, self.minimum, embedded, *self.caveats, *of_sets]

@@ -1,6 +1,8 @@
 """Gives the Pods of a custom object the labels that its operator would.
 
-Pods with different labels need a Job each. So a Pod set is split by an index only if a rule of the object reads it.
+Affinity terms and spread constraints may select by those labels, such as the `job-index` of a JobSet. The Pods are
+simulated as Jobs, and Pods with different labels need a Job each. To keep the Jobs few, a Pod set is split by an index
+only if such a rule of the same object reads a label with that index.
 """
 
 import re
@@ -14,13 +16,18 @@ from berth.application.pod_sets import PodSet, Scope
 from berth.application.values import JSON, get, mapping, put, sequence
 
 _PLACEHOLDER: Final = re.compile(r"\{(name|set|Set|index|globalIndex|pod)\}")
+"""The placeholders in the values of `KindRule.labels`. docs/reference/workload-kinds.md explains each."""
 _MAX_PARTS: Final = 500
-"""Half of the steps of a request."""
+"""The most Jobs that one object is split into. That is half of the steps of a request."""
 _OF_JOBS: Final = ("job-name", "batch.kubernetes.io/job-name")
 
 
 class Labeller:
-    """Serves one object. The Pods of a Pod set are numbered from 0, through all its replicas and copies."""
+    """Builds the labelled Job specs for one custom object, `whole`. Creating it may add caveats to that object.
+
+    The Pods of a Pod set are numbered from 0, through all its replicas and copies. With three replicas of two Pods, Pod
+    5 has the `{index}` 2 and the `{pod}` 1.
+    """
 
     def __init__(self, whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, copies: int) -> None:
         self._whole = whole
@@ -29,26 +36,30 @@ class Labeller:
         self._name = name
         self._replicas_before = [0, *accumulate(pods.replicas for pods in sets)]
         words = {word for pods in sets for word in _words_in_rules(pods.template)}
-        self._read = words & kind.labels.keys()
+        self._selected_labels = words & kind.labels.keys()
+        """The keys of the operator's labels that an affinity term or a spread constraint of the object reads."""
+        # A rule may read a label with the operator's prefix that neither the description nor a template has.
         prefixes = tuple(key[: key.index("/") + 1] for key in kind.labels if "/" in key)
         stated = {key for pods in sets for key in mapping(pods.template, "metadata", "labels")}
-        if unknown := sorted(word for word in words - self._read - stated if word.startswith(prefixes)):
+        if unknown := sorted(word for word in words - self._selected_labels - stated if word.startswith(prefixes)):
             whole.origin.caveats.append(f"the label {unknown[0]}, which its operator may add")
         self._splits = True
+        """False if splitting by index would give too many Jobs. The index labels are then left out."""
         totals = ((pods, copies * pods.replicas * pods.size) for pods in sets)
         if sum(total // size for pods, total in totals if (size := self._part_size(pods))) > _MAX_PARTS:
             whole.origin.caveats.append(f"the indexes of its Pods, because more than {_MAX_PARTS} differ")
             self._splits = False
 
     def job_specs(self, number: int, numbers: range) -> Iterator[JSON]:
-        """Yield the specs of the Jobs that stand in for these Pods of the Pod set with that number."""
-        # Otherwise such a Job would label its Pods with its own name, and not with that of the operator's Job.
-        manual = {} if self._read.isdisjoint(_OF_JOBS) else {"manualSelector": True}
+        """Yield the specs of the Jobs that stand in for the Pods `numbers` of the Pod set at position `number`."""
+        # Without manualSelector, a stand-in Job would label its Pods with its own name, not that of the operator's Job.
+        manual = {} if self._selected_labels.isdisjoint(_OF_JOBS) else {"manualSelector": True}
         pods = self._sets[number]
         size = (self._splits and self._part_size(pods)) or numbers.stop - numbers.start
         for first in numbers[::size]:
             values = {"name": self._name, "set": pods.name, "Set": pods.spelling}
             index, position = divmod(first, self._replica_size(pods))
+            # A placeholder gets a value only if all Pods of this Job share it.
             if size <= self._replica_size(pods):
                 values |= {"index": str(index), "globalIndex": str(self._replicas_before[number] + index)}
             if 1 in (size, self._replica_size(pods)):
@@ -64,7 +75,11 @@ class Labeller:
         return any(map(operators.selects_own_nodes, (pods.parent, self._whole.value)))
 
     def _labels(self, values: dict[str, str]) -> dict[str, str]:
-        """A label whose value differs among the Pods is left out."""
+        """Return the operator's labels with their placeholders filled in from `values`, and cut to a valid length.
+
+        A label is left out if `values` lacks one of its placeholders, because its value then differs among the Job's
+        Pods.
+        """
         return {
             key: _PLACEHOLDER.sub(lambda found: values[found[1]], pattern)[-63:].lstrip("-.")
             for key, pattern in self._kind.labels.items()
@@ -72,11 +87,12 @@ class Labeller:
         }
 
     def _replica_size(self, pods: PodSet) -> int:
+        """Return how many Pods share one `{index}`: those of a copy if the kind has copies, or else of a replica."""
         return pods.replicas * pods.size if self._kind.copies else pods.size
 
     def _part_size(self, pods: PodSet) -> int:
-        """Return how many Pods in a row are alike for the rules, or 0 if all are."""
-        needed = {name for key in self._read for name in _PLACEHOLDER.findall(self._kind.labels[key])}
+        """Return how many consecutive Pods can share a Job, because no rule tells them apart. 0 means all of them."""
+        needed = {name for key in self._selected_labels for name in _PLACEHOLDER.findall(self._kind.labels[key])}
         if "pod" in needed and self._replica_size(pods) > 1:
             return 1
         return self._replica_size(pods) if needed & {"index", "globalIndex"} or self.has_own_nodes(pods) else 0
@@ -89,6 +105,7 @@ def with_labels(template: JSON, added: dict[str, str]) -> JSON:
 
 
 def _words_in_rules(template: JSON) -> Iterator[str]:
+    """Yield every key and string in a template's affinity and spread constraints. The label keys are among them."""
     parts: list[Any] = [get(template, "spec", "affinity"), get(template, "spec", "topologySpreadConstraints")]
     for part in parts:
         parts += [*mapping(part), *mapping(part).values(), *sequence(part)]

@@ -1,4 +1,10 @@
-"""The result of reading manifests: workloads, the steps that place them, and where each came from."""
+"""The result of reading manifests: workloads, the steps that place them, and where each came from.
+
+A *step* is one entry of a Simulate request: one manifest, or a tree of groups with its members. For example, a JobSet
+in a file is one `Origin`. Each Job and PodGroup that stands in for it is an `Entry`. The entries form one or more
+steps, which together are one `Workload`. The `Application` has all workloads, and maps the server's errors back to
+files and lines.
+"""
 
 import re
 from collections import Counter
@@ -31,7 +37,7 @@ _FIELD: Final = re.compile(
     r"(?:(?:steps\[(?P<step>\d+)\]\.)?(?:item(?=\.manifest)|inline_group)(?:\.objects(?:\[(?P<member>\d+)\])?)?"
     r"|objects\[(?P<object>\d+)\])(?:\.manifest)?\.?(?P<path>.*)"
 )
-"""The path of a request's field that is, or is inside, a manifest."""
+"""Matches the path of a request's field that is, or is inside, a manifest: `steps[2].item.manifest.spec.replicas`."""
 _NO_GANGS: Final = "its gang and topology, because the server does not watch PodGroups"
 _CREATES: Final = {"TrainJob": "JobSet"}
 """The kind that a Pod names as its owner, if the object creates one of that kind under its own name."""
@@ -51,8 +57,9 @@ class Origin:
     namespace: str
     translated: bool = False
     exclusive: bool = False
-    """Whether its replicas each want a topology domain of their own."""
+    """Whether each replica of the object wants a topology domain of its own."""
     autoscaled: bool = False
+    """Whether a HorizontalPodAutoscaler of the input scales the object."""
     caveats: list[str] = field(default_factory=list)
 
     @property
@@ -61,7 +68,7 @@ class Origin:
         return shown(self.source.kind), shown(self.namespace), shown(self.source.name or "hypothetical")
 
     def say(self, path: Path, problem: str) -> str:
-        """Format a message about a field of the object."""
+        """Format a message about a field of the object, as `FILE: line N: Kind/name: FIELD: PROBLEM`."""
         source = self.source
         where = f"{source.document.source}: line {source.line_of(path)}: " if source.document.text else ""
         return shown(f"{where}{source.label}: {f'{dotted(path)}: ' if path else ''}{problem}")
@@ -79,10 +86,15 @@ class Entry:
 
     def locate(self, path: Path) -> Path:
         """Translate a path in the manifest, or in one of its Pods, to a path in the original object."""
-        own = TEMPLATES.get(self.manifest["kind"], ())
-        if own and path[: len(own)] == own:
-            return (*self.template, *path[len(own) :])
-        if own and get(self.manifest, *path[:2]) is None and get(self.manifest, *own, *path[:2]) is not None:
+        template_path = TEMPLATES.get(self.manifest["kind"], ())
+        if template_path and path[: len(template_path)] == template_path:
+            return (*self.template, *path[len(template_path) :])
+        # A path such as `spec.containers` that only the template has is a path in one of the Pods.
+        if (
+            template_path
+            and get(self.manifest, *path[:2]) is None
+            and get(self.manifest, *template_path, *path[:2]) is not None
+        ):
             return (*self.template, *path)
         return path
 
@@ -110,7 +122,7 @@ class Workload:
 
     @property
     def has_mixed_gang(self) -> bool:
-        """Whether one of its steps has several Pod sets."""
+        """Whether one step has several Pod sets, such as a head and its workers."""
         return any(len({entry.pod_set for entry in part} - {""}) > 1 for part in self.parts)
 
     @property
@@ -127,6 +139,7 @@ class Application:
     entries: Sequence[Entry] = ()
     """The groups, and the objects that create Pods or Runs."""
     applied: Sequence[Entry] = ()
+    """The objects that create no Pods but affect placement, such as claims and classes."""
     skipped: Counter[str] = field(default_factory=Counter)
     """The number of objects that need no capacity, by kind."""
     warnings: Sequence[str] = ()
@@ -146,6 +159,8 @@ class Application:
             owners = {entry.origin for entry in part if entry.manifest["kind"] not in GROUPS}
             translated = any(entry.origin.translated for entry in part)
             owner = owners.pop() if len(owners) == 1 else None
+            # The steps of one object form one workload under its name. A bare Pod or Run, and a tree that the input
+            # itself has, are named by the server.
             if owner is not None and (translated or (len(part) == 1 and owner.source.kind not in ("Pod", "Run"))):
                 by_origin.setdefault(owner, Workload([], owner, translated)).parts.append(part)
             else:
@@ -168,16 +183,16 @@ class Application:
 
     def without_gangs(self, *, with_caveat: bool = True) -> "Application":
         """Drop the PodGroups that stand in for other kinds of gangs, for a cluster without the PodGroup API."""
-        made = {_own(entry.manifest) for entry in self.entries if entry.origin.translated} - {None}
+        stand_in_groups = {_group_key(entry.manifest) for entry in self.entries if entry.origin.translated} - {None}
         entries = []
         for entry in self.entries:
-            if _parent(entry.manifest) in made:
+            if _parent(entry.manifest) in stand_in_groups:
                 path = (*TEMPLATES[entry.manifest["kind"]], "spec")
                 spec = {key: value for key, value in mapping(entry.manifest, *path).items() if key != "schedulingGroup"}
                 if with_caveat:
                     entry.origin.caveats.append(_NO_GANGS)
                 entries.append(replace(entry, manifest=put(entry.manifest, path, spec)))
-            elif _own(entry.manifest) not in made:
+            elif _group_key(entry.manifest) not in stand_in_groups:
                 entries.append(entry)
         return replace(self, entries=entries)
 
@@ -189,7 +204,10 @@ class Application:
         return replace(self, entries=[replace(entry, manifest=_tolerating(entry.manifest)) for entry in self.entries])
 
     def located(self, request_field: str, problem: str, first_step: int = 0) -> str:
-        """Describe a problem of a request's field by file, line and object, or return "" if no manifest has it."""
+        """Describe a problem of a request's field by file, line and object, or return "" if no manifest has that field.
+
+        `first_step` is the index, in the request, of this application's first step.
+        """
         parts = [part for workload in self.workloads for part in workload.parts]
         place = _FIELD.fullmatch(request_field)
         if place is None:
@@ -215,6 +233,7 @@ class Application:
 
 
 def _tolerating(manifest: JSON) -> Any:
+    """Return the manifest with a toleration for the NoSchedule taint named like each of its extended resources."""
     # The controller of a DaemonSet chooses the Nodes before admission adds anything.
     if manifest["kind"] not in TEMPLATES or manifest["kind"] == "DaemonSet":
         return manifest
@@ -231,7 +250,7 @@ def _tolerating(manifest: JSON) -> Any:
 
 
 def _creator_of(item_name: str, part: Sequence[Entry]) -> Entry:
-    """Return the manifest that an item comes from. A controller's items start with its name."""
+    """Return the manifest of a step that an item comes from. The name of an item starts with that of its controller."""
     members = [entry for entry in part if entry.manifest["kind"] not in GROUPS] or part
     named = {text(entry.manifest, "metadata", "name"): entry for entry in members}
     longest = max(filter(item_name.startswith, named), key=len, default=None)
@@ -239,6 +258,7 @@ def _creator_of(item_name: str, part: Sequence[Entry]) -> Entry:
 
 
 def _path(dotted_path: str) -> Path:
+    """Split a path such as `spec.containers[0].name` into keys and indexes."""
     return tuple(int(segment) if segment.isdigit() else segment for segment in re.findall(r"[^.\[\]]+", dotted_path))
 
 
@@ -249,16 +269,19 @@ def is_tree(manifests: Sequence[JSON]) -> bool:
 
 def _parts(entries: Sequence[Entry]) -> Iterator[list[Entry]]:
     """Yield the manifests of each step. A tree of groups is one step, ordered by its first manifest."""
-    parents = {own: _parent(entry.manifest) for entry in entries if (own := _own(entry.manifest))}
+    parents = {key: _parent(entry.manifest) for entry in entries if (key := _group_key(entry.manifest))}
     steps: dict[_Key | int, list[Entry]] = {}
     for number, entry in enumerate(entries):
-        at = _own(entry.manifest) or _parent(entry.manifest) or _declared(entry.manifest, parents)
-        steps.setdefault(number if at is None else _root(at, parents), []).append(entry)
+        group = _group_key(entry.manifest) or _parent(entry.manifest) or _declared(entry.manifest, parents)
+        steps.setdefault(number if group is None else _root(group, parents), []).append(entry)
     yield from steps.values()
 
 
 def _root(group: _Key, parents: dict[_Key, _Key | None]) -> _Key:
-    """Return the top of a group's tree. Link the groups on the way to it, so that a long chain is walked only once."""
+    """Return the root of a group's tree. It ends also if the parents form a cycle.
+
+    `parents` is changed: each group on the way is linked to the root, so that a long chain is walked only once.
+    """
     below = set()
     while group not in below and (parent := parents.get(group)) is not None:
         below.add(group)
@@ -267,7 +290,8 @@ def _root(group: _Key, parents: dict[_Key, _Key | None]) -> _Key:
     return group
 
 
-def _own(manifest: JSON) -> _Key | None:
+def _group_key(manifest: JSON) -> _Key | None:
+    """Return the key of a manifest that is itself a group, or None."""
     name = text(manifest, "metadata", "name")
     return (manifest["kind"], text(manifest, "metadata", "namespace"), name) if manifest["kind"] in GROUPS else None
 

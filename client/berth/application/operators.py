@@ -1,5 +1,7 @@
 """Adds to an object the containers and labels that its operator adds to its Pods.
 
+For example, KubeRay adds an autoscaler container to the head Pod, whose requests a simulation must count.
+
 The amounts are those of KubeRay 1.8 and of the Kubeflow training operator 1.9. Containers are appended, so that the
 paths of the user's own containers stay valid for messages.
 """
@@ -15,11 +17,11 @@ _RAY_LABELS: Final = {
     "app.kubernetes.io/name": "kuberay",
     "app.kubernetes.io/created-by": "kuberay-operator",
 }
-"""A template can override these."""
+"""The labels that KubeRay gives each Pod. A template can override them."""
 
 
 def _container(name: str, requests: tuple[str, str], limits: tuple[str, str]) -> JSON:
-    """The amounts are (cpu, memory)."""
+    """Return a container. `requests` and `limits` are each (cpu, memory)."""
     amounts = {"requests": requests, "limits": limits}
     resources = {field: {"cpu": cpu, "memory": memory} for field, (cpu, memory) in amounts.items()}
     return {"name": name, "resources": resources}
@@ -46,24 +48,31 @@ def completed(body: JSON) -> Any:
 
 
 def _ray_cluster(spec: JSON) -> JSON:
+    """Return the spec of a RayCluster with KubeRay's containers and labels in the head and in each worker group."""
     collector_options = get(spec, "historyServerOptions", "collectorOptions")
-    everywhere = [] if collector_options is None else [_configured(_COLLECTOR, collector_options)]
+    of_all_pods = [] if collector_options is None else [_configured(_COLLECTOR, collector_options)]
     of_head = [_configured(_AUTOSCALER, spec.get("autoscalerOptions"))] if spec.get("enableInTreeAutoscaling") else []
-    spec = _of_type(_appended(spec, _HEAD, "containers", *of_head, *everywhere), _HEAD, "head")
+    spec = _of_type(_appended(spec, _HEAD, "containers", *of_head, *of_all_pods), _HEAD, "head")
     workers = []
     for group in sequence(spec, "workerGroupSpecs"):
-        waiting = _appended(group, ("template",), "initContainers", _WAIT_FOR_HEAD)
-        workers.append(_of_type(_appended(waiting, ("template",), "containers", *everywhere), ("template",), "worker"))
+        with_init_container = _appended(group, ("template",), "initContainers", _WAIT_FOR_HEAD)
+        workers.append(
+            _of_type(_appended(with_init_container, ("template",), "containers", *of_all_pods), ("template",), "worker")
+        )
     return spec | {"workerGroupSpecs": workers} if workers else spec
 
 
 def _configured(container: JSON, options: Any) -> JSON:
-    """The resources in the options replace the defaults as a whole."""
+    """Return the container with the `resources` of the user's options, if any. They replace the defaults as a whole."""
     resources = get(options, "resources")
     return container if resources is None else container | {"resources": resources}
 
 
 def _appended(parent: Any, template: tuple[str, ...], field: str, *containers: JSON) -> Any:
+    """Return `parent` with entries appended to the list `field` in the spec of the Pod template at `template`.
+
+    If that spec is missing or the field is no list, `parent` is returned unchanged.
+    """
     spec = mapping(parent, *template, "spec")
     if not spec or not isinstance(spec.get(field), list | None):
         return parent
@@ -71,6 +80,7 @@ def _appended(parent: Any, template: tuple[str, ...], field: str, *containers: J
 
 
 def _of_type(parent: Any, template: tuple[str, ...], node_type: str) -> Any:
+    """Return `parent` with KubeRay's labels in the Pod template at `template`. `node_type` is `head` or `worker`."""
     if not mapping(parent, *template):
         return parent
     path = (*template, "metadata", "labels")
@@ -85,7 +95,7 @@ def selects_own_nodes(owner: Any) -> bool:
 
 
 def on_own_nodes(template: JSON, namespace: str, job: str) -> Any:
-    """Add to the template of such a Job the selector and the toleration for its Nodes."""
+    """Add the selector and the toleration for the Nodes that were labelled for one Job. See `selects_own_nodes`."""
     toleration = {"key": f"{_JOB_SET}no-schedule", "operator": "Exists", "effect": "NoSchedule"}
     selecting = put(template, ("spec", "nodeSelector", f"{_JOB_SET}namespaced-job"), f"{namespace}_{job}")
     return _appended(selecting, (), "tolerations", toleration)

@@ -1,4 +1,8 @@
-"""Finds the Pod templates of a custom object and their counts, by the description of its kind or else by guessing."""
+"""Finds the Pod templates of a custom object and their counts, by the description of its kind or else by guessing.
+
+A *Pod set* is the Pods that share one template, such as the workers of a RayCluster. `described` finds the Pod sets by
+a `KindRule`. For a kind without one, `guessed` searches the object for anything that has containers.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -14,6 +18,7 @@ _MAX_COUNT: Final = 2**31 - 1
 _MAX_DEPTH: Final = 16
 _GUESSED: Final = "pods"
 _COUNTS: Final = ("replicas", "parallelism", "instances", "count")
+"""The names of the fields that are guessed to be a number of Pods."""
 _SIGNS_OF_PODS: Final = frozenset(("replicas", "instances", "image", "container", "containers", "podTemplate"))
 
 
@@ -24,13 +29,14 @@ class PodSet:
     name: str
     template: JSON
     path: Path
+    """Where the template is in the input object, for messages."""
     replicas: int
     size: int = 1
     parent: Any = None
     spelling: str = ""
-    """Its name as the object has it. `name` is in lowercase."""
+    """The Pod set's name as the object spells it. `name` is in lowercase."""
     first_pod: int = 0
-    """The index of its first Pod within a replica."""
+    """The index of the set's first Pod within a replica. It is 1 for the workers of a LeaderWorkerSet."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +57,7 @@ class Scope:
         return InputError(self.origin.say(self.path, problem))
 
     def number(self, dotted: str, default: int) -> int:
-        """Return a count. Raises InputError."""
+        """Return the count at a dotted path, or `default` if it is not set. Raises InputError."""
         field = self.at(dotted)
         if field.value is None:
             return default
@@ -84,7 +90,7 @@ def described(whole: Scope, kind: KindRule) -> Iterator[PodSet]:
     for rule in kind.pod_sets:
         for element in whole.elements(rule.each):
             if element.at(rule.unless).value or any(
-                element.at(path).value not in one for path, one in rule.when.items()
+                element.at(path).value not in allowed for path, allowed in rule.when.items()
             ):
                 continue
             element.note(rule.caveats)
@@ -94,6 +100,7 @@ def described(whole: Scope, kind: KindRule) -> Iterator[PodSet]:
             )
             template = _template(element, rule, kind)
             replicas = _replicas(element, rule, name.lower())
+            # The template is at `spec.template` of its parent, such as a Job of a JobSet.
             parent = get(element.value, *template.path[len(element.path) : -2])
             first_pod = max(-rule.size_offset, 0)
             yield PodSet(name.lower(), template.value, template.path, replicas, max(size, 0), parent, name, first_pod)
@@ -112,6 +119,7 @@ def typos(whole: Scope, kind: KindRule) -> Findings:
 
 
 def _replicas(scope: Scope, rule: PodSetRule, name: str) -> int:
+    """Return the replicas of the Pod set `name`, or their default, within the minimum and the maximum."""
     default = rule.default_replicas
     least = rule.min_replicas
     replicas = scope.number(rule.replicas, default if isinstance(default, int) else default.get(name, 1))
@@ -120,6 +128,10 @@ def _replicas(scope: Scope, rule: PodSetRule, name: str) -> int:
 
 
 def _template(scope: Scope, rule: PodSetRule, kind: KindRule) -> Scope:
+    """Return a Pod set's template: the one that is given, the rule's default, or one built from `podFields`.
+
+    Raises InputError if there is none.
+    """
     given = next((template for path in rule.template if (template := scope.at(path)).value is not None), None)
     if given is None and rule.default_template:
         return Scope(rule.default_template, scope.path, scope.origin)
@@ -154,7 +166,10 @@ def _dropped(scope: Scope, rule: PodSetRule, kind: KindRule) -> list[str]:
 
 
 def guessed(value: Any, path: Path, replicas: int = 1) -> Iterator[PodSet]:
-    """Yield all that looks like a Pod template or a Pod spec. Its count is the product of the counts above it."""
+    """Yield a Pod set for all that looks like a Pod template or a Pod spec, at any depth.
+
+    Its count is the product of the counts above it: `replicas: 2` around a pool with `count: 3` gives six Pods.
+    """
     if _has_containers(get(value, "spec")) and mapping(value, "spec").keys().isdisjoint(_COUNTS):
         yield PodSet(_GUESSED, value, path, replicas)
         return

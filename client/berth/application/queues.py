@@ -1,4 +1,7 @@
-"""Finds the queues of other projects that an object is submitted to. Berth does not know their quotas."""
+"""Finds the queues of other projects that an object is submitted to. Berth does not know their quotas.
+
+A Job that fits on the Nodes may still wait for its quota in Kueue, so each such queue becomes a caveat of the answer.
+"""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -36,7 +39,10 @@ def queue_caveats(body: JSON) -> Iterator[str]:
 
 
 def default_queue_caveat(queue: JSON, body: JSON) -> str:
-    """Return a caveat if `queue` is the queue that an object gets when it names none, or else an empty string."""
+    """Return a caveat if the object `body` gets `queue` when it names no queue, or else an empty string.
+
+    That is so for Kueue's LocalQueue `default` in the same namespace, and for Volcano's Queue `default`.
+    """
     if text(queue, "metadata", "name") != _DEFAULT:
         return ""
     if (api_group(queue), queue.get("kind")) == ("kueue.x-k8s.io", "LocalQueue"):

@@ -1,4 +1,8 @@
-"""Sorts the objects of the input into workloads, objects that affect placement, and objects that are skipped."""
+"""Sorts the objects of the input into workloads, objects that affect placement, and objects that are skipped.
+
+For example, a Deployment is a workload, a claim affects placement, and a ConfigMap is skipped. A custom object such as
+a JobSet is translated into Jobs and PodGroups. `_Reader._add` makes that choice for each object.
+"""
 
 import unicodedata
 from collections import Counter
@@ -42,6 +46,7 @@ BUILT_IN_GROUPS: Final = (
 """The API groups of which Berth knows every kind that creates Pods."""
 _RELEASE_HOOKS: Final = frozenset(("pre-install", "post-install", "pre-upgrade", "post-upgrade"))
 _MAX_NESTING: Final = 8
+"""How deeply objects may be embedded in each other, as a JobSet is in an AppWrapper."""
 _READ_PATHS: Final = {
     "TrainJob": (
         "spec.trainer.numNodes",
@@ -50,9 +55,9 @@ _READ_PATHS: Final = {
     ),
     "Run": ("spec.resources.requests", "spec.affinity"),
 }
-"""The fields that decide the answer in the kinds which have neither a schema nor a description."""
+"""For the kinds with neither a schema nor a description: the fields that decide the answer, to check for typos."""
 _OF_WHOLE_POD: Final = ("apiVersion", "kind", "status")
-"""Some operators take a Pod where others take a template."""
+"""The fields that a Pod has and a template lacks. They are no typos, because some operators take a whole Pod."""
 
 
 def read(
@@ -87,6 +92,8 @@ def of_manifests(
 
 
 class _Reader:
+    """Builds one Application. Its fields collect those of the result, so call `read` only once."""
+
     def __init__(self, found: Sequence[Object], namespace: str, rules: Rules) -> None:
         for source in found:
             if not isinstance(source.body, dict):
@@ -94,7 +101,7 @@ class _Reader:
         self._origins = [Origin(source, text(source.body, "metadata", "namespace") or namespace) for source in found]
         self._runtimes = [source.body for source in found if source.kind in trainer.RUNTIMES]
         self._autoscalers: dict[tuple[str, str, str], list[Origin]] = {}
-        """By the namespace, kind and name of their target."""
+        """The HorizontalPodAutoscalers, by the namespace, kind and name of their target."""
         for origin in self._origins:
             if origin.source.kind == "HorizontalPodAutoscaler":
                 target = mapping(origin.source.body, "spec", "scaleTargetRef")
@@ -104,15 +111,17 @@ class _Reader:
         self._entries: list[Entry] = []
         self._applied: list[Entry] = []
         self._foreign: list[Entry] = []
+        """The PodGroups of other projects. Only those that a workload names are sent."""
         self._skipped = Counter[str]()
         self._warnings: list[str] = []
         self._left_out: list[Origin] = []
         self._names = gangs.Names()
         self._expansion = gangs.Expansion()
         self._job_sets = gangs.Expansion()
-        """Every TrainJob repeats all of its runtime, also the parts that become no Job."""
+        """Limits the JobSets of TrainJobs. Each repeats all of its runtime, also the parts that become no Job."""
 
     def read(self) -> Application:
+        """Sort and translate all objects, add the groups that they need, and collect warnings. Raises InputError."""
         for origin in self._origins:
             if _is_idle_hook(origin.source.body):
                 self._skipped["Helm hook"] += 1
@@ -128,6 +137,7 @@ class _Reader:
         self._note_queues()
         entries = gangs.linked([self._scaled(entry) for entry in self._entries], self._foreign, self._names)
         self._skipped.update(entry.origin.source.kind for entry in self._foreign if not entry.origin.translated)
+        # Try the conversion to protobuf now, while an error can still name the file and the object.
         for entry in (*entries, *self._applied):
             try:
                 items.manifest(entry.manifest)
@@ -141,6 +151,7 @@ class _Reader:
         return Application(entries, self._applied, +self._skipped, warnings, left_out)
 
     def _note_queues(self) -> None:
+        """Add a caveat for each queue that a workload names or, if it names none, for a default queue in the input."""
         known = [origin.source.body for origin in self._origins if origin.source.kind in ("Queue", "LocalQueue")]
         for origin in dict.fromkeys(entry.origin for entry in (*self._entries, *self._foreign)):
             body = origin.source.body
@@ -148,6 +159,7 @@ class _Reader:
             origin.caveats += list(queues.queue_caveats(body)) or filter(None, of_defaults)
 
     def _add(self, whole: Scope, name: str, depth: int) -> None:
+        """Sort one object by its kind. `name` names its stand-in Jobs, and `depth` counts the objects around it."""
         body = whole.value
         origin = whole.origin
         group = api_group(body)
@@ -191,17 +203,17 @@ class _Reader:
         self._left_out.append(whole.origin)
 
     def _scaled(self, entry: Entry) -> Entry:
-        """Raise the replicas to the minimum of their autoscaler, which leaves a workload with 0 replicas alone."""
-        own = entry.origin.namespace, entry.origin.source.kind, entry.origin.source.name
-        for autoscaler in self._autoscalers.get(own, ()):
-            least = Scope(autoscaler.source.body, (), autoscaler).number("spec.minReplicas", 1)
+        """Raise a workload's replicas to the minimum of its autoscaler. As in Kubernetes, 0 replicas stay 0."""
+        target = entry.origin.namespace, entry.origin.source.kind, entry.origin.source.name
+        for autoscaler in self._autoscalers.get(target, ()):
+            min_replicas = Scope(autoscaler.source.body, (), autoscaler).number("spec.minReplicas", 1)
             replicas = get(entry.manifest, "spec", "replicas")
             entry.origin.autoscaled = replicas != 0
             if entry.origin.translated:
                 entry.origin.caveats.append("its HorizontalPodAutoscaler")
                 break
-            if replicas is None or (type(replicas) is int and 0 < replicas < least):
-                return replace(entry, manifest=put(entry.manifest, ("spec", "replicas"), max(least, 1)))
+            if replicas is None or (type(replicas) is int and 0 < replicas < min_replicas):
+                return replace(entry, manifest=put(entry.manifest, ("spec", "replicas"), max(min_replicas, 1)))
         return entry
 
     def _misspelled(self, group: str, kind: str) -> str:
@@ -212,7 +224,8 @@ class _Reader:
         return next((name for name in known if name.lower() == letters), "")
 
     def _described(self, whole: Scope, rule: KindRule, name: str, depth: int) -> None:
-        before = len(self._entries)
+        """Add a custom object whose kind has a description: first the objects that it embeds, then its own Pod sets."""
+        entries_before = len(self._entries)
         self._warn(whole.origin, pod_sets.typos(whole, rule))
         if embeds := rule.embeds:
             for number, element in enumerate(whole.elements(embeds.each)):
@@ -227,11 +240,12 @@ class _Reader:
         self._expand(whole, rule, list(pod_sets.described(whole, rule)), name)
         if not (rule.pod_sets or embeds):
             self._skipped[rule.kind] += 1
-        elif len(self._entries) == before:
+        elif len(self._entries) == entries_before:
             # Its Pods may be in a field that is misspelled, or newer than the description.
             self._leave_out(whole, "skipped, because it asks for no Pods")
 
     def _train_job(self, job: Scope, name: str, depth: int) -> None:
+        """Add a TrainJob as the JobSet that Kubeflow Trainer would create for it."""
         job_set, is_gang = trainer.job_set(job, self._runtimes)
         self._job_sets.add(job, job_set)
         rule = msgspec.structs.replace(self._rules["jobset.x-k8s.io", "JobSet"], gang=is_gang)
@@ -239,6 +253,7 @@ class _Reader:
         self._described(Scope(job_set, job.path, job.origin), rule, name, depth)
 
     def _expand(self, whole: Scope, rule: KindRule, sets: Sequence[PodSet], name: str) -> None:
+        """Add the Jobs and PodGroups that stand in for the Pod sets, and warn of unknown fields in their templates."""
         whole.origin.translated = True
         unique = self._names.unique(whole.origin.namespace, name)
         self._entries += gangs.expanded(whole, rule, sets, unique, self._expansion)
@@ -252,7 +267,10 @@ class _Reader:
 
 
 class _Spec(Scope):
-    """An object that was built around a spec. `path` is that of the spec in the input."""
+    """An object that was built around an embedded spec, as the RayCluster of a RayJob is.
+
+    `path` is that of the spec in the input, so `at` leaves the leading `spec` out of the paths for messages.
+    """
 
     def at(self, dotted: str) -> Scope:
         field = super().at(dotted)
@@ -260,6 +278,7 @@ class _Spec(Scope):
 
 
 def _may_create_pods(group: str, kind: str, body: JSON) -> bool:
+    """Whether an object of an unknown kind, in which no template was found, may still create Pods."""
     is_familiar = kind.lower() in map(str.lower, (*TEMPLATES, "Run"))
     if is_familiar or group not in BUILT_IN_GROUPS:
         return True
@@ -274,6 +293,7 @@ def _is_idle_hook(body: JSON) -> bool:
 
 
 def _in_namespace(body: JSON, origin: Origin) -> Any:
+    """Return the manifest with the namespace of its origin, unless it states one or its metadata is malformed."""
     metadata = body.get("metadata") or {}
     if not isinstance(metadata, dict) or mapping(metadata).get("namespace"):
         return body

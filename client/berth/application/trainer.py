@@ -1,4 +1,8 @@
-"""Builds the JobSet that Kubeflow Trainer 2.4 creates from a TrainJob and its runtime."""
+"""Builds the JobSet that Kubeflow Trainer 2.4 creates from a TrainJob and its runtime.
+
+A runtime (a TrainingRuntime or a ClusterTrainingRuntime) has the template of a JobSet. A TrainJob names a runtime, and
+overrides the number and the resources of the training Pods. Trainer calls each of those Pods a *node*.
+"""
 
 from collections.abc import Sequence
 from typing import Any, Final
@@ -9,10 +13,13 @@ from berth.application.values import JSON, api_group, get, mapping, put, sequenc
 GROUP: Final = "trainer.kubeflow.org"
 RUNTIMES: Final = ("ClusterTrainingRuntime", "TrainingRuntime")
 _STEP: Final = f"{GROUP}/trainjob-ancestor-step"
+"""The label that gives a replicated Job its role. The value `trainer` marks the Job that trains."""
 _POD: Final = ("template", "spec", "template", "spec")
+"""The path of the Pod spec in a replicated Job."""
 _NODE: Final = "node"
 _NUM_NODES: Final = "spec.trainer.numNodes"
 _BARE: Final[JSON] = put({"name": _NODE}, _POD, {"containers": [{"name": _NODE}]})
+"""The replicated Job that is assumed if the runtime is not in the input."""
 _CAVEATS: Final = {
     "spec.podTemplateOverrides": "its Pod overrides",
     "spec.podSpecOverrides": "its Pod overrides",
@@ -30,32 +37,37 @@ def job_set(job: Scope, manifests: Sequence[Any]) -> tuple[JSON, bool]:
     Scope(runtime, (), job.origin).note({"spec.scheduling": "the scheduling policy of its runtime"})
     policy = Scope(get(runtime, "spec", "mlPolicy"), (), job.origin)
     jobs = sequence(template, "spec", "replicatedJobs")
+    # The trainer is the replicated Job with that role's label or, if none has it, the one named `node`.
     named = next((job for job in jobs if text(job, "name") == _NODE), None)
     labelled = next((job for job in jobs if text(job, "template", "metadata", "labels", _STEP) == "trainer"), None)
     jobs = [
-        _for_job(other, job, policy, is_trainer=other is (labelled or named)) if isinstance(other, dict) else other
-        for other in jobs
+        _for_job(replicated, job, policy, is_trainer=replicated is (labelled or named))
+        if isinstance(replicated, dict)
+        else replicated
+        for replicated in jobs
     ]
     return put(template, ("spec", "replicatedJobs"), jobs), bool(get(runtime, "spec", "podGroupPolicy"))
 
 
 def _runtime(job: Scope, manifests: Sequence[Any]) -> Any:
+    """Return the runtime that a TrainJob names. If the input lacks it, add a caveat and return None."""
     kind = text(job.value, "spec", "runtimeRef", "kind") or RUNTIMES[0]
     name = text(job.value, "spec", "runtimeRef", "name")
+    wanted = GROUP, kind, name
     for runtime in manifests:
         is_visible = kind == RUNTIMES[0] or text(runtime, "metadata", "namespace") in ("", job.origin.namespace)
-        if is_visible and (api_group(runtime), runtime["kind"], text(runtime, "metadata", "name")) == (
-            GROUP,
-            kind,
-            name,
-        ):
+        if is_visible and (api_group(runtime), runtime["kind"], text(runtime, "metadata", "name")) == wanted:
             return runtime
     job.origin.caveats.append(f"its {kind} {name}, which is not in the input; add it with -f")
     return None
 
 
 def _for_job(replicated: JSON, job: Scope, policy: Scope, *, is_trainer: bool) -> Any:
-    """Give one replicated Job of the runtime the count and the resources that the TrainJob asks for."""
+    """Give one replicated Job of the runtime the count and the resources that the TrainJob asks for.
+
+    `policy` is the runtime's `mlPolicy`. With `runLauncherAsNode`, the launcher of MPI counts as one of the training
+    Pods.
+    """
     is_mpi = policy.at("mpi").value is not None
     launcher_works = bool(policy.at("mpi.runLauncherAsNode").value)
     # With MPI the launcher is the trainer, and the Job named `node` has the other training Pods.
@@ -76,7 +88,7 @@ def _for_job(replicated: JSON, job: Scope, policy: Scope, *, is_trainer: bool) -
 
 
 def _with_count(replicated: JSON, pods: int, job: Scope) -> Any:
-    """Divide the Pods among the replicas of the Job."""
+    """Return the replicated Job with `pods` Pods in all, divided evenly among its replicas. Raises InputError."""
     replicas = Scope(replicated, (), job.origin).number("replicas", 1) or 1
     if pods % replicas:
         raise job.at(_NUM_NODES).error(f"must be a multiple of the {replicas} replicas in the runtime")

@@ -1,4 +1,8 @@
-"""Looks up fields in manifests whose shape has not been validated."""
+"""Looks up fields in manifests whose shape has not been validated.
+
+A user's file may have anything anywhere, such as a string for `spec`. These functions never raise for that:
+`text(manifest, "spec", "nodeName")` is "" unless the whole path exists and ends in a string.
+"""
 
 from typing import Any, Final
 
@@ -80,5 +84,6 @@ def pod_count(manifest: JSON) -> int:
     """Return how many Pods of a built-in kind run at once. An invalid count is left for the server to report."""
     spec = mapping(manifest, *TEMPLATES.get(manifest["kind"], ())[:-1])
     keys = ("parallelism", "completions") if manifest["kind"] in ("Job", "CronJob") else ("replicas",)
+    # A Job runs the smaller of its parallelism and its completions. Only the first of the keys defaults to 1.
     first, *others = (spec.get(key) for key in keys)
     return min([first if type(first) is int else 1, *(count for count in others if type(count) is int)])
