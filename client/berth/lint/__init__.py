@@ -2,4 +2,12 @@
 
 `berth.manifests` reads the input, and `berth.workload` has the rules for fields. Objects without rules are counted as
 skipped.
+
+- `run`: the entry point, which `berth workload lint` calls.
+- `target`: the Kubernetes version and the feature gates to lint for.
+- `identity`: checks an object's kind and apiVersion.
+- `judge`: validates one object as the API server would. `classes` supplies the PriorityClasses for that.
+- `references`: checks the objects against each other.
+- `hints`, `spelling`: suggest fixes.
+- `findings`: the results. `report` formats them.
 """

@@ -30,25 +30,29 @@ class Classes:
         self._defaults = [priority_class for priority_class in self._by_name.values() if priority_class.global_default]
 
     def concerning(self, body: dict[str, Any]) -> tuple[list[PriorityClass], list[str]]:
-        """Return the classes needed to review an object, and the names of those that are not in the input."""
+        """Return the classes needed to review an object, and the names of those that are not in the input.
+
+        The first list has the default classes, and each class that the object names. A missing class gets a stand-in.
+        """
         spec = body.get("spec")
         if not isinstance(spec, dict):
             return self._defaults, []
-        defaults = list(self._defaults)
+        needed = list(self._defaults)
         missing = []
         for part in _parts(spec):
             name = part.get("priorityClassName")
             if not isinstance(name, str) or not name or name in _SYSTEM:
                 continue
             if name in self._by_name:
-                defaults.append(self._by_name[name])
+                needed.append(self._by_name[name])
             elif name not in missing:
                 missing.append(name)
-                defaults.append(_assumed(name, part))
-        return defaults, missing
+                needed.append(_assumed(name, part))
+        return needed, missing
 
 
 def _assumed(name: str, part: dict[str, Any]) -> PriorityClass:
+    """Return a stand-in for a missing class, with the priority and the policy of the spec or template that names it."""
     value = part.get("priority")
     policy = part.get("preemptionPolicy")
     return PriorityClass(

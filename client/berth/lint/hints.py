@@ -16,6 +16,7 @@ _KNOWN: Final = frozenset[str]().union(
         if isinstance(model, type) and issubclass(model, models.Model)
     )
 )
+"""The name of every field in any model of the Workload API."""
 _UNIONS: Final = {
     "basic": "`{basic: {}}`",
     "gang": "`{gang: {minCount: NUMBER}}`",
@@ -24,6 +25,7 @@ _UNIONS: Final = {
     "pod": "`{single: {}}`, which replaces v1alpha2's Pod",
     "podgroup": "`{all: {}}`, which replaces v1alpha2's PodGroup",
 }
+"""What to write instead of a plain word, as in `schedulingPolicy: Gang`, by that word in lowercase."""
 _ELSEWHERE: Final = {
     "minCount": "it belongs in `schedulingPolicy: {gang: {minCount: NUMBER}}`",
     "minMember": "write `schedulingPolicy: {gang: {minCount: NUMBER}}`",
@@ -33,6 +35,7 @@ _ELSEWHERE: Final = {
     "podGroupTemplateName": "write `templateName`",
     "topologyKey": "write `schedulingConstraints: {topology: [{key: ...}]}`",
 }
+"""The fix for each unknown field that is no typo: it is misplaced, or comes from another version or project."""
 
 
 def path_of(field: str) -> Path:
@@ -59,7 +62,8 @@ def instead(field: str, body: dict[str, Any]) -> str:
     if isinstance(value, str) and name in ("schedulingPolicy", "disruptionMode") and value.lower() in _UNIONS:
         return f"; write {_UNIONS[value.lower()]}"
     if isinstance(value, dict) and name in ("schedulingPolicy", "disruptionMode"):
-        empty = [key for key in value if value[key] is None and key in ("basic", "single", "all")]
-        if empty:
-            return "; " + " or ".join(f"write `{key}: {{}}`" for key in empty)
+        # In YAML, `basic:` without a value is null, and so counts as not set.
+        null_keys = [key for key in value if value[key] is None and key in ("basic", "single", "all")]
+        if null_keys:
+            return "; " + " or ".join(f"write `{key}: {{}}`" for key in null_keys)
     return ""

@@ -15,7 +15,9 @@ from berth.manifests.faults import shown
 from berth.workload.versions import GROUP
 
 OURS: Final = ("Workload", "PodGroup", "CompositePodGroup", "PriorityClass", "Pod")
+"""The kinds that the linter has rules for."""
 _IN_GROUP: Final = OURS[:4]
+"""Those of `OURS` that are in the API group scheduling.k8s.io."""
 _GONE: Final = {"v1alpha1": "1.35", "v1alpha2": "1.36"}  # the last Kubernetes release that served each version
 # The kinds of the core group (v1), which almost never gains new ones.
 _CORE: Final = frozenset(
@@ -62,29 +64,33 @@ def identify(body: dict[str, Any], target: Target) -> Identity | Mistake:
         return Mistake("apiVersion", _missing("apiVersion", body, target.served(meant)[:1] if meant else ()))
     group, slash, version = api_version.rpartition("/")
     if "/" in group or not version or (slash and not group):
-        return Mistake("apiVersion", f"{_quoted(api_version)} is not of the form group/version{_write(kind, target)}")
+        return Mistake(
+            "apiVersion", f"{_quoted(api_version)} is not of the form group/version{_suggestion(kind, target)}"
+        )
     return _in_group(kind, api_version, group, target)
 
 
 def _in_group(kind: str, api_version: str, group: str, target: Target) -> Identity | Mistake:
+    """Check an object whose apiVersion is well-formed, by the rules for its API group."""
     if group == GROUP:
         return _ours(kind, api_version, target)
     if group == "":
         return _core(kind, api_version, target)
     if group not in _OTHERS and (distance(group, GROUP) < 3 or group.casefold() == "scheduling"):
-        return Mistake("apiVersion", f"no API group {_quoted(group)}{_write(kind, target, GROUP)}")
+        return Mistake("apiVersion", f"no API group {_quoted(group)}{_suggestion(kind, target, GROUP)}")
     # An API group without a dot or under k8s.io belongs to Kubernetes, which has these kinds nowhere else, so this is a
     # mistake. A third-party API group may define a kind with the same name.
     if ("." not in group or group.endswith(".k8s.io")) and nearest(kind, OURS):
-        return Mistake("apiVersion", f"{_quoted(group)} has no kind {_quoted(kind)}{_write(kind, target)}")
+        return Mistake("apiVersion", f"{_quoted(group)} has no kind {_quoted(kind)}{_suggestion(kind, target)}")
     return Identity(f"{kind}.{group}" if kind in OURS else kind, api_version, known=False)
 
 
 def _ours(kind: str, api_version: str, target: Target) -> Identity | Mistake:
+    """Check an object of scheduling.k8s.io: the kind must exist, and the target must serve it in this version."""
     if kind not in _IN_GROUP:
         meant = nearest(kind, _IN_GROUP)
-        there = f"write `kind: {meant}`" if meant else f"there are {', '.join(_IN_GROUP)}"
-        return Mistake("kind", f"no kind {_quoted(kind)} in {GROUP}; {there}")
+        advice = f"write `kind: {meant}`" if meant else f"there are {', '.join(_IN_GROUP)}"
+        return Mistake("kind", f"no kind {_quoted(kind)} in {GROUP}; {advice}")
     served = target.served(kind)
     if api_version in served:
         return Identity(kind, api_version)
@@ -100,19 +106,23 @@ def _ours(kind: str, api_version: str, target: Target) -> Identity | Mistake:
 
 
 def _core(kind: str, api_version: str, target: Target) -> Identity | Mistake:
+    """Check an object of the core API group, whose only version is v1."""
     if api_version != "v1":
-        return Mistake("apiVersion", f"no API {_quoted(api_version)} in Kubernetes{_write(kind, target)}")
+        return Mistake("apiVersion", f"no API {_quoted(api_version)} in Kubernetes{_suggestion(kind, target)}")
     if kind not in _CORE:
         meant = nearest(kind, OURS)
         if meant and meant != "Pod":
-            return Mistake("apiVersion", f"v1 has no kind {_quoted(kind)}{_write(kind, target)}")
+            return Mistake("apiVersion", f"v1 has no kind {_quoted(kind)}{_suggestion(kind, target)}")
         meant = nearest(kind, sorted(_CORE))
         return Mistake("kind", f"v1 has no kind {_quoted(kind)}" + (f"; write `kind: {meant}`" if meant else ""))
     return Identity(kind, api_version, known=kind in OURS)
 
 
-def _write(kind: str, target: Target, group: str = "") -> str:
-    """Return a message suffix that suggests the apiVersion to write, or "" if it is unknown."""
+def _suggestion(kind: str, target: Target, group: str = "") -> str:
+    """Return a message suffix that suggests the apiVersion to write, or "" if it is unknown.
+
+    `group` is the API group that the user probably meant, if a typo suggests one.
+    """
     meant = kind if kind in OURS else nearest(kind, OURS)
     if meant and target.served(meant) and (not group or meant != "Pod"):
         return f"; write `apiVersion: {target.served(meant)[0]}`" + (f" and `kind: {meant}`" if meant != kind else "")
@@ -120,14 +130,16 @@ def _write(kind: str, target: Target, group: str = "") -> str:
 
 
 def _kinds_of(api_version: str, target: Target) -> Iterator[str]:
+    """Yield the kinds with rules that the target serves in this apiVersion."""
     return (kind for kind in OURS if api_version in target.served(kind))
 
 
-def _missing(field: str, body: dict[str, Any], there: Any) -> str:
-    written = next((key for key in body if key != field and distance(key, field) < 3), None)
-    if written is not None:
-        return f"is missing; write `{field}` for {_quoted(written)}"
-    words = list(there)
+def _missing(field: str, body: dict[str, Any], likely_values: Any) -> str:
+    """Return the message for a missing kind or apiVersion. It names a misspelled key, or else the likely values."""
+    misspelled_key = next((key for key in body if key != field and distance(key, field) < 3), None)
+    if misspelled_key is not None:
+        return f"is missing; write `{field}` for {_quoted(misspelled_key)}"
+    words = list(likely_values)
     return "is missing; write " + " or ".join(f"`{field}: {word}`" for word in words) if words else "is missing"
 
 

@@ -33,13 +33,15 @@ def lint(
             parsed += objects(document)
     if not parsed and not summary.unreadable:
         yield Finding("input", 0, "", "", "contains no objects", unreadable=True)
-    classes = Classes(one.body for one in parsed if one.kind == "PriorityClass" and isinstance(one.body, dict))
-    related: dict[int, list[Finding]] = {}
-    for one, about in cross_checks(parsed):
-        related.setdefault(id(one), []).append(about)
-    for one in parsed:
-        identity = _identity(one, target)
-        findings = [*_judged(one, identity, classes, target, strict=strict), *related.get(id(one), ())]
+    classes = Classes(
+        manifest.body for manifest in parsed if manifest.kind == "PriorityClass" and isinstance(manifest.body, dict)
+    )
+    cross_findings: dict[int, list[Finding]] = {}  # by the id() of the object, whose body is not hashable
+    for manifest, cross_finding in cross_checks(parsed):
+        cross_findings.setdefault(id(manifest), []).append(cross_finding)
+    for manifest in parsed:
+        identity = _identity(manifest, target)
+        findings = [*_judged(manifest, identity, classes, target, strict=strict), *cross_findings.get(id(manifest), ())]
         if findings and any(problem.severity == "error" for problem in findings):
             summary.refused += 1
         elif isinstance(identity, Identity) and not identity.known:
@@ -49,21 +51,22 @@ def lint(
         yield from findings
 
 
-def _identity(one: Object, target: Target) -> Identity | Mistake:
-    if not isinstance(one.body, dict):
+def _identity(manifest: Object, target: Target) -> Identity | Mistake:
+    if not isinstance(manifest.body, dict):
         return Mistake("", "is not an object")
-    return identify(one.body, target)
+    return identify(manifest.body, target)
 
 
 def _judged(
-    one: Object, identity: Identity | Mistake, classes: Classes, target: Target, *, strict: bool
+    manifest: Object, identity: Identity | Mistake, classes: Classes, target: Target, *, strict: bool
 ) -> Iterator[Finding]:
-    if one.lists > 1:
-        yield finding(one, "", "is in a list within a list, which kubectl refuses")
+    """Yield the findings about one object by itself, without the checks between objects."""
+    if manifest.lists > 1:
+        yield finding(manifest, "", "is in a list within a list, which kubectl refuses")
     match identity:
         case Mistake(field, message):
-            yield finding(one, field, message)
+            yield finding(manifest, field, message)
         case Identity(known=True):
-            yield from judged(one, identity, classes, target)
+            yield from judged(manifest, identity, classes, target)
         case Identity(kind=kind) if strict:
-            yield finding(one, "", f"no rules for {shown(kind)}")
+            yield finding(manifest, "", f"no rules for {shown(kind)}")

@@ -5,6 +5,7 @@ from functools import lru_cache
 from typing import Final
 
 _FAR: Final = 3
+"""The distance at which two words count as unrelated."""
 
 
 @lru_cache(maxsize=4096)
@@ -19,18 +20,19 @@ def distance(word: str, other: str) -> int:
         return 1
     if abs(len(word) - len(other)) >= _FAR:
         return _FAR
-    before: list[int] = []
-    above = list(range(len(other) + 1))
+    # The usual table of edit distances, row by row: a cell is the distance between a prefix of each word.
+    two_rows_above: list[int] = []
+    row_above = list(range(len(other) + 1))
     for row, letter in enumerate(word, start=1):
         current = [row]
-        for column, beside in enumerate(other, start=1):
-            cost = min(current[-1] + 1, above[column] + 1, above[column - 1] + (letter != beside))
-            if row > 1 and column > 1 and letter == other[column - 2] and word[row - 2] == beside:
-                cost = min(cost, before[column - 2] + 1)
+        for column, other_letter in enumerate(other, start=1):
+            cost = min(current[-1] + 1, row_above[column] + 1, row_above[column - 1] + (letter != other_letter))
+            if row > 1 and column > 1 and letter == other[column - 2] and word[row - 2] == other_letter:
+                cost = min(cost, two_rows_above[column - 2] + 1)
             current.append(cost)
-        before = above
-        above = current
-    return min(above[-1], _FAR)
+        two_rows_above = row_above
+        row_above = current
+    return min(row_above[-1], _FAR)
 
 
 def nearest(word: str, words: Iterable[str]) -> str | None:
