@@ -4,4 +4,32 @@ It accepts what kubectl accepts, resolves scalars as kubectl does, and reports e
 interpret objects.
 
 Nothing is re-exported here, so that `exact` and `limits` can be imported without PyYAML, which is optional for the SDK.
+
+From a name on the command line to objects:
+
+- `files`: the entry point, which joins the next two.
+- `sources`: reads the bytes of files, folders and standard input. `archives` unpacks gzip, tar and zip.
+- `documents`: splits a file into documents, and parses each.
+- `objects`: takes the objects out of documents and lists.
+- `limits`: opens files, and bounds what is read from them.
+- `faults`: the errors. `places` finds the line of a field for them.
+
+Parsing one document:
+
+- `json_values`, `yaml_values`: the two parsers. `parser` selects PyYAML's fastest source of events.
+- `block_yaml`: a faster parser for the YAML that kubectl prints.
+- `scalars`: decides whether a YAML scalar is a number, a boolean, null or a string.
+
+Values in manifests:
+
+- `exact`: rejects what JSON cannot represent exactly.
+- `models`: converts the objects of the `kubernetes` client to JSON.
+- `metadata`: labels and annotations whose values are not strings.
+- `quantities`: warns of mistyped quantities.
+- `gangs`: the labels and annotations that declare a gang.
+
+Files of settings:
+
+- `settings_yaml`: loads them within limits.
+- `schema`: converts them to dataclasses.
 """

@@ -1,6 +1,7 @@
-"""Unpacks gzip files, and lists the members of tar and zip archives.
+"""Unpacks gzip files, and lists the members of tar and zip archives, for `sources`.
 
-The standard library reads whatever a header announces, so it gets a file that limits its reads.
+An archive may be damaged or hostile, and the standard library reads whatever a header announces, even a file name of
+gigabytes. It therefore gets the archive wrapped in a `_Limited`, which limits its reads.
 """
 
 import gzip
@@ -20,21 +21,29 @@ _FIX: Final = "unpack it first"
 _HEADER: Final = 2**20
 """The most bytes in the headers of one tar entry, and in the headers and padding of a gzip file."""
 _TAR_GLOBAL_FIELDS: Final = 100
-"""tarfile copies these fields for each entry. `git archive` writes one."""
+"""The most global pax fields of a tar archive. tarfile copies them for each entry. `git archive` writes one."""
 _ZIP_INDEX: Final = 32 * 2**20
 """The most bytes in the list of entries, which is enough for about 250,000."""
 _ZIP_TRAILER: Final = 2**17
-"""More than the end record of a zip archive with its comment, which is all that is read without a size."""
+"""The size of a read that gives none. zipfile reads only its end record and comment that way, and they are smaller."""
 _MANY_ENTRIES: Final = 50_000
 _LEAST_AVERAGE: Final = 256
 """Empty entries take time but count towards no size limit, so many entries must have this many bytes on average."""
 _ZIP_STEPS: Final = {zipfile.ZIP_STORED: None, zipfile.ZIP_DEFLATED: None, zipfile.ZIP_LZMA: 4096}
+"""By compression method: the most compressed bytes for one read, or None for no limit."""
 _SMALLEST_STEP: Final = 64
-"""Except for deflate, zipfile decompresses all that it reads at once. 40 bytes of bzip2 can hold 45 MB."""
+"""The limit of one read for any other compression method.
+
+Except for deflate, zipfile decompresses all that it reads at once, and 40 bytes of bzip2 can hold 45 MB.
+"""
 
 
 class _Limited(io.BufferedIOBase):
-    """A file of which headers may take `header_limit` bytes, and one read at most `step`. None means no limit."""
+    """A file with limited reads. Its user switches between two modes by setting `header_limit`.
+
+    While headers are read, `header_bytes` counts them, and more than `header_limit` raises TooLargeError. While content
+    is read, `header_limit` is None, and one read returns at most `step` bytes, if that is set.
+    """
 
     def __init__(self, file: IO[bytes], header_limit: int) -> None:
         self._file = file
@@ -66,7 +75,10 @@ class _Limited(io.BufferedIOBase):
 
 
 class _GzipInput(_Limited):
-    """gzip reads file names and padding byte by byte, and gives no output for them that a Budget could count."""
+    """Counts only the reads of one byte as headers.
+
+    gzip reads file names and padding byte by byte, and gives no output for them that a Budget could count.
+    """
 
     def read(self, size: int | None = -1, /) -> bytes:
         if size == 1:
@@ -86,6 +98,7 @@ def tar_members(file: IO[bytes], budget: Budget) -> Iterator[Member]:
     with tarfile.open(fileobj=limited, mode="r:") as archive:
         while entry := archive.next():
             archive.members.clear()  # type: ignore[attr-defined] # tarfile keeps every entry
+            # A negative size, or an offset that points back, would make tarfile read the same entries again.
             if entry.size < 0 or archive.offset < entry.offset_data or len(archive.pax_headers) > _TAR_GLOBAL_FIELDS:
                 raise tarfile.ReadError
             entries += 1

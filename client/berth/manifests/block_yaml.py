@@ -14,16 +14,22 @@ from berth.manifests.scalars import resolve
 from berth.manifests.yaml_values import Aliases, yaml_value
 
 _WORD: Final = r"[\w/.](?:[\w/.@=+,()-]|:(?=[\w/{])|(?<=:)\{[!-~]*\}(?=:))*"
+"""The pattern of an unquoted word in which no character has a special meaning in YAML, such as `nginx:1.27`."""
 _LINE: Final = re.compile(
     rf"( *)(- )?(?:({_WORD}):(?: |\Z))?"
     rf"(?:({_WORD}(?: {_WORD})*)|\"([ !#-\[\]-~]*)\"|'([ -&(-~]*)'|(\{{\}}|\[\])|([ -~]*))",
     re.ASCII,
 )
+"""Matches one line. Its groups are the indentation, the dash, the key, and then one for each form of value.
+
+The forms are plain words, double quotes, single quotes, `{}` or `[]`, and anything else.
+"""
 _LONGEST_KEY: Final = 1000
 _MOST_INDENT: Final = 200
 _NESTED: Final = object()
-"""The value is on the following lines, or is null."""
+"""Stands for a value that is on the following lines, or is null."""
 _COMPLEX: Final = object()
+"""Stands for a value that needs the full parser, such as a block scalar or a string with escapes."""
 _END: Final = "end"
 """Stands after the last line. It is not indented, so it continues no value."""
 _Line = tuple[int, bool, str | None, Any]
@@ -36,6 +42,7 @@ class UnusualError(Exception):
 
 @lru_cache(maxsize=2**14)
 def _parsed(line: str) -> _Line:
+    """Split one line into its parts. Raises UnusualError, also for a key that is not a string, such as `1` or `on`."""
     match = _LINE.match(line) if (whole := _LINE.fullmatch(line)) is None else whole
     assert match is not None
     spaces, dash, key = match.groups()[:3]
@@ -69,12 +76,25 @@ def block_value(text: str, aliases: Aliases | None = None) -> Any:
 
 
 def _read(lines: list[str], aliases: Aliases | None, *, ends_line: bool) -> Any:
-    """Build the value in one loop, because a call for each line would double the time."""
+    """Build the value in one loop, because a call for each line would double the time.
+
+    Each mapping and sequence has a *level*, which grows with its nesting. A mapping's level is twice the column of its
+    keys. A sequence's level is twice the column of its dashes plus one, because kubectl puts the dashes in the same
+    column as the key that has the sequence. For each line:
+
+    1. If the line before was a key without a value, and this line is deeper, open a container as that key's value.
+    2. If this line is shallower than the open container, close containers until the levels are equal.
+    3. If the line is `- key: ...`, open a mapping as the next entry of the sequence.
+    4. Store the line's value. A complex value, or one that continues on further lines, goes to the full parser.
+
+    `ends_line` says whether the text ended with a newline, which is part of a block scalar at its end.
+    """
     root: dict[Any, Any] = {}
     stack: list[tuple[int, Any]] = []
-    # The open container; a sequence has the odd level just above the column of its dashes.
+    # `into` is the open container, at `level`. `stack` has the (level, container) of those around it.
     level = -1
     into = root
+    # The (mapping, key) whose value may begin on the next line. The whole document is the value of root[None].
     pending: tuple[Any, Any] | None = root, None
     number = 0
     count = len(lines)
@@ -83,13 +103,14 @@ def _read(lines: list[str], aliases: Aliases | None, *, ends_line: bool) -> Any:
         column, has_dash, key, value = _parsed(lines[number])
         start = number
         number = number + 1
-        own = 2 * column - 3 if has_dash else 2 * column
-        if pending is not None and own > level:
+        # `column` is two past the dash, so this is twice the dash's column plus one.
+        line_level = 2 * column - 3 if has_dash else 2 * column
+        if pending is not None and line_level > level:
             stack.append((level, into))
-            level = own
+            level = line_level
             into = pending[0][pending[1]] = [] if has_dash else {}  # type: ignore[assignment]
-        if own != level:
-            level, into = _closed_up_to(own, level, stack)
+        if line_level != level:
+            level, into = _closed_up_to(line_level, level, stack)
         pending = None
         if has_dash and key is not None:
             stack.append((level, into))
@@ -102,6 +123,7 @@ def _read(lines: list[str], aliases: Aliases | None, *, ends_line: bool) -> Any:
             pending = (into, key)
         elif type(value) is type:  # the lines are cached, so each `{}` and `[]` needs a new container
             value = value()
+        # The second test finds a value that may continue: the next line is empty, or is indented deeper.
         elif value is _COMPLEX or lines[number][: level // 2 + 1] in (" " * (level // 2 + 1), ""):
             number = _end_of_value(lines, number, level)
             is_ended = ends_line or number < count
@@ -134,7 +156,7 @@ def _end_of_value(lines: list[str], number: int, level: int) -> int:
 
 
 def _complex(lines: list[str], aliases: Aliases | None, *, ends_line: bool, is_keyed: bool) -> Any:
-    """Return the value of one entry with the full parser."""
+    """Parse the lines of one entry with the full parser, and return its value without the dash or key around it."""
     ending = "\n" if ends_line else ""
     parsed = yaml_value("\n".join(lines) + ending, aliases)
     if isinstance(parsed, list) and len(parsed) == 1:

@@ -57,7 +57,7 @@ def documents(
         data: The content. Bytes are UTF-8, or UTF-16 with a byte order mark.
         json_only: Report anything but JSON as a Fault, as for a *.json file.
         unique_keys: Report a duplicate key in JSON as a Fault. Otherwise the last one wins. In YAML it is always one.
-        aliases: The allowance that this file shares with others.
+        aliases: The limit on what YAML aliases may expand to, if this file shares it with others.
     """
     if isinstance(data, bytes) and is_dense(data):
         yield Fault(shown(source), 0, TOO_DENSE)
@@ -88,10 +88,10 @@ def _documents(
             yield Fault(shown(source), line, chunk.problem)
             continue
         try:
-            for start, value, own in _values(chunk, aliases, json_only=json_only, unique_keys=unique_keys):
+            for start, value, own_text in _values(chunk, aliases, json_only=json_only, unique_keys=unique_keys):
                 if value is not None:
                     number += 1
-                    yield Document(shown(source), number, line + start, value, own)
+                    yield Document(shown(source), number, line + start, value, own_text)
         except UnreadableError as error:
             number += 1
             yield Fault(shown(source), line + max(error.line, 1) - 1, shown(error.problem), chunk)
@@ -106,7 +106,10 @@ def decoded(data: bytes) -> str:
 
 
 def _chunks(text: str) -> Iterator[tuple[int, str | UnreadableError]]:
-    """Yield the first line number and the text of each chunk between `---` separators."""
+    """Yield the first line number and the text of each chunk between `---` separators.
+
+    For a separator that has other text than a comment after it, yield an error in place of a text.
+    """
     position = 0
     line = 1
     for match in _SEPARATOR.finditer(text):
@@ -126,6 +129,7 @@ def _values(chunk: str, aliases: Aliases, *, json_only: bool, unique_keys: bool)
     bare = chunk.strip()
     if not bare:
         return
+    # Text that starts with a bracket is tried as JSON first. If it is none, it may be YAML in flow style: `{a: b}`.
     if bare[0] in "{[" or json_only:
         try:
             values = json_values(chunk, unique_keys=unique_keys)

@@ -14,6 +14,7 @@ from berth.manifests.scalars import EXACT
 _SCALARS: Final = frozenset({str, int, bool, type(None)})
 _CONTAINERS: Final = frozenset({dict, list})
 _HALF: Final = re.compile(r"[\ud800-\udfff]")
+"""Matches half of a UTF-16 surrogate pair."""
 
 
 class InexactError(ValueError):
@@ -100,6 +101,7 @@ def _number(value: float, path: str) -> float:
 
 
 def _below(path: str, key: Any) -> str:
+    """Return the path of a key in the mapping at `path`: `spec.replicas`, or `labels[example.com/team]`."""
     name = str(key)
     if "." in name or "/" in name:
         return f"{path}[{name}]"

@@ -22,10 +22,11 @@ LINKS: Final = {
     "pod-group.scheduling.sigs.k8s.io": OLD_COSCHEDULING,
     LABEL: LABEL,
 }
-"""The keys that name a Pod's group, in the order of precedence, each with its source."""
+"""The keys of the labels and annotations that name a Pod's group, in order of precedence -> `GangLink.source`."""
 _EXCLUSIVE: Final = ("alpha.jobset.sigs.k8s.io/exclusive-topology", "leaderworkerset.sigs.k8s.io/exclusive-topology")
 _BY_NODE_SELECTOR: Final = "alpha.jobset.sigs.k8s.io/node-selector"
 """With this annotation, JobSet uses labels of Nodes for its exclusive placement, and creates all Pods at once."""
+# The messages for the settings of JobSet and LeaderWorkerSet that keep a gang from starting whole.
 LEADER_BOUND_FIRST: Final = (
     "with exclusive-topology, the other Pods are created only after the leader is bound, so the gang never forms: "
     f"remove that annotation, and set {TOPOLOGY_KEY} on the Pods"

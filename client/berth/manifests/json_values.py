@@ -10,6 +10,7 @@ from berth.manifests.scalars import shortened, whole
 from berth.manifests.yaml_values import MAX_DEPTH, too_deep
 
 _MOST_DIGITS: Final = 308
+"""A longer integer is beyond the range of a double, and so of kubectl's numbers."""
 _SPACE: Final = re.compile(r"[ \t\r\n]*")
 
 
@@ -57,11 +58,11 @@ class DuplicateKeyError(UnreadableError):
 
 
 class _TwiceError(Exception):
-    pass
+    """A hook of the decoder found a duplicate key. A hook does not know the line, so `json_values` adds it."""
 
 
 class _RefusedError(Exception):
-    pass
+    """A hook of the decoder found a number that is too large."""
 
 
 class _ConstantError(Exception):
@@ -69,6 +70,7 @@ class _ConstantError(Exception):
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Build a JSON object from its pairs, and reject a duplicate key."""
     mapping = dict(pairs)
     if len(mapping) != len(pairs):
         seen: set[str] = set()
@@ -101,6 +103,7 @@ _LAST_KEY_WINS: Final = json.JSONDecoder(parse_float=_float, parse_int=_int, par
 
 
 def _check_halves(value: Any, text: str, position: int) -> None:
+    """Raise UnreadableError if the value that starts at `position` has half of a surrogate pair in a string."""
     path = half_of_a_pair(value)
     if path is not None:
         raise UnreadableError(_line(text, position), f"{path}: a lone surrogate is not a valid character")

@@ -19,6 +19,7 @@ MANIFEST_LIMIT: Final = 64 * 2**20
 SETTINGS_LIMIT: Final = 16 * 2**20
 """The most bytes in a configuration file, kubeconfig, token, key or certificate. 1,000 clusters take a third of it."""
 PIECE: Final = 2**20
+"""The bytes that are read or scanned at a time."""
 
 _RATIO: Final = 400
 """The most that compression may shrink content. Dumps shrink less than 100 times."""
@@ -29,6 +30,7 @@ _READ_AHEAD: Final = 2**17
 _MOST_VALUES: Final = 1_000_000
 """The most values between two objects. etcd limits an object to 1.5 MiB."""
 _METADATA: Final = (b"metadata", "metadata".encode("utf-16-le"))
+"""The word that every Kubernetes object contains, in UTF-8 and in UTF-16."""
 _PUNCTUATION: Final = b",:-?[{"
 """Each value of YAML or JSON needs one of these."""
 
@@ -47,14 +49,21 @@ class TooLargeError(OSError):
 
 
 class Budget:
-    """Counts the content of one source against its size limit, and against the bytes in which it is stored."""
+    """Counts the content of one source against its size limit, and against the bytes in which it is stored.
+
+    A source is what one argument names: a file, a folder or an archive. The second check refuses a decompression bomb,
+    which is a small file that unpacks to gigabytes. `fix` ends the message about the size limit.
+    """
 
     def __init__(self, limit: int, fix: str = "leave out the objects that Berth does not need") -> None:
         self._limit = limit
         self._fix = fix
         self._used = 0
+        """The bytes of content that were accepted so far, after decompression."""
         self._stored_before = 0
+        """The value of `_stored` when the current file began."""
         self._stored = 0
+        """The bytes that were read from the source's files so far, before decompression."""
         self._file: IO[bytes] | None = None
 
     def begin(self, file: IO[bytes]) -> None:
@@ -122,7 +131,11 @@ def read_utf8(path: str | os.PathLike[str]) -> bytes:
 
 
 def is_dense(data: bytes) -> bool:
-    """Return whether YAML or JSON has more values in a row than any object. Parsing takes 100 bytes for each."""
+    """Return whether YAML or JSON has more values in a row than any Kubernetes object has.
+
+    Parsing takes 100 bytes for each value, so a file such as `[0,0,0,...]` is refused before it is parsed. Values are
+    estimated from the punctuation, and the count starts again at each piece that has the word `metadata`.
+    """
     values = 0
     for start in range(0, len(data), PIECE):
         if any(data.find(word, start, start + PIECE) >= 0 for word in _METADATA):

@@ -17,7 +17,10 @@ def with_texts(metadata: dict[str, Any]) -> dict[str, Any]:
 
 
 def no_texts(metadata: dict[str, Any]) -> Iterator[tuple[str, Any]]:
-    """Yield the path, such as `labels[version]`, and the value of each label or annotation that is not a string."""
+    """Yield the path, such as `labels[version]`, and the value of each label or annotation that is not a string.
+
+    For example, `version: 1.5` without quotes is a number in YAML. Null is not reported.
+    """
     for name in _MAPS:
         given = metadata.get(name)
         if isinstance(given, dict):

@@ -17,6 +17,7 @@ _FREE_KEYS: Final = frozenset(
 )
 """The fields whose keys are the user's, and so keep their underscores."""
 _ACRONYMS: Final = re.compile(r"(Api|Cidr|Fqdn|Id|Io|Ip|Ipc|Pid|Uri|Uuid)(?![a-z])|(Wwn|Cidr|WwN|CidR|Ip)(?=s)")
+"""The words that the API writes in capitals, as in `hostIP` and, before a plural s, `podCIDRs`."""
 _API_VERSIONS: Final = {
     **dict.fromkeys(("Deployment", "ReplicaSet", "StatefulSet", "DaemonSet"), "apps/v1"),
     **dict.fromkeys(("Job", "CronJob"), "batch/v1"),
@@ -50,6 +51,7 @@ def is_snake_case(manifest: Mapping[str, Any]) -> bool:
 
 
 def _plain(value: Any) -> Any:
+    """Convert mappings, lists, times and models to JSON values, at any depth. A model's unset fields are dropped."""
     match value:
         case Mapping():
             return {key: _plain(child) for key, child in value.items()}
@@ -65,6 +67,7 @@ def _plain(value: Any) -> Any:
 
 
 def _camel(value: Any) -> Any:
+    """Rename the keys of a `to_dict()` result to the API's names, at any depth, and drop the fields that are None."""
     if isinstance(value, list):
         return [_camel(child) for child in value]
     if not isinstance(value, dict):
@@ -74,6 +77,7 @@ def _camel(value: Any) -> Any:
 
 
 def _has_free_keys(field: str, value: Any) -> bool:
+    """Whether a field is a map whose keys the user chose, such as `labels`. Such keys must not be renamed."""
     # `selector` is a map of labels in a Service, and a LabelSelector in a Deployment.
     return (
         isinstance(value, dict)

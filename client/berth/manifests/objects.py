@@ -59,19 +59,20 @@ def objects(document: Document) -> Iterator[Object]:
     """
     pending = [Object(document, (), document.value)]
     while pending:
-        one = pending.pop()
-        items = one.body.get("items") if isinstance(one.body, dict) else None
-        if not isinstance(items, list) or not one.kind:
-            yield one
+        current = pending.pop()
+        items = current.body.get("items") if isinstance(current.body, dict) else None
+        if not isinstance(items, list) or not current.kind:
+            yield current
             continue
-        implied = _implied(one)
+        implied = _implied(current)
         # The stack reverses them again, so they come out in the file's order.
         for index, item in reversed(list(enumerate(items))):
             body = {**implied, **item} if isinstance(item, dict) and not item.keys() & {"apiVersion", "kind"} else item
-            pending.append(Object(document, (*one.path, "items", index), body, one.lists + 1))
+            pending.append(Object(document, (*current.path, "items", index), body, current.lists + 1))
 
 
-def _implied(one: Object) -> dict[str, Any]:
-    if one.kind == "List" or not one.kind.endswith("List"):
+def _implied(parent: Object) -> dict[str, Any]:
+    """Return the apiVersion and kind that a typed list, such as a PodList, gives its items. A plain List gives none."""
+    if parent.kind == "List" or not parent.kind.endswith("List"):
         return {}
-    return {"apiVersion": one.body.get("apiVersion"), "kind": one.kind.removesuffix("List")}
+    return {"apiVersion": parent.body.get("apiVersion"), "kind": parent.kind.removesuffix("List")}

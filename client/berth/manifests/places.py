@@ -20,6 +20,7 @@ from yaml.events import (
 from berth.manifests.parser import Parser
 
 Path = tuple[str | int, ...]
+"""The keys and list indexes that lead to a field, such as `("spec", "containers", 0, "name")`."""
 _NO_KEY: Final[Any] = object()
 _STARTS: Final = (MappingStartEvent, SequenceStartEvent)
 _ENDS: Final = (MappingEndEvent, SequenceEndEvent)
@@ -67,6 +68,7 @@ class _Open:
 
 
 def _events_of_values(text: str) -> Iterator[Any]:
+    """Yield the parser's events, without those that begin and end a stream or a document."""
     parser = Parser(text)
     while parser.check_event():
         event = parser.get_event()
@@ -75,6 +77,10 @@ def _events_of_values(text: str) -> Iterator[Any]:
 
 
 def _fields(text: str) -> Iterator[tuple[Path, int]]:
+    """Yield the path and the line of each field and list entry of the first document.
+
+    `stack` has the mappings and lists that are open, and `path` leads to the value that is being read.
+    """
     stack: list[_Open] = []
     path: list[str | int] = []
     for event in _events_of_values(text):
@@ -112,6 +118,7 @@ def _entered(event: Any, stack: list[_Open], path: list[str | int]) -> Iterator[
         yield tuple(path), line
     elif parent.position is _NO_KEY:
         is_scalar = type(event) is ScalarEvent
+        # YAML allows an alias, a list or a mapping as a key. Such a key has no name here, so it gets a placeholder.
         parent.position = event.value if is_scalar else "*"
         yield (*path, parent.position), line
         if is_scalar:

@@ -1,4 +1,7 @@
-"""Finds the quantities in a user's file that are unreadable, or valid but surely mistyped."""
+"""Finds the quantities in a user's file that are unreadable, or valid but surely mistyped.
+
+For example, `memory: 512m` is valid, but means half a byte. Its author meant `512Mi`.
+"""
 
 import json
 import re
@@ -18,11 +21,11 @@ _QUANTITY: Final = re.compile(
     r"[+-]?(?P<number>[0-9]+\.?[0-9]*|\.[0-9]+)(?P<unit>[KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+|)"
 )
 _MOST_TYPED: Final = 100_000
-"""A larger number is computed: the API server itself writes 1.2Gi as 1288490188800m."""
+"""A number from this one on was computed and is no typo: the API server itself writes 1.2Gi as 1288490188800m."""
 
 
 def doubtful_quantities(value: Any, path: Path = ()) -> Iterator[tuple[Path, str]]:
-    """Yield the path and the problem of each, at any depth."""
+    """Yield the path and the problem of each doubtful quantity in a manifest, at any depth."""
     if isinstance(value, dict | list):
         for key, inner in value.items() if isinstance(value, dict) else enumerate(value):
             yield from doubtful_quantities(inner, (*path, key))
@@ -36,6 +39,7 @@ def doubtful_quantities(value: Any, path: Path = ()) -> Iterator[tuple[Path, str
 
 
 def _problem(resource: str, value: object) -> str:
+    """Return what is wrong with the quantity of a resource, as words that follow the value, or ""."""
     is_bytes = "/" not in resource and _OF_BYTES.fullmatch(resource)
     if not (is_bytes or resource in (*_OF_CPU, "pods") or "/" in resource):
         return ""

@@ -23,9 +23,11 @@ _WORDS: Final[dict[str, Any]] = {
 }
 _NOT_JSON: Final = re.compile(r"[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN)")
 _BASED: Final = re.compile(r"([-+]?)0(?:[xX]([0-9a-fA-F]+)|[oO]([0-7]+)|[bB]([01]+)|([0-7]+))")
+"""Matches an integer in another base. The groups are the sign, and the digits of `0x1f`, `0o17`, `0b11` or `017`."""
 _INTEGER: Final = re.compile(r"[-+]?[0-9]+")
 _FLOAT: Final = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?")
 _STARTS: Final = frozenset("+-.0123456789yYnNtTfFoO~")
+"""The first characters of all scalars that may be something other than a string."""
 _TAG: Final = "tag:yaml.org,2002:"
 
 
@@ -82,11 +84,13 @@ def _is_integer(text: str) -> bool:
 
 
 def _number(plain: str) -> int | float | None:
+    """Return the number that a scalar without underscores spells, or None if the scalar is a string."""
     based = _BASED.fullmatch(plain)
     if based:
         sign, *digits = based.groups()
         base, written = next((base, text) for base, text in zip((16, 8, 2, 8), digits, strict=True) if text)
         value = int(written, base) if len(written) <= _MOST_DIGITS else 2**64
+        # As in Go, a number in another base must fit in an int64 or a uint64.
         if value < (2**63 + 1 if sign == "-" else 2**64):
             return -value if sign == "-" else value
     if _INTEGER.fullmatch(plain) and len(plain.lstrip("+-0")) <= _MOST_DIGITS:
@@ -98,4 +102,5 @@ def _number(plain: str) -> int | float | None:
 
 
 def _digits(plain: str) -> int:
+    """Parse decimal digits. Leading zeros are dropped first, because `int` limits the length of its input."""
     return int(plain.lstrip("0") or "0")

@@ -41,7 +41,11 @@ def convert(
     key_of: Callable[[str], str] = camel_case,
     other_keys: Sequence[str] = (),
 ) -> T:
-    """Return `data` as a `schema`. Raises SchemaError. The caller itself reads the top-level `other_keys`."""
+    """Return `data` as an instance of the dataclass `schema`. Raises SchemaError.
+
+    `path` is the location of `data`, for messages, and `key_of` gives the key for a field's name. `other_keys` are
+    top-level keys that are allowed but not converted, because the caller reads them itself.
+    """
     reader = _SchemaReader(key_of)
     value = reader.value(data, schema, path, other_keys)
     if reader.faults:
@@ -50,13 +54,14 @@ def convert(
 
 
 class _SchemaReader:
-    """Collects errors. What it returns is valid only while `faults` is empty."""
+    """Converts values, and collects the errors in `faults`. Its results are valid only while `faults` is empty."""
 
     def __init__(self, key_of: Callable[[str], str]) -> None:
         self._key_of = key_of
         self.faults: list[str] = []
 
     def value(self, data: Any, schema: Any, path: str, other_keys: Sequence[str] = ()) -> Any:
+        """Convert `data` to the type `schema`: a dataclass, a Mapping, a tuple of any length, or a plain type."""
         schema = without_none(schema)
         origin = get_origin(schema)
         arguments = get_args(schema)
@@ -95,6 +100,7 @@ class _SchemaReader:
             return self._fault(path, f"must be {expected(schema)}")
 
     def _fault(self, path: str, problem: str) -> Any:
+        """Record an error. Return None, which stands in for the value."""
         self.faults.append(f"{path or 'the file'}: {problem}")
 
 

@@ -1,4 +1,8 @@
-"""Loads a YAML file of settings as PyYAML does, if it stays small and shallow with its aliases expanded."""
+"""Loads a YAML file of settings as PyYAML does, if it stays small and shallow with its aliases expanded.
+
+Such files are the server's configuration and kubeconfigs. A few lines of aliases that refer to each other can expand to
+billions of values, so `check_size` measures the text before it is loaded.
+"""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -37,6 +41,7 @@ def check_size(data: bytes | str, parser: Any = Parser) -> None:
     values = 0
     deepest = 0  # the deepest level reached inside of the innermost open collection
     anchored: dict[str | None, tuple[int, int]] = {}  # the values and the levels of each anchor
+    # For each open mapping or list: its anchor, and `values` and `deepest` as they were before it began.
     open_collections: list[tuple[str | None, int, int]] = []
     for event in _events(data, parser):
         if isinstance(event, ScalarEvent):

@@ -27,6 +27,7 @@ _GAP: Final = 64 * 2**20
 """The longest text without the word `name`, which every object contains. etcd limits an object to 1.5 MiB."""
 _NAME: Final = (b"name", "name".encode("utf-16-le"))
 _HEAD: Final = 512
+"""The bytes at the start of a file that show its format."""
 _SUFFIXES: Final = (".yaml", ".yml", ".json")
 _UNSUPPORTED: Final = {b"BZh9": "bzip2", b"\xfd7zXZ": "xz", b"\x28\xb5\x2f\xfd": "zstd"}
 _DAMAGE: Final = (
@@ -39,6 +40,7 @@ _DAMAGE: Final = (
     zipfile.BadZipFile,
     zlib.error,
 )
+"""What the standard library raises for a truncated or damaged archive."""
 _ERRORS: Final = (OSError, ValueError, MemoryError, *_DAMAGE)
 
 
@@ -82,11 +84,18 @@ def files(
 
 
 class _Reader:
+    """Reads the files of one source, and counts all of them against one Budget.
+
+    A parameter named `stored` or `packed` is the file from which content is being unpacked. Its position shows how many
+    compressed bytes were read, and so how far the content has expanded. For a plain file it is that file itself.
+    """
+
     def __init__(self, budget: Budget, skip: Callable[[str], None]) -> None:
         self._budget = budget
         self._skip = skip
 
     def guarded(self, name: str, found: Iterator[File | Fault]) -> Iterator[File | Fault]:
+        """Yield from `found`. If reading fails, end with a Fault for the file `name` instead of raising."""
         try:
             yield from found
         except _ERRORS as error:
@@ -107,8 +116,9 @@ class _Reader:
             yield from self.guarded(str(path), self.path(str(path), is_member=True))
 
     def path(self, name: str, *, is_member: bool = False) -> Iterator[File | Fault]:
+        """Yield the content of the file at `name`. An archive is unpacked, unless it was found in a folder."""
         with open_file(name) as file:
-            if not Path(name).is_file():
+            if not Path(name).is_file():  # a pipe or a device, which has no size and may not seek
                 yield from self.stream(name, file)
                 return
             self._budget.check_size(os.fstat(file.fileno()).st_size)
@@ -123,6 +133,7 @@ class _Reader:
             yield from self._unpacked(name, file)
 
     def _unpacked(self, name: str, stored: IO[bytes]) -> Iterator[File | Fault]:
+        """Yield the members of an archive, or else the file itself. The format is told from the bytes, not the name."""
         with ExitStack() as stack:
             file = stack.enter_context(gunzipped(stored)) if _packing(_head(stored)) == "gzip" else stored
             packing = _packing(_head(file))
@@ -140,7 +151,11 @@ class _Reader:
     def _archive(
         self, name: str, members: Iterator[Member], packed: IO[bytes], *, can_rewind: bool
     ) -> Iterator[File | Fault]:
-        """Yield the wanted members. `can_rewind` is false if that would decompress the archive from its start."""
+        """Yield the wanted members of an archive.
+
+        Each member is read twice: to measure it, and to load it. `can_rewind` is false if seeking back would decompress
+        the archive from its start, as in a .tar.gz. Each member is then copied first.
+        """
         is_empty = True
         for inner, opened in members:
             whole = f"{name}/{inner.removeprefix('./')}"
@@ -178,6 +193,7 @@ class _Reader:
             return spool
 
     def _wanted(self, name: str, inner: str) -> bool:
+        """Whether a member is YAML or JSON, and not hidden. `inner` is its file name, or its path in an archive."""
         if any(part.startswith(".") and part != ".." for part in PurePosixPath(inner).parts):
             return False
         if inner.lower().removesuffix(".gz").endswith(_SUFFIXES):
@@ -186,6 +202,7 @@ class _Reader:
         return False
 
     def _content(self, file: IO[bytes], packed: IO[bytes]) -> bytes:
+        """Return a file's content. A first pass only measures it, so that too large a file is never held in memory."""
         size = sum(map(len, self._pieces(file, packed)))
         self._budget.spend(size)
         file.seek(0)

@@ -27,9 +27,13 @@ CHARACTERS_PER_VALUE: Final = 128
 """A long string counts as several values, because each alias of it may be copied or printed."""
 
 _MOST_BY_ALIASES: Final = 400_000
+"""The most values that aliases may add to one document. It is also the first allowance of a whole source."""
 _NO_KEY: Final = object()
+"""In `_Open.key`: the mapping's next value is a key."""
 _MERGE: Final = object()
+"""In `_Open.key`: the key was `<<`, so the next value is merged into the mapping."""
 _UNFINISHED: Final = object()
+"""The value of an anchor whose mapping or list is still open. An alias of it would contain itself."""
 
 
 class Aliases:
@@ -43,7 +47,11 @@ class Aliases:
 
 
 class _Open:
-    """A mapping or list that is being read. `size` and `deepest` are those of the reading before its contents."""
+    """A mapping or list that is being read.
+
+    `size` and `deepest` save `_Reading.read` and `_Reading.deepest` from before its contents. In a mapping, `key` is
+    the key whose value comes next, and `lines` has the position of each key so far, for the error about a duplicate.
+    """
 
     __slots__ = ("anchor", "deepest", "key", "lines", "size", "value")
 
@@ -75,6 +83,12 @@ def too_deep(line: int) -> UnreadableError:
 
 
 class _Reading:
+    """The state of reading one document.
+
+    An alias shares its anchor's value, so it costs nothing here. But later code copies or prints each alias in full, so
+    sizes and depths are counted as if all aliases were expanded.
+    """
+
     __slots__ = ("aliases", "anchors", "by_aliases", "deepest", "parser", "read", "unique_keys")
 
     def __init__(self, text: str, aliases: Aliases, *, unique_keys: bool) -> None:
@@ -87,7 +101,9 @@ class _Reading:
         self.deepest = 0
         """The deepest level reached inside of the innermost open mapping or list."""
         self.read = 0
+        """The number of values so far, with aliases expanded."""
         self.by_aliases = 0
+        """How many of those values came from aliases."""
 
     def document(self) -> Any:
         next_event = self.parser.get_event
@@ -131,9 +147,9 @@ class _Reading:
         self.read += size
         is_plain, is_quoted = event.implicit
         if is_plain:
-            value = _placed(resolve, event, value)
+            value = _with_line(resolve, event, value)
         elif not is_quoted and event.tag is not None:
-            value = _placed(tagged, event, event.tag, value)
+            value = _with_line(tagged, event, event.tag, value)
         if event.anchor:
             self.anchors[event.anchor] = value, size, 0
         return value
@@ -155,6 +171,7 @@ class _Reading:
         return done.value
 
     def _aliased(self, event: Any, level: int) -> Any:
+        """Return the value of an alias at nesting `level`, and count its size and depth against the limits."""
         line = event.start_mark.line + 1
         if event.anchor not in self.anchors:
             raise UnreadableError(line, f"broken YAML: found undefined alias {event.anchor!r}")
@@ -218,7 +235,8 @@ def _key(value: Any, event: Any) -> str:
     raise UnreadableError(event.start_mark.line + 1, f"{kind} cannot be a key, write it in quotes")
 
 
-def _placed(read: Any, event: Any, *arguments: str) -> Any:
+def _with_line(read: Any, event: Any, *arguments: str) -> Any:
+    """Return `read(*arguments)`. If that raises UnreadableError, raise it again with the line of the event."""
     try:
         return read(*arguments)
     except UnreadableError as error:
