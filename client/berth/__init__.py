@@ -1,6 +1,40 @@
 """Berth's client SDK, command line and Workload API library.
 
 The client is imported on first use, because importing gRPC takes longer than most commands and library calls.
+
+Calling a server:
+
+- `client`: the async `Client`.
+- `sync`: the blocking `SyncClient`, which runs a `Client` in a `loop_thread`.
+- `stream`: the `StreamClient`, which sends its calls through one `pipe`.
+- `offline`: clients that answer from files. `embedded` starts the server for them, in this process.
+- `channel`, `tokens`: the gRPC channel, and its credentials.
+- `items`, `whatif`: build the arguments of calls and of simulations.
+- `outcomes`, `listing`, `errors`: read results, paginated lists and failures.
+- `v1`: the generated protobuf messages and stubs.
+
+Extending Berth, and testing against it:
+
+- `plugins`: the API for custom filters, scores and queue orders.
+- `testing`: a server with an in-memory cluster, for tests.
+
+Working with manifests, without a server:
+
+- `manifests`: reads YAML and JSON as kubectl does.
+- `application`: turns manifests into the steps of a simulation.
+- `workload`: the Workload API library. `lint` checks manifests with it.
+
+Programs:
+
+- `cli`: the `berth` command.
+- `ui`: the pages of `berth ui`.
+
+Helpers:
+
+- `amounts`, `durations`: parse and format values.
+- `io_log`: the log of `berth -v`.
+- `extras`: the error about a missing optional dependency.
+- `revision`: the commit from which Berth was built.
 """
 
 from importlib import import_module
@@ -73,6 +107,7 @@ _MODULES = {
     ),
     **dict.fromkeys(("tls_credentials", "with_token_file"), "berth.tokens"),
 }
+"""The module that defines each exported name. The names that are not listed are in `berth.outcomes`."""
 
 
 def __getattr__(name: str) -> Any:

@@ -1,4 +1,7 @@
-"""Formats resource amounts, for the server's messages, the command line and the page alike."""
+"""Formats resource amounts, for the server's messages, the command line and the page alike.
+
+`kind` is always the kind of the item, Pod or Run, because only a Pod's cpu is counted in millicores.
+"""
 
 from collections.abc import Callable, Mapping
 from fractions import Fraction
@@ -12,6 +15,7 @@ _UNITS: Final = (
 _SMALLEST_SCALED: Final = 10**6
 """Smaller amounts are usually counts, and nobody writes 1Ki GPUs or 1k Pods."""
 _MAX_DIGITS: Final = 4
+"""A request with more digits than this is rounded."""
 
 
 def amount(value: int) -> str:
@@ -30,14 +34,17 @@ def of_item(kind: str, resource: str, value: int) -> str:
 
 
 def rounded(kind: str, resource: str, value: int) -> str:
-    """Format what a candidate has. It is rounded down and a request is rounded up, so a shortage always shows."""
+    """Format an amount that a candidate has, such as its free memory: `15.6Gi`.
+
+    It is rounded down, and `needed` rounds a request up, so that a shortage never looks like two equal amounts.
+    """
     if value < 0:
         return f"-{needed(kind, resource, -value)}"
     return _scaled(value, floor) if _is_large(kind, resource, value) else of_item(kind, resource, value)
 
 
 def needed(kind: str, resource: str, value: int) -> str:
-    """Format a request. Its author knows it by its number, so only a long one is rounded."""
+    """Format a request. It stays exact so that its author recognizes it, unless it is long: then it is rounded up."""
     exact = of_item(kind, resource, value)
     is_long = sum(map(str.isdigit, exact)) > _MAX_DIGITS
     return _scaled(value, ceil) if is_long and _is_large(kind, resource, value) else exact
@@ -48,7 +55,7 @@ def _is_large(kind: str, resource: str, value: int) -> bool:
 
 
 def _scaled(value: int, to_integer: Callable[[Fraction], int]) -> str:
-    """Write an amount in its largest binary unit. A decimal shows that it is not a whole number of them."""
+    """Format an amount in its largest binary unit: `2Gi` if that is exact, or else with one decimal, as in `2.0Gi`."""
     unit, suffix = max((unit, suffix) for suffix, unit in _UNITS if suffix.endswith("i") and unit <= value)
     if not value % unit:
         return f"{value // unit}{suffix}"

@@ -23,6 +23,7 @@ _UNIT: Final = "|".join(_NANOSECONDS)
 _PART: Final = re.compile(rf"(?P<whole>[0-9]*)(?:\.(?P<decimals>[0-9]*))?(?P<unit>{_UNIT})")
 _DURATION: Final = re.compile(rf"[+-]?(?:0|(?:(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:{_UNIT}))+)")
 _TYPED: Final = re.compile(r"(?:(?P<days>[0-9]{1,9})d)?(?P<rest>(?:[0-9.].*)?)")
+"""Splits what a person typed into its days, which Go's format lacks, and the rest: `2d` and `3h`."""
 _DAY: Final = 86400
 
 
@@ -52,7 +53,10 @@ def _nanoseconds(part: re.Match[str]) -> int:
 
 
 def seconds_of(text: str) -> float:
-    """Parse a duration that a person typed. It may also start with days, and end in bare seconds. Raises ValueError."""
+    """Return the seconds of a duration that a person typed. Raises ValueError.
+
+    Unlike Go's format, it may start with days (`2d3h`), and end in seconds without a unit (`90`, `1m30`).
+    """
     typed = _TYPED.fullmatch(text.strip())
     days, rest = (typed["days"], typed["rest"]) if typed else ("", "")
     seconds = parse_duration(f"{rest}s" if rest[-1:].isdigit() else rest or "0")
@@ -62,7 +66,7 @@ def seconds_of(text: str) -> float:
 
 
 def to_seconds(value: DurationLike, argument: str) -> float:
-    """Return the seconds of an SDK argument. Raises TypeError or ValueError, which name it."""
+    """Return the seconds of an SDK argument. Raises TypeError or ValueError, whose message names `argument`."""
     if isinstance(value, timedelta):
         return value.total_seconds()
     try:
@@ -72,7 +76,10 @@ def to_seconds(value: DurationLike, argument: str) -> float:
 
 
 def span(seconds: float) -> str:
-    """Format a duration with its two largest units, as kubectl formats ages."""
+    """Format a duration with its two largest units, as kubectl formats ages.
+
+    For example, 3,725 seconds are `1h2m`. 3,605 seconds are `1h`, because the second unit is left out if it is 0.
+    """
     left = max(int(seconds), 0)
     parts: list[str] = []
     for name, unit in (("d", _DAY), ("h", 3600), ("m", 60), ("s", 1)):

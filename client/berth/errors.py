@@ -72,7 +72,7 @@ class BerthError(Exception):
 
     @property
     def cause(self) -> str:
-        """Why the reservation of this call has ended, such as Expired or Revoked. Empty if none is known to have."""
+        """Why the reservation of this call has ended, such as Expired or Revoked. Empty if no end is known."""
         return self.metadata.get("cause", "")
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -105,6 +105,7 @@ class BerthError(Exception):
         return failure
 
     def _read(self, packed: Any) -> None:
+        """Copy one packed detail of a google.rpc.Status into the attributes. A detail of another type is ignored."""
         info = details_pb.ErrorInfo()
         request = details_pb.BadRequest()
         retry = details_pb.RetryInfo()
@@ -124,7 +125,8 @@ def is_passing(code: grpc.StatusCode, reason: str, metadata: Mapping[str, str]) 
     """Whether a call that has failed in this way may succeed if it is repeated."""
     if metadata.get("passing") == "true":
         return True
-    # gRPC's own failures have no metadata. A server of version 0.2.0 does not send the key either.
+    # Without the key `passing`, infer the answer: gRPC's own failures have no metadata, and a server of version 0.2.0
+    # does not send that key.
     return code in _PASSING_CODES or reason == "OVER_LIMIT" or "kept" in metadata or "leader_address" in metadata
 
 

@@ -1,4 +1,7 @@
-"""The one error about a missing extra. It imports nothing, so that it works in any installation."""
+"""The error message for an optional dependency (a pip extra) that is not installed.
+
+This module imports nothing, so that it works in any installation.
+"""
 
 INSTALL = "in a clone of Berth, run `pipx install --force '.[all]'`, or `pip install '.[all]'` in a virtual environment"
 

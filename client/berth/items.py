@@ -14,7 +14,9 @@ from berth.v1 import queue_service_pb2 as queue_pb
 from berth.v1 import resources_pb2 as pb
 
 ItemLike = str | Mapping[str, Any] | Model | pb.Item | inspection_pb.PodSummary | inspection_pb.RunSummary
+"""What `to_item` accepts: a name, a manifest, a model of the `kubernetes` client, an Item, or a row of a list."""
 GroupLike = str | pb.Item | inspection_pb.GroupSummary | queue_pb.PoppedItem | group_pb.PlanGroupRequest
+"""What `to_group` accepts. An Item stands for the tree of groups that it is a member of."""
 
 
 def run(name: str, *, namespace: str = "", uid: str = "", min_resource_version: str = "") -> pb.Item:
@@ -102,7 +104,7 @@ def manifest(content: Mapping[str, Any] | Model) -> pb.Item:
     match content:
         # A Struct is a Mapping too, but lacks the `get` that a mapping pattern calls.
         case dict({"kind": "Pod", "metadata": dict({"managedFields": _, **metadata})}):
-            # They are half of the values of a stored Pod, and nothing reads them.
+            # `managedFields` are half of the values of a stored Pod, and nothing reads them.
             content = {**cast("Mapping[str, Any]", content), "metadata": metadata}
     most_levels = 30  # protobuf decodes messages 100 deep, and each mapping of a Struct takes three
     if is_deeper(content, most_levels):
@@ -125,7 +127,7 @@ def _manifest(content: Mapping[str, Any]) -> pb.Item:
 
 
 def _fill(struct: Struct, content: Mapping[str, Any]) -> None:
-    """Like `Struct.update`, with a shorter way for strings, objects and lists of objects."""
+    """Copy `content` like `Struct.update`, with a fast path for strings, objects and lists of objects."""
     fields = struct.fields
     for key, value in content.items():
         if type(value) is str:

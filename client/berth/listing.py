@@ -145,11 +145,12 @@ def verdicts(
     )
 
 
-async def _rows(ask: Callable[[str], Awaitable[P]], of: Callable[[P], Sequence[T]]) -> AsyncIterator[T]:
+async def _rows(fetch_page: Callable[[str], Awaitable[P]], rows_of: Callable[[P], Sequence[T]]) -> AsyncIterator[T]:
+    """Yield the rows of all pages. `fetch_page` takes a page token, and `rows_of` returns the rows of a response."""
     token = ""
     while True:
-        page = await ask(token)
-        for row in of(page):
+        page = await fetch_page(token)
+        for row in rows_of(page):
             yield row
         token = page.next_page_token
         if not token:

@@ -23,7 +23,7 @@ class LoopThread:
         self._thread.start()
         self._is_open = True
         self._gate = RLock()
-        """Keeps work from arriving after `close` has looked for the last tasks. Its thread would wait forever."""
+        """Keeps work from arriving after `close` has collected the last tasks. The submitter would wait forever."""
 
     def run(self, work: Coroutine[Any, Any, R]) -> R:
         """Wait for the result of `work`. If the wait is interrupted, as by Ctrl-C, the work is cancelled.

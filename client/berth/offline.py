@@ -1,7 +1,11 @@
 """Clients that answer from files, with a server inside this process. They need the `server` extra.
 
-with berth.SyncOfflineClient("dump.json") as client:
-    print(client.explain("pod/team-a/web-1").message)
+    with berth.SyncOfflineClient("dump.json") as client:
+        print(client.explain("pod/team-a/web-1").message)
+
+Files often have only a part of a cluster. If a dump was taken without claims, the server answers that a Pod's claim
+does not exist, although the real cluster may have it. `OfflineClient` finds such statements in a response, and
+replaces them with the advice to dump that kind too.
 """
 
 import logging
@@ -32,12 +36,13 @@ _KIND_OF_REASON: Final = {
     "InsufficientDevices": "ResourceSlice",
     "NoNodes": "Node",
 }
-"""The rejection reasons that report a missing object."""
+"""For each rejection reason that reports a missing object: the kind of that object."""
 _WORDS: Final = {
     "PersistentVolumeClaim": ("claims", "pvc,pv"),
     "CSIStorageCapacity": ("capacity reports", "csistoragecapacities"),
     "PersistentVolume": ("PersistentVolumes", "pv"),
 }
+"""Kind -> (its plural in messages, the resources to add to `kubectl get`), where `_words` cannot derive them."""
 _logger: Final = logging.getLogger(__name__)
 
 
@@ -75,7 +80,9 @@ class OfflineClient(Client):
         self._note = note or _logger.warning
         self._server = AsyncExitStack()
         self._lacking: Mapping[str, str] = {}
+        """The kinds of which the files have no object, each with its resource name for kubectl."""
         self._noted: set[str] = set()
+        """The lacking kinds that `note` was already called for."""
 
     async def __aenter__(self) -> Self:
         opened = running(*self._sources, driver=False, progress=self._progress, note=self._note, **self._files)
@@ -93,7 +100,8 @@ class OfflineClient(Client):
         try:
             answer = await super()._call(method, request, wait)
         except NotFoundError as error:
-            # A bare name is tried as several kinds, so the note goes into the message, which the caller may drop.
+            # A caller tries a bare name as several kinds, and drops the errors of the wrong ones. So the advice goes
+            # into the error's message and not to `note`, which would print it for each of those kinds.
             if (kind := error.metadata.get("kind", "")) in self._lacking:
                 error.message = f"{error.message.removesuffix('.')}; {self._advice(kind)}"
                 error.args = (error.message,)
@@ -108,7 +116,12 @@ class OfflineClient(Client):
         return answer
 
     def _blame_files(self, part: Any) -> list[str]:
-        """Return the kinds that the files lack and that a response calls missing, and correct its advice."""
+        """Return the kinds that a response calls missing and that the files lack altogether.
+
+        `part` is the response or any message inside it, and is changed in place. A cause or nearest miss about such a
+        kind then says that the dump lacks the kind. Remedies are removed, because the object may exist in the real
+        cluster.
+        """
         kinds = [kind for kind in self._called_missing(part) if kind in self._lacking]
         if kinds and isinstance(part, ReasonCount) and part.nearest_miss:
             part.nearest_miss = f"the dump contains no {self._words(kinds[0])[0]}"
@@ -138,11 +151,13 @@ class OfflineClient(Client):
             yield from part.missing_kinds
 
     def _kind_of(self, reason: str) -> str:
+        """Return the kind of object that a rejection reason calls missing, or ""."""
         if reason == "GroupNotFound":
             return "PodGroup" if "PodGroup" in self._lacking else "CompositePodGroup"
         return _KIND_OF_REASON.get(reason, "")
 
     def _words(self, kind: str) -> tuple[str, str]:
+        """Return a lacking kind's plural for messages, and the resources to add to `kubectl get`."""
         return _WORDS.get(kind, (f"{kind}es" if kind.endswith("s") else f"{kind}s", self._lacking[kind]))
 
     def _advice(self, kind: str) -> str:

@@ -1,8 +1,9 @@
 """The results of Plan as dataclasses, so that callers can use `match` instead of reading a protobuf oneof.
 
-match berth.outcome(answer):
-    case berth.Reserved(reservation): ...
-    case berth.Unschedulable(): print(answer.diagnosis.message)
+For example:
+    match berth.outcome(answer):
+        case berth.Reserved(reservation): ...
+        case berth.Unschedulable(): print(answer.diagnosis.message)
 """
 
 from dataclasses import dataclass
@@ -98,9 +99,9 @@ def outcome(answer: placement_pb.PlanResponse) -> Outcome:
         case "already_reserved":
             return AlreadyReserved(answer.already_reserved)
         case "fits":
-            return Fits(answer.fits.candidate, _aside(answer.fits), answer.fits.group)
+            return Fits(answer.fits.candidate, _existing_reservation(answer.fits), answer.fits.group)
         case "unschedulable":
-            return Unschedulable(_aside(answer.unschedulable), answer.unschedulable.group)
+            return Unschedulable(_existing_reservation(answer.unschedulable), answer.unschedulable.group)
         case "ineligible":
             return _ineligible(answer.ineligible)
         case "already_assigned":
@@ -119,7 +120,7 @@ def batch_results(batch: placement_pb.PlanBatchResponse) -> list[placement_pb.Pl
     ]
 
 
-def _aside(result: placement_pb.Fits | placement_pb.Unschedulable) -> pb.Reservation | None:
+def _existing_reservation(result: placement_pb.Fits | placement_pb.Unschedulable) -> pb.Reservation | None:
     return result.reservation if result.HasField("reservation") else None
 
 

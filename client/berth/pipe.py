@@ -46,7 +46,12 @@ class Pipe:
 
 
 class _Stream:
-    """One Drive stream and the calls that wait for an answer on it."""
+    """One Drive stream and the calls that wait for an answer on it.
+
+    Each call gets the next number as its id, and a future in `_waiting` under that id. The task `_write` sends the
+    calls in `_outgoing`, and the task `_read` completes each future by the id in its answer. An ended stream is not
+    used again.
+    """
 
     def __init__(self, call: _Call) -> None:
         self.ended = False
@@ -54,7 +59,7 @@ class _Stream:
         self._number = 0
         self._waiting: dict[int, asyncio.Future[Any]] = {}
         self._outgoing: list[pb.DriveCall] = []
-        self._asked = asyncio.Event()
+        self._has_outgoing = asyncio.Event()
         self._tasks = (
             asyncio.create_task(self._write(), name="write to a stream of calls"),
             asyncio.create_task(self._read(), name="read a stream of calls"),
@@ -69,7 +74,7 @@ class _Stream:
         call.timeout.FromNanoseconds(round(seconds * _NANO))
         answer = self._waiting[number] = asyncio.get_running_loop().create_future()
         self._outgoing.append(call)
-        self._asked.set()
+        self._has_outgoing.set()
         try:
             async with asyncio.timeout(seconds + LATE_SECONDS):
                 return await answer
@@ -82,8 +87,8 @@ class _Stream:
     async def _write(self) -> None:
         try:
             while True:
-                await self._asked.wait()
-                self._asked.clear()
+                await self._has_outgoing.wait()
+                self._has_outgoing.clear()
                 while self._outgoing:
                     calls = self._outgoing[:MAX_CALLS]
                     self._outgoing = self._outgoing[MAX_CALLS:]
@@ -116,12 +121,13 @@ class _Stream:
         else:
             waiting.set_result(getattr(answer, kind or "done"))
 
-    def end(self, why: BerthError) -> None:
+    def end(self, error: BerthError) -> None:
         """Cancel the stream, and fail the calls that still wait."""
         self.ended = True
-        self._tasks[0].cancel()
+        writer, _ = self._tasks
+        writer.cancel()
         self._call.cancel()
         for waiting in self._waiting.values():
             if not waiting.done():
                 # Each call gets its own copy, because raising one exception twice would merge the tracebacks.
-                waiting.set_exception(copy(why))
+                waiting.set_exception(copy(error))

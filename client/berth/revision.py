@@ -11,7 +11,7 @@ _DESCRIBE: Final = ("git", "describe", "--always", "--dirty", "--abbrev=40", "--
 
 @cache
 def revision() -> str:
-    """Return the commit, followed by `-dirty` if the tree had changes. It is empty if nothing tells."""
+    """Return the commit, followed by `-dirty` if the tree had changes. Return "" if the commit is unknown."""
     if STAMP.is_file():
         return STAMP.read_text(encoding="ascii").strip()
     client = STAMP.parent.parent

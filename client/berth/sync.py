@@ -36,9 +36,11 @@ R = TypeVar("R")
 T = TypeVar("T")
 
 
-def _waiting(
+def _blocking(
     method: Callable[Concatenate[Client, P], Coroutine[Any, Any, R]],
 ) -> "Callable[Concatenate[SyncClient, P], R]":
+    """Return the blocking version of an async method of `Client`, with the same signature and docstring."""
+
     @wraps(method)
     def call(self: "SyncClient", /, *args: P.args, **kwargs: P.kwargs) -> R:
         return self.ask(method, *args, **kwargs)
@@ -88,6 +90,7 @@ class SyncClient:
         """
         loop = self._loop
         self._loop = None
+        # A forked child has no thread that runs the loop, so it would wait forever.
         if loop is None or self._pid != os.getpid():
             return
         loop.run(self._client.close())
@@ -109,7 +112,7 @@ class SyncClient:
         """Iterate over a `berth.listing` function or a streaming method. Leaving the loop early closes the stream."""
         iterator = rows(self._client, *args, **kwargs)
 
-        async def following(_: Client) -> tuple[R, ...]:
+        async def next_row(_: Client) -> tuple[R, ...]:
             # An empty tuple marks the end, because StopAsyncIteration cannot pass through a Future.
             async for row in iterator:
                 return (row,)
@@ -120,7 +123,7 @@ class SyncClient:
                 await iterator.aclose()
 
         try:
-            while row := self.ask(following):
+            while row := self.ask(next_row):
                 yield row[0]
         finally:
             # Do not wait: an abandoned generator may be garbage-collected in any thread, including the loop's own.
@@ -151,7 +154,10 @@ class SyncClient:
         profile: str = "",
         wait: DurationLike | None = None,
     ) -> "SyncHeld[placement_pb.BindResponse]":
-        """Like `Client.hold`, for a `with` block. A loss cannot cancel that, so `check` and `bind` raise it."""
+        """Like `Client.hold`, for a `with` block.
+
+        The loss of the reservation cannot cancel blocking code, so `check` and `bind` raise the error instead.
+        """
         return SyncHeld(self, HeldItem(self._client, hold, owner_token, profile, item, candidate, wait))
 
     def hold_group(
@@ -166,35 +172,35 @@ class SyncClient:
         """Like `hold`, for the whole tree of a group or member."""
         return SyncHeld(self, HeldGroup(self._client, hold, owner_token, profile, group, wait))
 
-    filter = _waiting(Client.filter)
-    score = _waiting(Client.score)
-    plan = _waiting(Client.plan)
-    plan_batch = _waiting(Client.plan_batch)
-    plan_group = _waiting(Client.plan_group)
-    reserve_group = _waiting(Client.reserve_group)
-    bind_group = _waiting(Client.bind_group)
-    release_group = _waiting(Client.release_group)
-    reserve = _waiting(Client.reserve)
-    renew_reservation = _waiting(Client.renew_reservation)
-    get_reservation = _waiting(Client.get_reservation)
-    renew_reservations = _waiting(Client.renew_reservations)
-    wait_for_reservation = _waiting(Client.wait_for_reservation)
-    transfer_reservation = _waiting(Client.transfer_reservation)
-    release = _waiting(Client.release)
-    bind = _waiting(Client.bind)
-    explain = _waiting(Client.explain)
-    explain_pending = _waiting(Client.explain_pending)
-    simulate = _waiting(Client.simulate)
-    preview_preemption = _waiting(Client.preview_preemption)
-    list_runs = _waiting(Client.list_runs)
-    list_pods = _waiting(Client.list_pods)
-    list_groups = _waiting(Client.list_groups)
-    list_candidates = _waiting(Client.list_candidates)
-    list_reservations = _waiting(Client.list_reservations)
-    list_pending = _waiting(Client.list_pending)
-    pop = _waiting(Client.pop)
-    done = _waiting(Client.done)
-    server_info = _waiting(Client.server_info)
+    filter = _blocking(Client.filter)
+    score = _blocking(Client.score)
+    plan = _blocking(Client.plan)
+    plan_batch = _blocking(Client.plan_batch)
+    plan_group = _blocking(Client.plan_group)
+    reserve_group = _blocking(Client.reserve_group)
+    bind_group = _blocking(Client.bind_group)
+    release_group = _blocking(Client.release_group)
+    reserve = _blocking(Client.reserve)
+    renew_reservation = _blocking(Client.renew_reservation)
+    get_reservation = _blocking(Client.get_reservation)
+    renew_reservations = _blocking(Client.renew_reservations)
+    wait_for_reservation = _blocking(Client.wait_for_reservation)
+    transfer_reservation = _blocking(Client.transfer_reservation)
+    release = _blocking(Client.release)
+    bind = _blocking(Client.bind)
+    explain = _blocking(Client.explain)
+    explain_pending = _blocking(Client.explain_pending)
+    simulate = _blocking(Client.simulate)
+    preview_preemption = _blocking(Client.preview_preemption)
+    list_runs = _blocking(Client.list_runs)
+    list_pods = _blocking(Client.list_pods)
+    list_groups = _blocking(Client.list_groups)
+    list_candidates = _blocking(Client.list_candidates)
+    list_reservations = _blocking(Client.list_reservations)
+    list_pending = _blocking(Client.list_pending)
+    pop = _blocking(Client.pop)
+    done = _blocking(Client.done)
+    server_info = _blocking(Client.server_info)
 
 
 class SyncHeld(Generic[R]):
@@ -217,6 +223,7 @@ class SyncHeld(Generic[R]):
             self._client.ask(lambda _: self._held.release())
 
     def _run(self, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """Run a call of the hold. If the client is closed, raise the error that ended the hold."""
         try:
             return self._client.ask(lambda _: call())
         except NotOpenError:
@@ -224,7 +231,7 @@ class SyncHeld(Generic[R]):
 
     @property
     def reservations(self) -> Sequence[pb.Reservation]:
-        """One for each member."""
+        """The reservation of the item, or of each member of the group."""
         return self._held.reservations
 
     @property

@@ -34,7 +34,7 @@ class _Token(grpc.AuthMetadataPlugin):
             callback((), error)
 
     def fresh(self) -> str:
-        """Return the token. Raises OSError."""
+        """Return the token, and read the file again if the last read was a minute ago or more. Raises OSError."""
         if self._now() - self._read_at >= READ_AGAIN_SECONDS:
             # Update the time only after a successful read, so that the next call retries a failed read.
             self._token = read_utf8(self._path).decode(errors="replace").strip()

@@ -24,13 +24,14 @@ def step(what: ItemLike | PlanGroupRequest, count: int | Literal["max"] | None =
     """
     if isinstance(count, int) and count < 1:
         raise ValueError(f"count must be at least 1 or 'max', not {count}")
-    made = pb.SimulationStep(fill=True) if count == "max" else pb.SimulationStep(count=count or 0)
+    new_step = pb.SimulationStep(fill=True) if count == "max" else pb.SimulationStep(count=count or 0)
     if isinstance(what, PlanGroupRequest):
-        which = what.WhichOneof("what") or "member"
-        getattr(made, "item" if which == "member" else which).CopyFrom(getattr(what, which))
+        # A step has the same fields for a tree as the request, except that a member goes into `item`.
+        field = what.WhichOneof("what") or "member"
+        getattr(new_step, "item" if field == "member" else field).CopyFrom(getattr(what, field))
     else:
-        made.item.CopyFrom(to_item(what))
-    return made
+        new_step.item.CopyFrom(to_item(what))
+    return new_step
 
 
 def node(name: str = "") -> pb.CandidateKey:

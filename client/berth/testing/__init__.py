@@ -5,7 +5,10 @@
         cluster.create({"kind": "Run", "metadata": {"name": "train"}, "spec": {"runtime": "py"}})
         assert cluster.client.score("train").chosen.name == "py-1"
 
-It needs the `server` extra. `berth.testing.plugin` has the pytest fixture; nothing else here imports pytest.
+It needs the `server` extra.
+
+- `cluster`: the `Cluster`, which starts the server and changes its objects.
+- `plugin`: the pytest fixture `berth_cluster`. Nothing else here imports pytest.
 """
 
 from berth.testing.cluster import Cluster

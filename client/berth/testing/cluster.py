@@ -13,6 +13,7 @@ from berth.sync import SyncClient
 
 Manifest = Mapping[str, Any]
 _EMPTY: Final = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default"}}
+"""The only object of a cluster that is started without a `path`."""
 _NODE: Final = {"cpu": "4", "memory": "16Gi", "pods": "110"}
 
 
