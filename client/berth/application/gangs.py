@@ -117,6 +117,7 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, ex
         size = sum(pod_count(member.manifest) for member in gang.members)
         minimum -= size
         yield from _grouped(group, size, gang.topology, gang.members, whole.origin)
+    # `terms` is None if the templates declare a gang themselves, which then needs no PodGroup.
     if minimum > 0 and loose and terms is not None:
         loose = list(_grouped(name, minimum, text(terms, TOPOLOGY_KEY), loose, whole.origin))
     yield from loose

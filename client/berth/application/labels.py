@@ -1,8 +1,8 @@
 """Gives the Pods of a custom object the labels that its operator would.
 
 Affinity terms and spread constraints may select by those labels, such as the `job-index` of a JobSet. The Pods are
-simulated as Jobs, and Pods with different labels need a Job each. To keep the Jobs few, a Pod set is split by an index
-only if such a rule of the same object reads a label with that index.
+simulated as Jobs, and Pods with different labels need a Job each. To keep the Jobs few, a Pod set (the Pods of one
+template) is split by an index only if such a rule of the same object reads a label with that index.
 """
 
 import re
@@ -35,6 +35,7 @@ class Labeller:
         self._sets = sets
         self._name = name
         self._replicas_before = [0, *accumulate(pods.replicas for pods in sets)]
+        """For each Pod set: the replicas of all sets before it, which is where its `{globalIndex}` starts."""
         words = {word for pods in sets for word in _words_in_rules(pods.template)}
         self._selected_labels = words & kind.labels.keys()
         """The keys of the operator's labels that an affinity term or a spread constraint of the object reads."""
