@@ -1,6 +1,6 @@
 """Queries for `berth-server doctor`: this process's rights, Leases and objects.
 
-It changes nothing: a SelfSubjectAccessReview uses the verb `create`, but is not stored.
+The queries change nothing: a SelfSubjectAccessReview uses the verb `create`, but is not stored.
 """
 
 from collections.abc import AsyncIterator
@@ -71,12 +71,16 @@ class Checkup:
         else:
             return None
         records = {
-            space: await LeaseClient(self._client.connection, space, name).read(_SECONDS) for space in namespaces
+            lease_namespace: await LeaseClient(self._client.connection, lease_namespace, name).read(_SECONDS)
+            for lease_namespace in namespaces
         }
-        return {space: record for space, record in records.items() if record is not None}
+        return {lease_namespace: record for lease_namespace, record in records.items() if record is not None}
 
     async def objects(self, api: Api, **params: str) -> AsyncIterator[dict[str, Any]]:
-        """Yield the objects of a resource in all namespaces, a page at a time. One that is not served has none."""
+        """Yield the objects of a resource in all namespaces, or nothing if the resource is not served.
+
+        `params` are query parameters of the list, such as a selector. The objects are read a page at a time.
+        """
         params["limit"] = str(_PAGE)
         while True:
             try:

@@ -1,5 +1,8 @@
 """The `Store` of a real cluster: reads from and writes to an API server.
 
+Lists and watches go to one `Informer` for each kind. Every write goes through `_write`, which chooses the timeout and
+turns a failure into a KubeError.
+
 Writes are not retried here, because only the caller knows which other writes are in flight. If the connection closes
 during a write, the outcome is unknown and the caller must resolve it.
 """
@@ -52,19 +55,25 @@ _ACCEPTED: Final = 202
 _INVALID: Final = 422
 _SERVER_ERROR: Final = 500
 _LACKS_RIGHT: Final = 'is forbidden: User "'
-"""The words of a 403 from authorization. One from admission has others."""
+"""The words in a 403 from authorization. A 403 from admission, such as from a webhook, has other words."""
 _PROTOBUF: Final = "application/vnd.kubernetes.protobuf"
 _MAGIC: Final = b"k8s\0"
 """Precedes the protobuf envelope, whose field 2 is the object."""
 _UID = (2, 1, 5)
 _VERSION = (2, 1, 6)
+"""The protobuf field numbers that lead from the envelope to `metadata.uid` and `metadata.resourceVersion`."""
 
 
 _Scope = tuple[str, str, str]
-"""The kind, namespace and subresource of the writes that a 429 pauses. It may come from one namespace's webhook."""
+"""The kind, namespace and subresource of the writes that a 429 pauses.
+
+Other writes continue, because the 429 may come from a webhook that applies to only one namespace.
+"""
 
 
 class _Written(msgspec.Struct):
+    """The part of a write's response that `apply` returns."""
+
     metadata: Identity
 
 
@@ -90,6 +99,7 @@ class KubernetesStore(Store):
         self._monotonic = clock.monotonic
         self._paused_until: dict[_Scope, float] = {}
         self._sent_at = deque([-inf] * BUSY_WRITES, BUSY_WRITES)
+        """When the last BUSY_WRITES writes were sent, oldest first, in monotonic seconds."""
         self._write_timeout = write_timeout or WriteTimeout(clock.monotonic)
         self._informers = {
             name: Informer(followed, scheme.decoder, connection, metrics, log, clock, silence=silence)
@@ -115,7 +125,7 @@ class KubernetesStore(Store):
         return await self._informers[kind].version_to_reach(since, namespace)
 
     def busy(self) -> bool:
-        """Whether many writes have just been sent."""
+        """Whether BUSY_WRITES writes were sent within the last BUSY_SECONDS."""
         return self._monotonic() < self._sent_at[0] + BUSY_SECONDS
 
     async def newest(self, kind: str) -> int:
@@ -164,20 +174,23 @@ class KubernetesStore(Store):
     async def apply(self, write: ObjectWrite) -> Identity:
         ref = ObjectRef(write.kind, write.namespace, write.name)
         api = self._scheme.api(write.kind)
-        required = {"uid": write.uid} | ({"resourceVersion": str(write.version)} if write.version else {})
+        # The preconditions keep the write from reaching an object that was replaced or changed meanwhile.
+        preconditions = {"uid": write.uid} | ({"resourceVersion": str(write.version)} if write.version else {})
         match write:
             case PatchObject():
-                body = {**write.body, "metadata": {**write.body.get("metadata", {}), **required}}
+                body = {**write.body, "metadata": {**write.body.get("metadata", {}), **preconditions}}
                 try:
                     answer = await self._write("PATCH", ref, write.subresource, body, MERGE_PATCH)
                 except RefusedError as error:
                     if error.code != _INVALID or not isinstance(write, ExactPatch):
                         raise
+                    # A merge patch re-encodes immutable raw JSON, so the API server has refused it. An update in
+                    # protobuf keeps the bytes.
                     answer = await self._write("PUT", ref, write.subresource, await self._edited(write), _PROTOBUF)
             case CreateObject():
                 answer = await self._write("POST", replace(ref, name=""), "", write.manifest(api), JSON_TYPE)
             case DeleteObject():
-                await self._write("DELETE", ref, "", {"preconditions": required}, JSON_TYPE)
+                await self._write("DELETE", ref, "", {"preconditions": preconditions}, JSON_TYPE)
                 return Identity(write.name, write.namespace, write.uid)
             case _:
                 raise TypeError(type(write).__name__)
@@ -235,13 +248,14 @@ class KubernetesStore(Store):
             # The 5xx may come from a proxy, while the API server still works on the write.
             failure.timeout = timeout
             if gets_more_time:
+                # A status tells the caller that more time would not have helped, which is not known yet.
                 failure.status = ""
         raise failure
 
     async def _is_denied_by_a_start(self, failure: KubeError) -> bool:
-        """Whether the API server has denied a write only because it has not read Berth's roles yet.
+        """Whether the API server has denied a write only because it is starting, and has not read Berth's roles yet.
 
-        The write can be repeated then. As a refusal it would end a caller's reservation for good.
+        Such a write can be repeated. Reporting it as refused would end a caller's reservation for good.
         """
         if not isinstance(failure, RefusedError) or _LACKS_RIGHT not in str(failure):
             return False
@@ -251,8 +265,9 @@ class KubernetesStore(Store):
             return False
 
     def _pause(self, scope: _Scope, seconds: float) -> None:
+        """Delay the writes of `scope` for at least `seconds`, and forget the pauses that have ended."""
         now = self._monotonic()
-        self._paused_until = {other: until for other, until in self._paused_until.items() if until > now}
+        self._paused_until = {paused: until for paused, until in self._paused_until.items() if until > now}
         self._paused_until[scope] = max(self._paused_until.get(scope, now), now + seconds)
 
 

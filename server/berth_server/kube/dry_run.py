@@ -1,4 +1,8 @@
-"""Asks an API server what it would store for a write of any kind of object."""
+"""Asks an API server what it would store for a write of any kind of object.
+
+`berth simulate --helm` uses this to try the objects of a release. The response to a dry run shows the object after
+defaults and admission webhooks, or says why the API server would refuse the object.
+"""
 
 import re
 from http import HTTPStatus
@@ -26,12 +30,14 @@ class DryRunClient:
     """Sends every write with `dryRun=All`, so that nothing is stored. Its methods raise KubeError."""
 
     def __init__(self, connection: Connection, manager: str) -> None:
+        """`manager` is the field manager of the writes, such as `helm`."""
         self._connection = connection
         self._manager = manager
         self._descriptions: dict[str, JSON] = {}
+        """The discovery and OpenAPI documents that were read so far, by path."""
 
     async def get(self, path: str, *, only_metadata: bool = False) -> JSON:
-        """Return an object. It is empty if there is none."""
+        """Return the object at `path`, or an empty dict if there is none."""
         answer = await self._connection.request("GET", path, accept=METADATA_ONLY if only_metadata else JSON_TYPE)
         return _found(answer)
 
@@ -40,20 +46,24 @@ class DryRunClient:
         return _found(await self._connection.request("GET", path, params=params, accept=METADATA_LIST))
 
     async def list_if_allowed(self, path: str, **params: str) -> JSON | None:
-        """Return a list of objects. It is empty if their kind is not served, and None without the right to list."""
+        """Return a list of objects: an empty dict if their kind is not served, and None without the right to list."""
         answer = await self._connection.request("GET", path, params=params, accept=JSON_TYPE)
         return None if answer.code == HTTPStatus.FORBIDDEN else _found(answer)
 
     async def exists(self, path: str) -> bool | None:
-        """Whether an object exists; None without the right to know. It does not read the contents."""
+        """Whether an object exists; None without the right to know. Only the metadata is read."""
         answer = await self._connection.request("GET", path, accept=METADATA_ONLY)
         return None if answer.code == HTTPStatus.FORBIDDEN else bool(_found(answer))
 
     async def path_of(self, manifest: JSON, namespace: str) -> str:
-        """Return the path of an object, or "" if its kind is not served. Without a name, it ends with a slash."""
+        """Return the URL path of a manifest's object, or "" if its kind is not served.
+
+        If the manifest has no name, the path ends with a slash.
+        """
         root = _root(manifest)
         name = quote(str(manifest["metadata"].get("name") or ""), safe="")
         for resource in (await self._description(root)).get("resources") or ():
+            # Discovery also lists subresources, such as `pods/status`, with the kind of their resource.
             if resource["kind"] == manifest["kind"] and "/" not in resource["name"]:
                 scope = f"/namespaces/{quote(namespace, safe='')}" if resource["namespaced"] else ""
                 return f"{root}{scope}/{resource['name']}/{name}"
@@ -68,7 +78,10 @@ class DryRunClient:
         return await self._send("PATCH", path, manifest, _APPLY_PATCH, force=str(force).lower())
 
     async def patch(self, path: str, old: JSON, new: JSON, live: JSON) -> Response:
-        """Try a client-side apply of the manifest `new`, which follows `old`. Raises NullEntryError too."""
+        """Try a client-side apply. Raises NullEntryError too.
+
+        `old` is the previous manifest, `new` the next manifest, and `live` the object as the cluster has it.
+        """
         schemas = (await self._description(f"/openapi/v3{_root(new)}")).get("components", {}).get("schemas", {})
         answer = await self._send("PATCH", path, StrategicPatcher(schemas).patch(old, new, live), STRATEGIC_PATCH)
         if answer.code == HTTPStatus.UNSUPPORTED_MEDIA_TYPE:  # a custom resource
@@ -94,9 +107,11 @@ def warnings_of(answer: Response) -> list[str]:
 
 
 def _found(answer: Response) -> JSON:
+    """Return the body of a response, or an empty dict for a 404."""
     return {} if answer.code == HTTPStatus.NOT_FOUND else json_object(answer)
 
 
 def _root(manifest: JSON) -> str:
+    """Return the URL path of the manifest's API group and version, such as `/apis/apps/v1`."""
     group, _, version = (quote(part, safe="") for part in manifest["apiVersion"].rpartition("/"))
     return f"/apis/{group}/{version}" if group else f"/api/{version}"

@@ -1,4 +1,4 @@
-"""Lists objects that Berth does not watch from an API server, when an explanation needs them."""
+"""Lists objects that Berth does not watch, such as Events, from an API server when an explanation needs them."""
 
 import asyncio
 import re
@@ -16,11 +16,11 @@ from berth_server.objects.followed import Api
 _NAMESPACE: Final = re.compile(r"[a-z0-9-]+")
 _PAGE: Final = 500
 _IN_FLIGHT: Final = 8
-"""For all callers together. The API server has no cache of Events, so each list reaches etcd."""
+"""The limit on concurrent requests of all callers. The API server has no cache of Events, so each list reaches etcd."""
 
 
 class ClusterLookup(Lookup):
-    """Sends one GET for each call.
+    """Sends one GET for each call, and reads only the first page of a list.
 
     The caller limits the time. A short timeout of the request would make the connection restart its watches.
     """
@@ -39,7 +39,7 @@ class ClusterLookup(Lookup):
     @override
     async def find(self, api: Api, namespace: str, selectors: Mapping[str, str]) -> Found:
         if not _NAMESPACE.fullmatch(namespace):
-            return Found(())  # it may be a caller's text, which must not choose the path
+            return Found(())  # the namespace may be a caller's text, which must not choose the URL path
         params = {"limit": str(_PAGE), **selectors}
         async with self._slots:
             page = page_of(await self._connection.request("GET", api.path(namespace), params=params))

@@ -30,6 +30,7 @@ from berth_server.observability.metrics import Metrics
 CONTROLLER: Final = "berth.dev/scheduler"
 DECISION_ANNOTATION: Final = "berth.dev/decision-id"
 REPEAT_SECONDS: Final = 60.0
+"""The shortest time between two updates of a series."""
 SERIES_SECONDS: Final = 360.0
 """An occurrence after a pause longer than this starts a new Event. The API server deletes Events after an hour."""
 PER_SECOND: Final = 200.0
@@ -40,8 +41,12 @@ YIELD_SECONDS: Final = 30.0
 """How long an Event waits for a pause in the binds."""
 RETRY_SECONDS: Final = 5.0
 GIVE_UP_SECONDS: Final = 300.0
+"""A failed Event is sent again after RETRY_SECONDS, until this long after it was first queued."""
 DRAIN_SECONDS: Final = 4.0
-"""With the grace period of running calls, this fits into the 30 s that Kubernetes gives a Pod to stop."""
+"""How long a shutdown waits for queued Events.
+
+With the grace period of running calls, this fits into the 30 s that Kubernetes gives a Pod to stop.
+"""
 _MAX_IN_FLIGHT: Final = 16
 _BATCH: Final = 8
 _POLL_SECONDS: Final = 0.05
@@ -51,10 +56,10 @@ _NAME_CHARACTERS: Final = 220
 
 
 class _Queue(IntEnum):
-    """In the order of sending."""
+    """The queues in which Events wait. An earlier queue is served first."""
 
     DISRUPTIONS = 0
-    """These are few, and nothing records them again. So they do not wait for the binds."""
+    """These Events are few, and nothing records them again. So they do not wait for a pause in the binds."""
     WARNINGS = 1
     BINDS = 2
     RETRIES = 3
@@ -62,6 +67,8 @@ class _Queue(IntEnum):
 
 
 class _Reason(NamedTuple):
+    """What follows from an Event's reason: the Event's `action` and `type` fields, and its queue."""
+
     action: str
     type: str
     queue: _Queue
@@ -91,8 +98,9 @@ class _Event(Mutable):
     queued_at: float = -inf
     retry_at: float = -inf
     is_pending: bool = False
-    """Whether it is queued or in flight."""
+    """Whether the Event is queued or in flight."""
     is_created: bool = False
+    """Whether the API server has the Event, so that further occurrences only patch its count."""
 
 
 class EventRecorder(Recorder):
@@ -117,6 +125,7 @@ class EventRecorder(Recorder):
         self._monotonic = monotonic
         self._busy = busy
         self._series: OrderedDict[tuple[str, str, str], _Event] = OrderedDict()
+        """The recent warnings by the object's UID, the reason and the note without numbers. The stalest comes first."""
         self._queues = {queue: deque[_Event]() for queue in _Queue}
         self._has_queued = asyncio.Event()
         self._sending = Tasks()
@@ -182,6 +191,7 @@ class EventRecorder(Recorder):
             self._metrics.events["dropped"].inc()
 
     def _take_next(self) -> _Event | None:
+        """Remove and return the next Event that may be sent now, or None if all must wait."""
         now = self._monotonic()
         is_busy = self._busy()
         for queue, events in self._queues.items():
@@ -199,7 +209,7 @@ class EventRecorder(Recorder):
         if failure is None or isinstance(failure, ConflictError):
             event.is_created = True
             self._metrics.events["sent"].inc()
-        elif _may_pass(failure) and now < event.queued_at + GIVE_UP_SECONDS:
+        elif _is_transient(failure) and now < event.queued_at + GIVE_UP_SECONDS:
             event.retry_at = now + RETRY_SECONDS
             self._enqueue(event, _Queue.RETRIES)
         else:
@@ -209,6 +219,7 @@ class EventRecorder(Recorder):
                 event.last_seen = -inf
 
     async def _send(self, event: _Event) -> KubeError | None:
+        """Create the Event, or update its count. Return the failure, or None on success."""
         namespace = event.regarding.namespace or "default"
         event.name = event.name or f"{event.regarding.name[:_NAME_CHARACTERS]}.{secrets.token_hex(8)}"
         if event.is_created:
@@ -252,7 +263,7 @@ class EventRecorder(Recorder):
         return {"apiVersion": version, "kind": api.name, "namespace": ref.namespace, "name": ref.name, "uid": ref.uid}
 
 
-def _may_pass(failure: KubeError) -> bool:
+def _is_transient(failure: KubeError) -> bool:
     """Whether the same request may succeed later."""
     return failure.is_unreachable or not isinstance(failure, RefusedError | NotFoundError)
 

@@ -65,13 +65,17 @@ class Reviews:
         return await self._confirmed(lambda: self._has_right(user, right))
 
     async def _confirmed(self, review: Callable[[], Awaitable[Verdict]]) -> Verdict:
-        """Return a grant at once, and a denial only from an API server that has finished starting."""
+        """Run `review`. Return a grant at once, and a denial only from an API server that has finished starting.
+
+        An API server that has not yet read its roles and keys denies valid callers too.
+        """
+        # A grant is a User or True. A denial is None or False.
         if granted := await review():
             return granted
-        # Berth was allowed to send the review, so FORBIDDEN cannot mean that no roles are read yet.
+        # Berth was allowed to send the review, so Start.FORBIDDEN cannot mean that the roles are still unread.
         if await start_of(self._connection) is Start.RUNNING:
             raise UnavailableError("the API server is still starting")
-        return await review()  # it may have finished starting only after the denial
+        return await review()  # the API server may have finished starting only after the denial
 
     async def _user_of(self, token: str) -> User | None:
         answer = await self._ask(TOKEN_REVIEWS, {"token": token, "audiences": [AUDIENCE]}, _TokenReview)
@@ -86,14 +90,14 @@ class Reviews:
         attributes = {"group": right.group, "verb": right.verb, "resource": right.resource}
         if right.namespace:
             attributes["namespace"] = right.namespace
-        asked = {
+        spec = {
             "user": user.name,
             "uid": user.uid,
             "groups": list(user.groups),
             "extra": {key: list(values) for key, values in user.extra.items()},
             "resourceAttributes": attributes,
         }
-        return (await self._ask(ACCESS_REVIEWS, asked, _AccessReview)).status.allowed
+        return (await self._ask(ACCESS_REVIEWS, spec, _AccessReview)).status.allowed
 
     async def _ask(self, api: Api, spec: dict[str, Any], review: type[Review]) -> Review:
         body = {"apiVersion": f"{api.group}/{api.version}", "kind": api.name, "spec": spec}

@@ -42,7 +42,7 @@ class Scheme:
         return self._apis.get(name) or Api(name, has_status=False)
 
     def is_needed(self, name: str) -> bool:
-        """Whether objects with this store name can change an answer."""
+        """Whether objects with this store name can affect a placement, so that a file's loader must not skip them."""
         return name in self.followed or name == "PriorityClass"
 
     def store_name(self, raw: dict[str, Any]) -> str:

@@ -1,6 +1,10 @@
 """A read-only store that lists each resource of a real cluster once.
 
 It sends only GET requests. Unlike an informer, it does not wait for an unavailable API server or a missing resource.
+
+Commands that run without a Berth server use it. `SnapshotStore.request` starts the lists in the background, a `Lister`
+fetches their pages, and `SnapshotStore.list` hands those pages to the scheduler's state. A related resource that cannot
+be listed counts as empty, and `Listed` records why.
 """
 
 import asyncio
@@ -35,7 +39,7 @@ from berth_server.objects.writes import ObjectWrite
 
 _RETRIES: Final = 10
 _RETRY_SECONDS: Final = 1.0
-"""The pause after a lost connection. Both figures are those of client-go."""
+"""The pause after a lost connection. This pause and the number of retries are the same as in client-go."""
 _TOO_MANY_REQUESTS: Final = 429
 _FORBIDDEN: Final = 403
 _READ_ONLY: Final = "a snapshot of a cluster is read-only"
@@ -74,7 +78,7 @@ def _retry_after(response: Response) -> float | None:
 
 
 class Listed(Frozen):
-    """What came of the list of one resource.
+    """The outcome of listing one resource.
 
     Attributes:
         absent: The reason why the resource could not be listed, or None if it was listed.
@@ -90,7 +94,7 @@ class Listed(Frozen):
 
 
 class ListScope(Frozen):
-    """The part of a resource to list: that of a `namespace`, that which matches a field selector, or some `names`."""
+    """Limits a list to one `namespace`, to the objects that match the field selector `fields`, or to some `names`."""
 
     namespace: str = ""
     fields: str = ""
@@ -106,7 +110,9 @@ class SnapshotStore(Store):
     def __init__(self, lister: "Lister") -> None:
         self._lister = lister
         self._requested: dict[str, tuple[asyncio.Task[Listed], asyncio.Queue[_Parts | None]]] = {}
+        """For each kind that is not read yet: the task that lists it, and the queue of its pages. None ends a queue."""
         self.listed = dict.fromkeys(lister.scheme.followed, Listed())
+        """The outcome for each kind. It is set once `list` has yielded the kind's last page."""
 
     def request(self, kinds: Iterable[str], scope: ListScope = WHOLE) -> None:
         """Start to list resources, all at once, so that they show nearly the same moment. Call `list` once for each."""
@@ -141,7 +147,7 @@ class SnapshotStore(Store):
 
     @override
     async def watch(self, kind: str, since: int) -> AsyncIterator[WatchEvent]:
-        """Nothing ever changes."""
+        """Waits forever, because a snapshot never changes."""
         yield await asyncio.Future[WatchEvent]()
 
     @override
@@ -206,6 +212,7 @@ class Lister(Frozen):
                 listed = await self._listed_as(replace(followed, api=followed.served_as(older)), older, put)
         except KubeError as error:
             failure = f"cannot list {followed.api.resource}: {error}"
+            # No placement can be evaluated without the items and the candidates.
             if followed.role in (Role.ITEM, Role.CANDIDATE):
                 raise UnavailableError(failure) from None
             older = None
@@ -215,6 +222,8 @@ class Lister(Frozen):
         return listed
 
     async def _listed_as(self, followed: Followed, older: OlderApi | None, put: Callable[[_Parts], None]) -> Listed:
+        """List the resource in the API version of `followed`. If that is forbidden, try the fallback namespace."""
+
         async def list_in(namespace: str) -> bool:
             """Return False if the user may not list the resource."""
             try:
@@ -243,6 +252,7 @@ class Lister(Frozen):
         return Listed(Absence.FORBIDDEN)
 
     async def _page(self, followed: Followed, namespace: str, token: str) -> ListPage:
+        """Return the page for a continue `token`. If the scope has names, one page has all of those objects."""
         if not self.scope.names:
             return await self._selected(followed, namespace, token, self.scope.fields)
         # A field selector takes one name. A GET would need another right than `list`.

@@ -2,6 +2,10 @@
 
 The Lease must outlast every write, so a long timeout delays the next failover. Writes therefore get extra time only
 after the API server has run out of time, and only as much as the Lease already covers.
+
+For example, a webhook makes a bind time out after 5 s. From then on, `wanted` returns 29 extra seconds. The elector
+writes a longer duration into the Lease, and once that renewal is confirmed, `seconds` returns 34. Two minutes after the
+last slow write, the timeout is 5 s again.
 """
 
 from collections.abc import Callable
@@ -12,13 +16,13 @@ from berth_server.api.ports import LONGEST_WRITE_SECONDS
 
 SHORT_SECONDS: Final = 5
 MEMORY_SECONDS: Final = 120.0
-"""How long a slow write counts. This exceeds the pause before any write that timed out is tried again."""
+"""How long a slow write keeps the timeout raised. This exceeds the pause before any timed-out write is tried again."""
 _NEARLY: Final = 0.5
-"""A response that comes within this many seconds of the timeout was caused by it."""
+"""A failure that comes within this many seconds of the timeout counts as caused by the timeout."""
 
 
 class WriteTimeout:
-    """Learns from the durations of writes. Without leader election, no Lease limits the result."""
+    """Learns the timeout from the durations of writes. Without leader election, no Lease limits the timeout."""
 
     def __init__(
         self,
@@ -48,9 +52,10 @@ class WriteTimeout:
         return SHORT_SECONDS + (int(min(wanted, self._covered())) if wanted else 0)
 
     def answered(self, timeout: int, took: float, *, failed: bool) -> bool:
-        """Record the end of a write, and return whether it ran out of time and can get more.
+        """Record that a write with that `timeout` ended after `took` seconds.
 
-        `failed` means a 5xx or a closed connection.
+        `failed` means a 5xx or a closed connection. Return True if the write ran out of time and a retry can get a
+        longer timeout.
         """
         if failed and took >= timeout - _NEARLY:
             self._want(LONGEST_WRITE_SECONDS)
@@ -61,6 +66,7 @@ class WriteTimeout:
         return False
 
     def _want(self, timeout: int) -> None:
+        """Ask for a timeout of at least `timeout` seconds during the next MEMORY_SECONDS."""
         extra = timeout - SHORT_SECONDS
         is_more = extra > self.wanted()
         self._wanted_until[extra] = self._monotonic() + MEMORY_SECONDS

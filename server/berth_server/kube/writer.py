@@ -50,6 +50,7 @@ class StatusWriter(Writer):
         self._store = store
         self._now = now
         self._slots: dict[str, _Slot] = {}
+        """The items with a write that is waiting, in flight, or not yet shown by the watch, by UID."""
 
     @override
     async def write(self, item: Outgoing, what: Write) -> int:
@@ -72,8 +73,8 @@ class StatusWriter(Writer):
         """
         slot = self._supersede(item)
         async with self._turn(item, slot):
-            changed = self._changed(item, slot, what)
-            version = self._written(slot, await self._store.patch_status(item.ref, changed, version=sent))
+            changed = self._status_body(item, slot, what)
+            version = self._remember_response(slot, await self._store.patch_status(item.ref, changed, version=sent))
         if version <= sent:
             raise OutcomeUnknownError("the fence changed nothing", version=sent)
         return version
@@ -92,11 +93,11 @@ class StatusWriter(Writer):
         slot = self._slots.get(uid)
         if slot is not None:
             slot.seen = max(slot.seen, version)
-            self._let_go(uid, slot)
+            self._drop_if_idle(uid, slot)
 
     @override
     def rewound(self) -> None:
-        """A write in flight records its version when its response arrives."""
+        """Keeps only the slots in use. A write in flight records its version when its response arrives."""
         self._slots = {uid: slot for uid, slot in self._slots.items() if slot.users}
         for slot in self._slots.values():
             slot.version = slot.seen = slot.decided = 0
@@ -105,6 +106,7 @@ class StatusWriter(Writer):
         return self._slots.setdefault(item.ref.uid, _Slot())
 
     def _supersede(self, item: Outgoing) -> _Slot:
+        """Return the item's slot, and make the status messages that wait in the slot give up."""
         slot = self._slot(item)
         slot.superseded += 1
         return slot
@@ -118,43 +120,48 @@ class StatusWriter(Writer):
                 yield
         finally:
             slot.users -= 1
-            self._let_go(item.ref.uid, slot)
+            self._drop_if_idle(item.ref.uid, slot)
 
-    def _let_go(self, uid: str, slot: _Slot) -> None:
+    def _drop_if_idle(self, uid: str, slot: _Slot) -> None:
         # Both conditions are needed, because the watch may show a write before its response arrives. The check also
         # runs after each write, because the watch never shows a deleted item again.
         if not slot.users and slot.seen >= slot.version:
             self._slots.pop(uid, None)
 
     async def _patch(self, item: Outgoing, slot: _Slot, what: StatusPatch) -> int:
-        changed = self._changed(item, slot, what)
+        changed = self._status_body(item, slot, what)
         version = max(slot.version, item.version)
         with _attaching_version(version):
             written = await self._store.patch_status(item.ref, changed, version=version)
-        return self._written(slot, written)
+        return self._remember_response(slot, written)
 
     async def _bind(self, item: Outgoing, slot: _Slot, what: Binding) -> int:
         version = max(slot.version, item.version)
         with _attaching_version(version):
             await self._store.bind(item.ref, what.candidate.name, version=version)
+        # A binding returns no version. No other write of the item can have produced this one.
         return version + 1
 
     async def _delete(self, item: Outgoing, slot: _Slot) -> int:
         ref = item.ref
         version = max(slot.version, item.version)
         with _attaching_version(version):
+            # With version 0, the only precondition is the UID.
             await self._store.apply(DeleteObject(ref.kind, ref.namespace, ref.name, ref.uid, version=0))
         return version + 1
 
-    def _changed(self, item: Outgoing, slot: _Slot, what: StatusPatch) -> dict[str, Any]:
+    def _status_body(self, item: Outgoing, slot: _Slot, what: StatusPatch) -> dict[str, Any]:
+        """Return the `status` of the patch, with the current time filled in and the conditions merged."""
         now = self._now()
         changed = {key: format_time(now) if value is NOW else value for key, value in what.status.items()}
         if what.conditions:
+            # If the watch has not shown the last write yet, the response to that write has the newer conditions.
             newest = slot.conditions if slot.version > item.version else item.conditions
             changed["conditions"] = with_own(newest, what.conditions, now, item.generation)
         return changed
 
-    def _written(self, slot: _Slot, written: Resource) -> int:
+    def _remember_response(self, slot: _Slot, written: Resource) -> int:
+        """Keep the version and the conditions that a patch returned, and return that version."""
         slot.version = version_of(written)
         slot.conditions = written.raw_conditions()
         return slot.version

@@ -69,9 +69,12 @@ _TCP_OPTIONS: Final = {
     "TCP_KEEPINTVL": 2,
     "TCP_KEEPCNT": 2,
 }
-"""By name, because each system lacks some of them."""
+"""The socket options, by name and not by constant, because each operating system lacks some of them."""
 _NEARLY: Final = 0.95
-"""A request that fails after this share of its timeout has timed out. Its caller's own timeout may come just before."""
+"""A request that fails after this share of its timeout counts as timed out.
+
+The share is below 1 because the caller's own timeout may cancel the request just before.
+"""
 _CLOSING_STEPS: Final = 100
 """A limit on the iterations of the event loop that `close` waits. The loop needs about three."""
 
@@ -194,10 +197,12 @@ class Connection:
         self._may_write = may_write
         self._session: _Session | None = None
         self._retired: list[_Session] = []
+        """Replaced sessions. Each is closed when its last request has ended."""
         self._streams: set[_Stream] = set()
         self._renewing = asyncio.Lock()
         self._renewed_at = -_RENEW_PAUSE_SECONDS
-        self._not_renewed = ""
+        self._renewal_error = ""
+        """Why the last reload of the credentials failed; empty if it succeeded."""
         self.accepts_gzip = False
         """Whether large responses may be compressed. That makes a list cost the API server half as much again."""
 
@@ -264,11 +269,11 @@ class Connection:
             check()
             session = self._current
             pool = session.pool(reserved=reserved).connector
-            every = self._headers(session, headers)
+            all_headers = self._headers(session, headers)
             assert pool is not None, "the connection is closed"
             session.running += 1
             try:
-                return await session.route.send(pool, method, target, every, body or b"", limits, check)
+                return await session.route.send(pool, method, target, all_headers, body or b"", limits, check)
             finally:
                 await self._leave(session)
 
@@ -290,8 +295,9 @@ class Connection:
     def _reconnect(self, used: _Session, *, silent_seconds: float) -> None:
         """After a request has timed out, stop relying on the other connections that show no sign of life.
 
-        A load balancer that has lost its API server still answers keepalive probes. Requests in flight are left alone,
-        because aborting a write would make its outcome unknown.
+        A load balancer that has lost its API server still answers keepalive probes. So new requests get new pools in
+        place of those of `used`, and watches that were silent for `silent_seconds` are aborted. Requests in flight are
+        left alone, because aborting a write would make its outcome unknown.
         """
         if used is not self._session or used.http.closed:
             return  # many requests time out together, and the first one has done this
@@ -321,6 +327,7 @@ class Connection:
         opened = partial(self._get, _target(path, params), {"Accept": accept}, limits)
         try:
             async with AsyncExitStack() as stack:
+                # Until the response arrives there is no connection to abort, so `abort` makes this timeout expire.
                 async with asyncio.timeout(None) as opening:
                     stream = _Stream(age, abort=partial(opening.reschedule, 0.0))
                     self._streams.add(stream)
@@ -349,8 +356,8 @@ class Connection:
         except aiohttp.ClientSSLError:
             pass
         await self._renew()
-        if code_of(response := await send()) == _UNAUTHORIZED and self._not_renewed:
-            raise RefusedError(self._not_renewed, code=_UNAUTHORIZED, reason="Unauthorized")
+        if code_of(response := await send()) == _UNAUTHORIZED and self._renewal_error:
+            raise RefusedError(self._renewal_error, code=_UNAUTHORIZED, reason="Unauthorized")
         return response
 
     @asynccontextmanager
@@ -394,6 +401,7 @@ class Connection:
         return outage(error, used.server, str(self._source), used.proxy)
 
     async def _leave(self, session: _Session) -> None:
+        """Record that a request has ended, and close the retired sessions that no request uses any more."""
         session.running -= 1
         if self._retired:
             await self._close_unused()
@@ -410,11 +418,11 @@ class Connection:
             try:
                 async with asyncio.timeout(_RENEW_SECONDS):
                     await self._load()
-                self._not_renewed = ""
+                self._renewal_error = ""
             except CredentialsError as error:
-                self._not_renewed = str(error)
+                self._renewal_error = str(error)
             except TimeoutError:
-                self._not_renewed = f"cannot load cluster credentials from {self._source}: timed out"
+                self._renewal_error = f"cannot load cluster credentials from {self._source}: timed out"
 
     async def _load(self) -> None:
         """Load the credentials. If only the token changed, keep the session; new TLS settings need a new session."""

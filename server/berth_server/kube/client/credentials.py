@@ -1,6 +1,7 @@
 """The address and credentials of a cluster, from kubeconfig files or from the Pod's service account.
 
-A caller that needs newer credentials reads them again.
+A `Source` says where to look, and `Source.read` returns the `Credentials` as they are at that moment. Tokens expire and
+certificates are rotated, so `connection` calls `read` again at `Credentials.aged_at`, and after a 401.
 """
 
 import os
@@ -28,6 +29,7 @@ from berth_server.kube.client.tls import Tls
 FILES_AGE: Final = timedelta(minutes=1)
 """How often credential files are reloaded, since they are rotated. client-go uses the same interval for tokens."""
 EXPIRES_AHEAD: Final = timedelta(minutes=1)
+"""How long before their expiry the credentials of an exec plugin are reloaded."""
 
 
 class CredentialsError(Exception):
@@ -62,7 +64,11 @@ class Source:
     kubeconfig: str = ""
     context: str = ""
     like_kubectl: bool = False
-    """Set for the CLI and the SDK, which share the user's files with kubectl. The server prefers its Pod."""
+    """Whether a kubeconfig wins over the Pod's service account, as in kubectl.
+
+    It is set for the CLI and the SDK, which share the user's files with kubectl. The server prefers its Pod's service
+    account, unless a kubeconfig or a context is named.
+    """
     as_user: str = ""
     as_groups: tuple[str, ...] = ()
     """Whom to impersonate, as with kubectl's --as and --as-group. They replace the settings of the kubeconfig."""
@@ -126,6 +132,7 @@ class Source:
             raise CredentialsError(f"cannot load cluster credentials from {where}: {error}") from None
 
     def _selects_no_cluster(self) -> bool:
+        """Whether the kubeconfig files choose no cluster, in which case kubectl falls back to the Pod's cluster."""
         if self.kubeconfig and not existing_files(self.files):
             return False
         try:
@@ -173,7 +180,10 @@ async def _of_context(context: Context, source: Source) -> Credentials:
 
 
 async def _identity(context: Context, authority: bytes | None, source: Source) -> _Identity:
-    """As in kubectl, a token or password wins over an auth provider, and any credential over an exec plugin."""
+    """Choose what the context's user presents to the API server. `authority` is the cluster's CA bundle.
+
+    As in kubectl, a token or password wins over an auth provider, and any credential over an exec plugin.
+    """
     user = context.user
     provider = context.user.auth_provider
     static = _static_identity(user, context.cluster)
@@ -196,6 +206,7 @@ async def _identity(context: Context, authority: bytes | None, source: Source) -
 
 
 def _static_identity(user: KubeconfigUser, cluster: Cluster) -> _Identity:
+    """Return the credentials that need no command and no issuer: a token, a password or a client certificate."""
     url = cluster.url
     certificate = None
     key = None
@@ -221,6 +232,7 @@ def _plugin_identity(status: ExecStatus) -> _Identity:
 
 def _static_authorization(user: KubeconfigUser) -> str | None:
     """Return the Authorization header for the user's token or password."""
+    # The token file wins. The inline token is the fallback if that file is empty or cannot be read.
     token = user.token
     try:
         token = (read_field("tokenFile", user.token_file) or b"").decode().strip() or token

@@ -52,7 +52,11 @@ async def minor_version(connection: Connection) -> int:
 
 
 async def older_api(connection: Connection, followed: Followed) -> OlderApi | None:
-    """Return how the cluster serves a resource, or None if that is as declared or not at all. Raises a KubeError."""
+    """Return how an older cluster serves a resource. Raises a KubeError.
+
+    The result is the API version to read and the cluster's minor version, such as `v1beta1` and 33. It is None if the
+    cluster serves the resource as `followed` declares it, or not at all.
+    """
     if not followed.older_versions:
         return None
     api = followed.api
@@ -61,7 +65,7 @@ async def older_api(connection: Connection, followed: Followed) -> OlderApi | No
     except RefusedError:
         return None  # a cluster may restrict discovery, and the declared version may work all the same
     versions = [entry.version for entry in group.versions or ()]
-    # The server lists the newest first. One that Berth cannot read is reported only if there is no other.
+    # Try the declared version, then the other readable versions, then the rest. The server lists the newest first.
     for version in sorted(versions, key=lambda name: (name != api.version, not followed.reads(name))):
         if await serves(connection, replace(api, version=version)):
             minor = await minor_version(connection)
@@ -70,6 +74,7 @@ async def older_api(connection: Connection, followed: Followed) -> OlderApi | No
 
 
 async def _get(connection: Connection, path: str, struct: type[_T], what: str) -> _T | None:
+    """Return the document at `path` as `struct`, or None for a 404. `what` names the document in an error."""
     answer = await connection.request("GET", path)
     if answer.code == 404:
         return None

@@ -40,7 +40,7 @@ class Response(Frozen):
 
 
 class Route:
-    """What all writes with the same credentials share. Needs a running event loop."""
+    """Sends writes to one API server, with the address and proxy prepared once. Needs a running event loop."""
 
     def __init__(self, credentials: Credentials) -> None:
         url = URL(credentials.server, encoded=True)
@@ -78,11 +78,13 @@ class Route:
             except TimeoutError as error:
                 raise aiohttp.ConnectionTimeoutError from error
             try:
-                every = CIMultiDict(self._request.headers)
-                every.update(headers)
-                every[hdrs.CONTENT_LENGTH] = str(len(body))
+                all_headers = CIMultiDict(self._request.headers)
+                all_headers.update(headers)
+                all_headers[hdrs.CONTENT_LENGTH] = str(len(body))
                 before_sending()
-                response = await self._exchange(connection, f"{method} {self._prefix}{target} HTTP/1.1", every, body)
+                response = await self._exchange(
+                    connection, f"{method} {self._prefix}{target} HTTP/1.1", all_headers, body
+                )
             except BaseException:
                 abort(connection)
                 connection.close()

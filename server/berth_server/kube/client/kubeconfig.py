@@ -30,7 +30,7 @@ class KubeconfigError(Exception):
 
 
 class NoClusterError(KubeconfigError):
-    """The files select no cluster. In a Pod, kubectl then uses the Pod's own, in the context's `namespace`."""
+    """The files select no cluster. In a Pod, kubectl then uses the Pod's cluster, in the context's `namespace`."""
 
     def __init__(self, problem: str, namespace: str = "") -> None:
         super().__init__(problem)
@@ -146,13 +146,13 @@ class _File(Struct, rename="kebab"):
 
 
 class UserEntry(Frozen):
-    """Where a user is defined."""
+    """The kubeconfig file that defines a user, and the user's name. Refreshed tokens are saved there."""
 
     file: Path
     name: str
 
     def read(self) -> KubeconfigUser:
-        """Return the user as the file has it now; an empty one if it is gone. Raises KubeconfigError."""
+        """Return the user as the file has it now, or an empty user if the entry is gone. Raises KubeconfigError."""
         return next((named.user for named in _read(self.file).users if named.name == self.name), KubeconfigUser())
 
 
@@ -206,7 +206,10 @@ def _check_user(name: str, user: KubeconfigUser) -> None:
 
 
 def existing_files(files: str) -> list[Path]:
-    """Return the paths of a KUBECONFIG list that are not known to be missing. One that cannot be read is an error."""
+    """Return the paths of a KUBECONFIG list that are not known to be missing.
+
+    A file that exists but cannot be read is included, so that reading it reports the error.
+    """
     paths = []
     for file in filter(None, files.split(os.pathsep)):
         path = Path(os.path.expanduser(file))  # noqa: PTH111 - Path.expanduser fails for a user without a home

@@ -1,4 +1,12 @@
-"""Saves new tokens in a kubeconfig file that kubectl and other Berth processes may use at the same time."""
+"""Saves new tokens in a kubeconfig file that kubectl and other Berth processes may use at the same time.
+
+`oidc` calls this module when it refreshes a token. There are two locks:
+
+- A lock on the file's folder lasts for a whole refresh. Only Berth's processes take it.
+- kubectl's lock, the file `FILE.lock`, lasts for one read or write of the file.
+
+A save replaces only the text of the tokens where possible, so the user's comments and layout stay.
+"""
 
 import asyncio
 import codecs
@@ -24,7 +32,7 @@ from berth_server.kube.client.kubeconfig import KubeconfigError, UserEntry
 _LOCK_SECONDS: Final = 5.0
 """kubectl holds its lock for milliseconds, so an older lock was left by a process that died."""
 _TURN_SECONDS: Final = 50.0
-"""Longer than the requests of one refresh may take."""
+"""How long to wait for another process's refresh. This is longer than the requests of one refresh may take."""
 _POLL_SECONDS: Final = 0.05
 _PLAIN: Final = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{5,}")
 """Strings that need no quotes in YAML. `false` and the other keywords are shorter."""
@@ -99,7 +107,7 @@ async def _kubectl_lock(file: Path) -> AsyncIterator[bool]:
 
 
 async def _wait_for(lock: Callable[[], None], seconds: float) -> bool:
-    """Try to take a lock for that long. Return False if another process still holds it."""
+    """Call `lock` until it succeeds, for up to `seconds`. Return False if another process still holds the lock."""
     for _ in range(round(seconds / _POLL_SECONDS)):
         try:
             lock()
@@ -114,6 +122,7 @@ async def _wait_for(lock: Callable[[], None], seconds: float) -> bool:
 
 def _write(file: Path, content: bytes) -> None:
     """Replace the file atomically. Where a new file cannot take its place, overwrite it as kubectl does."""
+    # Replacing a file with several hard links would leave the old tokens under its other names.
     if file.stat().st_nlink == 1:
         try:
             _replace(file, content)
@@ -156,6 +165,7 @@ def with_provider_settings(content: bytes, user: str, settings: Mapping[str, str
         text = content.removeprefix(mark).decode()
         for key, value in settings.items():
             text = _with_setting(text, index, key, value)
+        # Use the edited text only if it parses to exactly the intended data.
         if load_yaml(text) == wanted:
             return mark + text.encode()
     # The file is UTF-16, or reaches the token through a merge key or an alias. Keep its data, without the comments.
@@ -163,6 +173,7 @@ def with_provider_settings(content: bytes, user: str, settings: Mapping[str, str
 
 
 def _with_setting(text: str, user_index: int, key: str, value: str) -> str:
+    """Return the YAML text with one setting of the auth provider of `users[user_index]` replaced or inserted."""
     config = _fields(yaml.compose(text, Parser))["users"].value[user_index]
     for name in ("user", "auth-provider", "config"):
         config = _fields(config)[name]
@@ -182,6 +193,7 @@ def _with_setting(text: str, user_index: int, key: str, value: str) -> str:
 
 
 def _fields(mapping: Any) -> dict[str, Any]:
+    """Return the value nodes of a YAML mapping node, by key."""
     return {key.value: value for key, value in mapping.value}
 
 

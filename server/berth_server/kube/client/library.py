@@ -1,4 +1,4 @@
-"""A client of kubernetes-asyncio that sends its requests through Berth's `Connection`, for calls that are not hot.
+"""A client of kubernetes-asyncio that sends its requests through Berth's `Connection`, for infrequent calls.
 
 The library's own transport reads a kubeconfig differently, and would have other rules for TLS, proxies and renewals.
 Loading the library is slow and takes much memory, so nothing that `serve` or the CLI loads may import this module.

@@ -1,7 +1,8 @@
 """The `oidc` auth provider: uses the ID token of a kubeconfig, and refreshes and saves it when it expires.
 
-Many issuers accept each refresh token once, and return its successor. If that is lost, kubectl is logged out too. So
-everything that can fail is checked before the token is spent, and nothing interrupts the way from there to the file.
+Many issuers accept each refresh token only once, and return a new refresh token with the new ID token. If Berth lost
+the new refresh token, kubectl would be logged out too. So everything that can fail is checked before the old refresh
+token is spent, and no cancellation interrupts the steps from that request to the saved file.
 """
 
 import asyncio
@@ -20,7 +21,7 @@ from berth_server.kube.client.kubeconfig import KubeconfigError, UserEntry
 from berth_server.kube.client.oidc_issuer import Issuer, RefreshRefusedError
 
 _EXPIRES_AHEAD: Final = timedelta(seconds=10)
-"""The same as in client-go."""
+"""How long before its expiry a token is refreshed. This is the same as in client-go."""
 _LATEST_EXPIRY: Final = 2**35
 """In seconds; about the year 3000. A claim may be beyond what `datetime` holds."""
 _log: Final = logging.getLogger(__name__)
@@ -31,7 +32,7 @@ Settings = dict[str, str]
 
 @dataclass(frozen=True, slots=True, repr=False)
 class IdToken:
-    """An ID token, and when to refresh it; None if it never expires."""
+    """An ID token, and when to refresh it. `aged_at` is None if the token never expires."""
 
     value: str
     aged_at: datetime | None
@@ -49,9 +50,10 @@ class Login:
         """The newest tokens, by the refresh token that the file still has. A new login in the file ends their use."""
 
     async def id_token(self, entry: UserEntry, stored: Settings, *, must_save: bool) -> IdToken:
-        """Return a valid ID token. `stored` is what `entry` had when it was read. Raises KubeconfigError.
+        """Return a valid ID token, and refresh it first if necessary. Raises KubeconfigError.
 
-        With `must_save`, a read-only file is an error. Without it, new tokens are then kept in memory.
+        `stored` are the settings that the user's `entry` had when the file was read. With `must_save`, a read-only file
+        is an error. Without `must_save`, new tokens are then kept in memory.
         """
         try:
             token = _valid_token(self._newest(stored))
@@ -69,6 +71,7 @@ class Login:
             raise KubeconfigError(f"oidc of user {entry.name!r}: {error}") from None
 
     def _newest(self, stored: Settings) -> Settings:
+        """Return the file's settings, updated with the newer tokens that could not be saved."""
         return stored | self._unsaved.get(stored.get("refresh-token", ""), {})
 
     async def _refresh(self, entry: UserEntry, *, must_save: bool) -> IdToken:

@@ -40,6 +40,8 @@ class _Discovery(msgspec.Struct):
 
 
 class _Grant(msgspec.Struct):
+    """The response of the token endpoint."""
+
     id_token: str | None = None
     refresh_token: str | None = None
     error: str | None = None
@@ -142,6 +144,7 @@ def _url(name: str, text: str) -> URL:
 
 
 def _check_no_downgrade(issuer: URL, url: URL) -> None:
+    """Raise KubeconfigError if an issuer with TLS refers to a URL without TLS."""
     if issuer.scheme == "https" and url.scheme != "https":
         raise KubeconfigError(f"{issuer.origin()} refers to {url.origin()}, which has no TLS: correct the issuer")
 

@@ -38,12 +38,14 @@ def _variable(name: str) -> str:
 
 
 def _port(parts: SplitResult) -> int | None:
+    """Return the URL's port, or the default port of its scheme. Return None if the port is invalid."""
     with suppress(ValueError):
         return parts.port or _PORTS.get(parts.scheme)
     return None
 
 
 def _proxied(target: SplitResult) -> bool:
+    """Whether the environment's proxy applies to the URL: the host is not loopback, and NO_PROXY does not match."""
     host = target.hostname or ""
     address = _address(target.hostname or "")
     if host in {"", "localhost"} or (address is not None and address.is_loopback):
@@ -59,12 +61,12 @@ def _matches(entry: str, host: str, port: int | None, address: IPv4Address | IPv
     with suppress(ValueError):
         network = ip_network(entry, strict=False)
         return address is not None and address in network
-    name, colon, wanted = entry.rpartition(":")
+    name, colon, entry_port = entry.rpartition(":")
     if not colon:
         name = entry
-        wanted = ""
+        entry_port = ""
     name = name.strip("[]").removeprefix("*")
-    if not name or (wanted and wanted != str(port)):
+    if not name or (entry_port and entry_port != str(port)):
         return False
     if address is not None:
         return address == _address(name)

@@ -20,12 +20,13 @@ class Start(Enum):
 
     FINISHED = auto()
     RUNNING = auto()
+    """The API server is still starting."""
     FORBIDDEN = auto()
-    """The default roles let everybody read /readyz. So they are not read yet, or the cluster has removed them."""
+    """/readyz was denied, which the default roles never do. So the roles are not read yet, or they were removed."""
 
 
 async def start_of(connection: Connection) -> Start:
-    """Ask the API server how far its start is. Raises a KubeError if it does not answer."""
+    """Ask the API server whether it has finished starting. Raises a KubeError if it does not answer."""
     answer = await connection.request("GET", "/readyz", accept="*/*", seconds=_SECONDS)
     if answer.code == HTTPStatus.FORBIDDEN:
         return Start.FORBIDDEN

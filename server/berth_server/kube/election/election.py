@@ -7,11 +7,19 @@ from when they saw that renewal, which is later. So the leader gives up before a
 A write may start only if it ends within the duration that the Lease already states. Every later renewal then states a
 duration that outlasts this write, because the others count from the last renewal that they saw. The leader states more
 than the configured duration while writes or renewals are slow.
+
+For example, with the default times a leader renews every 2 s, and the Lease states 15 s. A write takes at most 9 s, and
+1 s is kept as a margin. So writes may start until 5 s after the last confirmed renewal was sent. The leader gives up
+after 10 s, and another replica takes over after 15 s at the earliest.
+
+`elector` reports the events (`sends`, `sees` and `passes`). A *proposal* is a Lease that this replica wants to write,
+to acquire the Lease or to renew it.
 """
 
 from dataclasses import replace
 from enum import Enum
 from math import ceil, inf
+from typing import NamedTuple
 
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.lease_timing import Timing
@@ -46,6 +54,13 @@ class LeaderState(Enum):
     LOST = "lost"
 
 
+class _SentRenewal(NamedTuple):
+    """When a proposal was sent, and the lease duration that it states."""
+
+    sent_at: float
+    duration: float
+
+
 class Election:
     """The election state of one replica. If `candidate` is false, it only observes the Lease and never leads."""
 
@@ -62,11 +77,13 @@ class Election:
         self.foreign: LeaseRecord | None = None
         """The last Lease that was seen and that another replica wrote."""
         self._seen_at = 0.0
+        """When this replica first saw `record`."""
         self._renewed_at = -inf
+        """When the newest renewal that is confirmed was sent."""
         self._renewal_seconds = 0.0
         """How long the last renewal took to be confirmed."""
-        self._sent: dict[str, tuple[float, float]] = {}
-        """When each renewal was sent, and its duration, by renewTime."""
+        self._sent: dict[str, _SentRenewal] = {}
+        """The recent proposals, by their renewTime."""
         self._writes_end = -inf
         """When the last write can no longer be applied."""
 
@@ -76,8 +93,8 @@ class Election:
         """Record that a proposal is about to be sent. It may succeed even if its response is lost."""
         # Nobody leads on a renewal that is older than the renew deadline.
         oldest = now - self.timing.renew
-        self._sent = {stamp: sent for stamp, sent in self._sent.items() if sent[0] >= oldest}
-        self._sent[proposal.renewed] = now, proposal.duration
+        self._sent = {stamp: sent for stamp, sent in self._sent.items() if sent.sent_at >= oldest}
+        self._sent[proposal.renewed] = _SentRenewal(now, proposal.duration)
 
     def sees(self, record: LeaseRecord | None, now: float) -> None:
         """Record the current Lease, or None if there is none. `now` is the time of the response, not of the request."""
@@ -110,26 +127,27 @@ class Election:
     def proposal(self, now: float, stamp: str, address: str, extra: float = 0.0) -> LeaseRecord | None:
         """Return the Lease that this replica should write now, or None if it must not write the Lease.
 
-        `extra` is the extra time that writes should get, in seconds.
+        `stamp` is the new renewTime, and `address` is where clients reach this replica. `extra` is the extra time that
+        writes should get, in seconds.
         """
         duration = ceil(max(self._wanted_duration() + extra, self._writes_end + self.timing.margin - now))
-        mine = LeaseRecord(self.identity, duration, stamp, stamp, 0, address)
+        own_lease = LeaseRecord(self.identity, duration, stamp, stamp, 0, address)
         known = self.record
         if self.state is LeaderState.LOST or not self.candidate:
             return None
         if known is None:
-            return mine
+            return own_lease
         if self.state is LeaderState.LEADING:
-            return replace(mine, acquired=known.acquired, transitions=known.transitions)
+            return replace(own_lease, acquired=known.acquired, transitions=known.transitions)
         if not self._is_free(known, now):
             return None
-        moved = known.holder != self.identity
-        return replace(mine, transitions=known.transitions + moved)
+        is_new_holder = known.holder != self.identity
+        return replace(own_lease, transitions=known.transitions + is_new_holder)
 
     def may_write(self, now: float, extra: float = 0.0) -> bool:
         """Whether a write that is sent now, with `extra` seconds, will finish before another replica can lead.
 
-        If so, all later proposals outlast it.
+        If so, the end of that write is recorded, and all later proposals state a duration that outlasts the write.
         """
         if self.state is not LeaderState.LEADING or now >= self._gives_up_at:
             return False
@@ -174,6 +192,7 @@ class Election:
         return self._renewed_at + self.timing.renew
 
     def _wanted_duration(self) -> float:
+        """Return the lease duration to state: the configured duration, or a longer one while renewals are slow."""
         timing = self.timing
         took = self._renewal_seconds
         next_confirmed_after = max(timing.retry, took) + took
@@ -183,6 +202,7 @@ class Election:
         return max(timing.lease, timing.lease_for(timing.renew))
 
     def _is_free(self, known: LeaseRecord, now: float) -> bool:
+        """Whether this replica may write the Lease: it has no holder, is this replica's own, or has expired."""
         if known.holder in {"", self.identity}:
             return True
         return now >= self._free_at(known)

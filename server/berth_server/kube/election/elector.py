@@ -54,6 +54,7 @@ class Elector:
     ) -> None:
         self.election = election
         self.address = self.extender = self.tls_name = ""
+        """What this replica publishes in the Lease while it leads. `LeaseRecord` describes the three fields."""
         self._wanted_extra = wanted_extra
         """Returns the extra seconds that writes should get."""
         self._pause: asyncio.Future[None] | None = None
@@ -61,24 +62,30 @@ class Elector:
         self._clock = clock
         self._log = OutageLog.of(log)
         self._sleep = sleep
-        self._looked = False
-        self._beaten = False
-        self._stamped = datetime.min.replace(tzinfo=UTC)
+        self._has_current_lease = False
+        """False after a failure, so that even a leader reads the Lease before its next renewal."""
+        self._had_conflict = False
+        """Whether a step has ended with a conflict or a missing Lease since the last successful step."""
+        self._last_stamp = datetime.min.replace(tzinfo=UTC)
         self._logged_error = ""
-        self._waits_for = ""
+        self._logged_leader = ""
         self._was_free = False
-        self._free_lease: LeaseRecord | None = None
+        """Whether `look` found the Lease missing or released."""
+        self._lease_at_look: LeaseRecord | None = None
 
     async def look(self) -> None:
         """Read the Lease before `run`, for `is_first`. A failure is left to `run` to report."""
         with suppress(KubeError):
-            self._free_lease = record = await self._in_time(self._lease.read)
+            self._lease_at_look = record = await self._in_time(self._lease.read)
             self._was_free = record is None or not record.holder
 
     @property
     def is_first(self) -> bool:
-        """For the leader: whether the Lease was missing or released at `look`, and nobody else has held it since."""
-        return self._was_free and self.election.foreign == self._free_lease
+        """For the leader: whether the Lease was missing or released at `look`, and nobody else has held it since.
+
+        If so, the new leader need not wait for its watches to show the last writes of a previous leader.
+        """
+        return self._was_free and self.election.foreign == self._lease_at_look
 
     async def run(self, changed: Callable[[], None] = lambda: None) -> None:
         """Call `changed` after each step, until leadership is lost. On a standby replica, this never returns."""
@@ -97,7 +104,10 @@ class Elector:
                 self._pause.cancel()
 
     def leads(self) -> bool:
-        """Whether this replica holds the Lease at this moment. If it has missed its renew deadline, `run` returns."""
+        """Whether this replica holds the Lease at this moment.
+
+        If the replica has missed its renew deadline, this call also wakes `run`, which then returns.
+        """
         self.election.passes(self._clock.monotonic())
         if self.election.state is LeaderState.LOST:
             self.renew_now()
@@ -119,7 +129,7 @@ class Elector:
                 record = await self._in_time(self._lease.read)
                 if record is None or record.holder != election.identity:
                     break
-                nobody = replace(
+                released = replace(
                     record,
                     holder="",
                     duration=RELEASED_SECONDS,
@@ -128,7 +138,7 @@ class Elector:
                     extender="",
                     tls_name="",
                 )
-                await self._write(nobody, record.version)
+                await self._write(released, record.version)
                 break
             except ConflictError:
                 # Our own last renewal was applied after we stopped waiting for it.
@@ -144,9 +154,9 @@ class Elector:
         if election.state is LeaderState.LOST:
             return 0.0
         try:
-            if election.state is LeaderState.WAITING or not self._looked:
+            if election.state is LeaderState.WAITING or not self._has_current_lease:
                 election.sees(await self._in_time(self._lease.read), self._clock.monotonic())
-                self._looked = True
+                self._has_current_lease = True
             election.passes(self._clock.monotonic())
             stamp = self._stamp()
             proposal = election.proposal(self._clock.monotonic(), stamp, self.address, self._wanted_extra())
@@ -159,18 +169,19 @@ class Elector:
             # Another replica changed the Lease, or one of our renewals was applied late, so read the Lease again at
             # once. A second failure in a row is logged and retried after a delay, because its cause may be permanent,
             # such as a missing namespace or a webhook.
-            again = self._beaten
-            self._beaten = True
-            return self._failed(error) if again else self._look_again()
+            is_repeated = self._had_conflict
+            self._had_conflict = True
+            return self._failed(error) if is_repeated else self._look_again()
         except KubeError as error:
             return self._failed(error)
         self._logged_error = ""
-        self._beaten = False
+        self._had_conflict = False
         self._log.answered("Lease")
         return election.wait(self._clock.monotonic())
 
     def _look_again(self) -> float:
-        self._looked = False
+        """Make the next step read the Lease first. Return 0, the delay for doing that at once."""
+        self._has_current_lease = False
         return 0.0
 
     def _failed(self, error: KubeError) -> float:
@@ -194,23 +205,23 @@ class Elector:
 
     def _stamp(self) -> str:
         """Return a strictly increasing wall time, which identifies each renewal of this process."""
-        now = max(instant(self._clock.wall()), self._stamped + _MICROSECOND)
-        self._stamped = now
+        now = max(instant(self._clock.wall()), self._last_stamp + _MICROSECOND)
+        self._last_stamp = now
         return now.strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
     def _log_error(self, error: KubeError) -> None:
-        why = str(error)
+        reason = str(error)
         if is_outage(error):
-            self._log.unanswered("Lease", why)
+            self._log.unanswered("Lease", reason)
             return
         self._log.answered("Lease")
-        if why != self._logged_error and not self._log.in_outage:
-            self._logged_error = why
-            self._log.warning("cannot read or write the lease", lease=str(self._lease), reason=why)
+        if reason != self._logged_error and not self._log.in_outage:
+            self._logged_error = reason
+            self._log.warning("cannot read or write the lease", lease=str(self._lease), reason=reason)
 
     def _log_leader(self) -> None:
         leader = self.election.leader(self._clock.monotonic())
         holder = "" if leader is None else leader.holder
-        if holder and holder != self._waits_for and self.election.state is LeaderState.WAITING:
+        if holder and holder != self._logged_leader and self.election.state is LeaderState.WAITING:
             self._log.info("another replica leads", lease=str(self._lease), holder=holder)
-        self._waits_for = holder
+        self._logged_leader = holder

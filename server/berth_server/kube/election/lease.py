@@ -23,7 +23,7 @@ LEASES: Final = Api("Lease", "coordination.k8s.io", plural="leases")
 ADDRESS_ANNOTATION: Final = "berth.dev/leader-address"
 EXTENDER_ANNOTATION: Final = "berth.dev/extender-url"
 TLS_NAME_ANNOTATION: Final = "berth.dev/leader-tls-name"
-_CREATED: Final = frozenset({200, 201})
+_SUCCESS: Final = frozenset({200, 201})
 _FORBIDDEN: Final = 403
 
 
@@ -58,7 +58,9 @@ class LeaseClient:
         self._name = name
         self._path = LEASES.path(namespace, name)
         self._seen = b"{}"
+        """The JSON of the Lease as it was last read or written. A PUT starts from it, and so keeps others' fields."""
         self._methods = ["PUT", "PATCH"]
+        """The methods for an update, in the order in which they are tried."""
 
     def __str__(self) -> str:
         return f"{self._namespace}/{self._name}"
@@ -66,7 +68,7 @@ class LeaseClient:
     async def read(self, seconds: float) -> LeaseRecord | None:
         """Return the current Lease, or None if it does not exist. `seconds` is the timeout."""
         answer = await self._connection.request("GET", self._path, seconds=seconds, reserved=True)
-        if answer.code in _CREATED:
+        if answer.code in _SUCCESS:
             return self._remember(answer)
         failure = read_failure(answer.code, answer.body, answer.retry_after)
         if isinstance(failure, NotFoundError):
@@ -83,7 +85,7 @@ class LeaseClient:
             body |= {"apiVersion": f"{LEASES.group}/{LEASES.version}", "kind": LEASES.name}
             body["metadata"] |= {"namespace": self._namespace, "name": self._name}
             answer = await self._send("POST", LEASES.path(self._namespace), body, seconds)
-        if answer.code not in _CREATED:
+        if answer.code not in _SUCCESS:
             raise write_failure(answer.code, answer.body, answer.retry_after)
         return self._remember(answer)
 
@@ -95,11 +97,11 @@ class LeaseClient:
         answer = await self._send(first, self._path, bodies[first], seconds)
         if answer.code != _FORBIDDEN:
             return answer
-        other = await self._send(second, self._path, bodies[second], seconds)
-        if other.code == _FORBIDDEN:
+        second_answer = await self._send(second, self._path, bodies[second], seconds)
+        if second_answer.code == _FORBIDDEN:
             return answer
         self._methods = [second, first]
-        return other
+        return second_answer
 
     async def _send(self, method: str, path: str, body: dict[str, Any], seconds: float) -> Response:
         return await self._connection.request(

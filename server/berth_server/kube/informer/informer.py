@@ -50,8 +50,9 @@ _FULL_SECONDS: Final = WATCH_SECONDS * 5 / 6 - 1
 _OK: Final = 200
 BASE_SECONDS: Final = 0.2
 CAP_SECONDS: Final = 10.0
+"""The backoff after failures starts at BASE_SECONDS, and doubles up to this limit."""
 _QUIET_SECONDS: Final = 2 * CAP_SECONDS
-"""Errors this close to an outage belong to it: an API server that starts also answers 403 and 404 for a moment."""
+"""Errors this soon after an outage are not logged: an API server that starts also answers 403 and 404 for a moment."""
 HEALTHY_SECONDS: Final = 10.0
 """A watch that lasted this long resets the backoff, even if it ended with an error."""
 SHORT_SECONDS: Final = 1.0
@@ -131,12 +132,15 @@ class Informer:
         self._monotonic = clock.monotonic
         self._silence = silence
         self._reconnect = Reconnect()
-        self._complete_at = clock.monotonic()
+        self._last_data_at = clock.monotonic()
         self._logged = ""
+        """The last failure that was logged. It is empty once the resource can be read again."""
         self._logged_at = 0.0
         self._quiet_until: float | None = None
+        """After an outage, failures are not logged until this monotonic time."""
         self._absent: Absence | None = None
         self._older: OlderApi | None = None
+        """How the cluster serves the resource, or None if it serves the resource as Berth declares it."""
         metrics.watch_last_event_age[followed.kind].set_function(self.age)
 
     @property
@@ -145,11 +149,12 @@ class Informer:
 
     @property
     def _is_unreadable(self) -> bool:
+        """Whether the cluster serves the resource only in an API version that Berth cannot decode."""
         return not self._followed.reads(self._api.version)
 
     def age(self) -> float:
         """Return the seconds since the API server last sent data, or since the start if it has sent none."""
-        return self._monotonic() - self._complete_at
+        return self._monotonic() - self._last_data_at
 
     async def list(self) -> AsyncIterator[Listing]:
         """Yield all objects from a consistent read. After a failure, retry from the first page until it succeeds.
@@ -173,6 +178,7 @@ class Informer:
             except KubeError as error:
                 absent = await absence(self._connection, self._followed, self._api, error)
                 is_newly_forbidden = absent is Absence.FORBIDDEN and self._absent is not absent
+                # A 403 just after an outage may come from an API server that has not read its roles yet.
                 if absent is None or (is_newly_forbidden and self._is_quiet):
                     self._fail(error)
                     continue
@@ -193,21 +199,21 @@ class Informer:
             await self._poll_while_absent()
             raise GoneError(f"{self._followed.api.resource} can be listed again")
         version = since
-        sure = True
+        can_skip_check = True
         while True:
             await asyncio.sleep(self._reconnect.wait(self._monotonic()))
             opened = self._monotonic()
             try:
-                if not sure:
-                    await self._check(version)
-                before = version
-                sure = False
+                if not can_skip_check:
+                    await self._check_can_resume(version)
+                version_at_open = version
+                can_skip_check = False
                 spread = random.uniform(5 / 6, 7 / 6)  # noqa: S311 -- jitter, so that watches do not end together
                 async for event in self._stream(version, round(WATCH_SECONDS * spread)):
                     version = max(version, event.version)
                     yield event
                 # If the watch advanced and ran until its timeout, etcd was not restored, so skip the next check.
-                sure = version > before and self._monotonic() - opened >= _FULL_SECONDS
+                can_skip_check = version > version_at_open and self._monotonic() - opened >= _FULL_SECONDS
             except NotFoundError as error:
                 # The list that follows logs why the resource is missing.
                 self._ended("gone", None, opened)
@@ -230,7 +236,10 @@ class Informer:
         return 0 if isinstance(probed, Absence) else probed
 
     async def version_to_reach(self, since: int, namespace: str) -> int:
-        """Implement `Store.version_to_reach` for this kind."""
+        """Return the version that a watch at `since` must reach to show all changes so far. Raises a KubeError.
+
+        With a `namespace`, the watch need only show the objects that exist there.
+        """
         if namespace:
             # One page of metadata usually has the whole namespace, and saves the second that a bookmark takes.
             path = self._api.path(quote(namespace, safe=""))
@@ -246,8 +255,8 @@ class Informer:
     async def last_change(self, since: int, until: int) -> int:
         """Return the version of the last change after `since` and up to `until`, or `since` if there is none.
 
-        Any write to the cluster raises the version of a list, but a quiet watch shows that only in its next bookmark.
-        A second, short watch gets one sooner. If it does not, the result is `until`.
+        Any write to the cluster raises the version of a list, but a quiet watch shows that only in its next bookmark. A
+        second, short watch gets a bookmark sooner. If that watch does not reach `until` in time, the result is `until`.
         """
         if not since:
             return until  # a watch from 0 starts with the current objects, in any order
@@ -284,20 +293,20 @@ class Informer:
             polls.failed(self._monotonic(), chance=_chance())
             await asyncio.sleep(polls.wait(self._monotonic()))
             try:
-                if await self._has_moved() or await self._probe() is not self._absent:
+                if await self._is_served_differently() or await self._probe() is not self._absent:
                     return
             except KubeError as error:
                 self._fail(error)
             else:
                 self._succeed()
 
-    async def _check(self, version: int) -> None:
+    async def _check_can_resume(self, version: int) -> None:
         """Raise GoneError if etcd was restored to before `version`, because a watch from there would miss events.
 
         A restore restarts the API server and so ends every watch, which is why a check between watches is enough.
         """
         # An upgrade restarts the API server too.
-        if self._older is not None and await self._has_moved():
+        if self._older is not None and await self._is_served_differently():
             raise NotFoundError(f"{self._followed.api.resource} is served differently now")
         newest = await self._probe()
         if isinstance(newest, Absence):
@@ -308,12 +317,13 @@ class Informer:
     # --- list -----------------------------------------------------------------------------------------------------
 
     async def _discover(self) -> None:
+        """Ask API discovery in which version the cluster serves the resource, and read that version from now on."""
         before = self._older
         self._older = await older_api(self._connection, self._followed)
         if self._older != before and self._api != self._followed.api and not self._is_unreadable:
             self._log.info(f"reading {self._api.resource} as {self._api.version}", kind=self._kind)
 
-    async def _has_moved(self) -> bool:
+    async def _is_served_differently(self) -> bool:
         return await older_api(self._connection, self._followed) != self._older
 
     async def _page(self, token: str) -> ListPage:
@@ -328,7 +338,11 @@ class Informer:
     # --- watch ----------------------------------------------------------------------------------------------------
 
     async def _stream(self, version: int, seconds: int, *, feeds_view: bool = True) -> AsyncGenerator[WatchEvent, None]:
-        """Yield the events of one watch. Only one that `feeds_view` says anything about the age of the view."""
+        """Yield the events of one watch request, which starts after `version` and lasts `seconds`.
+
+        `feeds_view` is false for the probe of `last_change`. Its events do not reach the view, so they must not reset
+        `age`.
+        """
         params = {
             "watch": "1",
             "allowWatchBookmarks": "true",
@@ -346,19 +360,20 @@ class Informer:
                 self._succeed()
             splitter = LineSplitter()
             pause = ShortSteps(self._clock)
-            looked_at = 0.0
+            last_chunk_done_at = 0.0
             while chunk := await response.content.readany():
                 now = self._monotonic()
                 if feeds_view:
-                    self._complete_at = now
+                    self._last_data_at = now
                 for line in splitter.feed(chunk):
                     yield event_of(self._kind, line, self._decoder)
                     await pause()  # `readany` does not yield to other tasks while it has data
-                if now - looked_at < self._followed.moderation:
-                    await self._let_more_come(response)
-                looked_at = self._monotonic()
+                # The stream is busy if this chunk came soon after the previous chunk was handled.
+                if now - last_chunk_done_at < self._followed.moderation:
+                    await self._pause_for_batch(response)
+                last_chunk_done_at = self._monotonic()
 
-    async def _let_more_come(self, response: aiohttp.ClientResponse) -> None:
+    async def _pause_for_batch(self, response: aiohttp.ClientResponse) -> None:
         """Pause a busy stream so that events arrive in batches.
 
         Waking up to read the socket costs twice as much as handling an event.
@@ -370,11 +385,12 @@ class Informer:
             transport.resume_reading()
 
     def _ended(self, cause: str, error: KubeError | None, opened: float) -> None:
+        """Count the end of a watch that began at `opened`, and set the backoff. `cause` is the label of the metric."""
         self._metrics.watch_restarts[self._kind, cause].inc()
         now = self._monotonic()
         lived = now - opened
         # A load balancer cuts a watch that is idle for its timeout. If more is wrong, the next request says so.
-        has_worked = self._complete_at >= opened and lived >= SHORT_SECONDS
+        has_worked = self._last_data_at >= opened and lived >= SHORT_SECONDS
         if error is None or (has_worked and isinstance(error, DisconnectedError)):
             self._reconnect.closed(now, chance=_chance(), lived=lived)
         elif isinstance(error, GoneError):
@@ -388,18 +404,19 @@ class Informer:
         return {"labelSelector": self._followed.selector} if self._followed.selector else {}
 
     def _fail(self, error: KubeError, *, lived: float = 0.0) -> None:
+        """Back off after a failed request, and log the failure unless it is part of an outage."""
         now = self._monotonic()
         retry_after = error.retry_after if isinstance(error, UnavailableError) else 0.0
         self._reconnect.failed(now, chance=_chance(), lived=lived, retry_after=retry_after)
         if is_outage(error):
-            self._witness(error, now)
+            self._report_outage(error, now)
         elif self._log.in_outage and self._quiet_until is None:
             self._quiet_until = now + _QUIET_SECONDS
         if not self._is_quiet:
             self._log.answered(self._kind)
             self._log_failure(error, now)
 
-    def _witness(self, error: KubeError, now: float) -> None:
+    def _report_outage(self, error: KubeError, now: float) -> None:
         """Report an outage, unless an optional resource may fail alone, as when its conversion webhook is down."""
         followed = self._followed
         is_required = followed.role is Role.ITEM or not (followed.optional or followed.addon)
@@ -417,17 +434,17 @@ class Informer:
     def _log_failure(self, error: KubeError, now: float) -> None:
         if isinstance(error, NotFoundError):
             api = self._followed.api
-            said = (
+            message = (
                 f"the API server has no {api.resource} of {api.group}/{api.version}: waiting until its CRD is installed"
             )
         elif isinstance(error, RefusedError) and error.reason == "Forbidden":
-            said = f"{error}: add list and watch on {self._followed.api.resource} to Berth's ClusterRole"
+            message = f"{error}: add list and watch on {self._followed.api.resource} to Berth's ClusterRole"
         else:
-            said = str(error)
-        if said != self._logged or now - self._logged_at >= SAY_AGAIN_SECONDS:
-            self._logged = said
+            message = str(error)
+        if message != self._logged or now - self._logged_at >= SAY_AGAIN_SECONDS:
+            self._logged = message
             self._logged_at = now
-            self._log.warning(said, kind=self._kind)
+            self._log.warning(message, kind=self._kind)
 
     def _log_absence(self, absent: Absence | None) -> None:
         """Log one line when the resource becomes absent, and one when it is available again."""
@@ -447,7 +464,8 @@ class Informer:
             self._log.info(f"{api.resource} is available now", kind=self._kind)
 
     def _succeed(self) -> None:
-        self._complete_at = self._monotonic()
+        """Record that the API server has answered: reset `age`, and end the reports of an outage or a failure."""
+        self._last_data_at = self._monotonic()
         self._quiet_until = None
         self._log.answered(self._kind)
         if self._logged:

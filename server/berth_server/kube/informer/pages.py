@@ -1,4 +1,8 @@
-"""Reads the pages of a list. It validates the list, and leaves the items as raw JSON."""
+"""Reads the pages of a list response, for the informer and for snapshots.
+
+Only the list itself is validated. The items stay raw JSON, so that one item that cannot be decoded does not fail the
+page.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
@@ -17,6 +21,7 @@ MAX_EMPTY_PAGES: Final = 3
 """The limit on consecutive empty pages. An empty page is valid, but an endless series of them is not."""
 _OK: Final = 200
 _ITEM_LEVEL: Final = 3
+"""The nesting level of an item in the JSON of a page: the page is 1, and the array `items` is 2."""
 _SHOWN: Final = 64
 
 
@@ -62,20 +67,20 @@ async def pages_of(fetch: Callable[[str], Awaitable[ListPage]]) -> AsyncGenerato
     to encode a page as Berth needs to apply it, so the next page is requested before this one is yielded.
     """
     page = await fetch("")
-    given = set[str]()
-    empty = 0
+    used_tokens = set[str]()
+    empty_pages = 0
     while token := page.metadata.continue_:
-        empty = 0 if page.items else empty + 1
-        if token in given or empty > MAX_EMPTY_PAGES:
+        empty_pages = 0 if page.items else empty_pages + 1
+        if token in used_tokens or empty_pages > MAX_EMPTY_PAGES:
             raise UnavailableError("the list does not end: the API server never sends the last page")
-        following = asyncio.ensure_future(fetch(token))
+        next_page = asyncio.ensure_future(fetch(token))
         try:
-            yield page, not given
-            page = await following
+            yield page, not used_tokens
+            page = await next_page
         finally:
-            following.cancel()  # this also silences a failure that nobody has awaited
-        given.add(token)
-    yield page, not given
+            next_page.cancel()  # this also silences a failure that nobody has awaited
+        used_tokens.add(token)
+    yield page, not used_tokens
 
 
 def page_of(answer: Response) -> ListPage:
@@ -93,6 +98,7 @@ def page_of(answer: Response) -> ListPage:
 
 
 def _decoded(body: bytes) -> ListPage:
+    """Parse the body of a page, and repair its text if the first try fails."""
     try:
         return _split(body)
     except msgspec.DecodeError:

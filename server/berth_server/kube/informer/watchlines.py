@@ -21,6 +21,7 @@ MAX_LINE_BYTES: Final = 32 * 2**20
 """Far above etcd's limit on an object (1.5 MiB). A longer line cannot be a watch event."""
 _GONE: Final = 410
 _OBJECT_LEVEL: Final = 2
+"""The nesting level of the object in the JSON of an event, which is level 1."""
 _TYPES: Final = {member.value: member for member in EventType}  # calling an Enum is ten times as slow
 
 
@@ -76,27 +77,28 @@ def event_of(kind: str, line: bytes, decoder: Decoder) -> WatchEvent:
 
     Raises GoneError for an ERROR event with code 410, and UnavailableError for other errors and invalid lines.
     """
+    # The usual event is decoded in one pass. The rest of this function handles bookmarks, errors and bad objects.
     if (change := decoder.decode_change(kind, line)) is not None:
         return WatchEvent(_TYPES[change.type], kind, version_of(change.object), change.object)
     try:
-        read = _line_of(with_valid_text(line))
+        parsed = _line_of(with_valid_text(line))
     except msgspec.DecodeError as error:
         raise UnavailableError(f"not a watch event: {error}") from None
-    if read.type == "ERROR":
-        status = status_of(read.object)
+    if parsed.type == "ERROR":
+        status = status_of(parsed.object)
         if status.code == _GONE:
             raise GoneError(status.message or "the version to watch from is too old")
         text = f"the watch ended with an error: {status.message or 'no message'} ({status.code or 'no code'})"
         raise UnavailableError(text, retry_after=status.retry_after)
-    if read.type == "BOOKMARK":
-        return WatchEvent(EventType.BOOKMARK, kind, bare_version(read.object))
+    if parsed.type == "BOOKMARK":
+        return WatchEvent(EventType.BOOKMARK, kind, bare_version(parsed.object))
     try:
-        resource = decoder.decode_served(kind, read.object)
+        resource = decoder.decode_served(kind, parsed.object)
     except DecodeError as error:
-        odd = error.undecodable
-        version = bare_version(read.object) if odd.metadata is None else odd.metadata.version
-        return WatchEvent(_TYPES[read.type], kind, version, undecodable=odd)
-    return WatchEvent(_TYPES[read.type], kind, version_of(resource), resource)
+        undecodable = error.undecodable
+        version = bare_version(parsed.object) if undecodable.metadata is None else undecodable.metadata.version
+        return WatchEvent(_TYPES[parsed.type], kind, version, undecodable=undecodable)
+    return WatchEvent(_TYPES[parsed.type], kind, version_of(resource), resource)
 
 
 def _line_of(line: bytes) -> _Line:
@@ -105,6 +107,7 @@ def _line_of(line: bytes) -> _Line:
 
 
 def _deep_line(line: bytes) -> _Line:
+    """Parse an event whose object is nested too deeply for msgspec, by cutting the object out and keeping it raw."""
     spans = containers(line, _OBJECT_LEVEL)
     if len(spans) != 1:
         raise msgspec.DecodeError(TOO_DEEP)

@@ -2,6 +2,10 @@
 
 A file that the user named must consist of objects. A file in a folder or an archive may be something else, and is then
 skipped. A damaged document is skipped only if it cannot have had an object that Berth needs.
+
+For example, a syntax error in a ConfigMap usually gives only a note. In a Pod it fails the load, because the Pod's
+Node would seem emptier than it is. `manifests.load_cluster` is the caller. `file.is_member` is true for a file that was
+found in a folder or an archive.
 """
 
 import codecs
@@ -32,18 +36,26 @@ _LOGS: Final = re.compile(
     rb"^==== START logs for (.*) ====\r?$(?:(?s:.*?)(?P<end>==== END logs for \1 ====\r?$)|(?s:.*))",
     re.MULTILINE,
 )
-_LAST_WORDS: Final = re.compile(rb"^Cluster info dumped to .*\s*\Z", re.MULTILINE)
+_CLOSING_LINE: Final = re.compile(rb"^Cluster info dumped to .*\s*\Z", re.MULTILINE)
+"""The line with which `kubectl cluster-info dump` ends its output."""
 _BUNDLE_FOLDER: Final = "cluster-resources"
 _SHORT_NAMES: Final = {"pvs": "persistentvolumes", "pvcs": "persistentvolumeclaims", "resourcequota": "resourcequotas"}
+"""Names of files and folders in a support bundle that differ from the resource's plural."""
 _SHOWN: Final = 3
 _PROGRESS_EVERY: Final = 1000
 _TYPE_FIELD: Final = re.compile(r"""\b(apiVersion|kind)["']?\s*:[ \t"']*([^\s"',}]+)""")
 _TYPE_LINE: Final = re.compile(r"""^\ufeff?([ \t-]*)([{\[].*|["']?(?:apiVersion|kind)\b.*)""", re.MULTILINE)
-"""A line that starts with such a field, or with a bracket, inside which indentation tells nothing."""
+"""A line that starts with `apiVersion` or `kind`, or with a bracket, inside which indentation tells nothing.
+
+Group 1 is the indentation, and group 2 the rest of the line.
+"""
 
 
 class Damage:
-    """Decides from its text whether Berth may need a document of one file that does not parse. In doubt, it does."""
+    """Guesses from the text of a document that does not parse whether Berth needs its objects.
+
+    An instance serves one file. In doubt, the objects count as needed.
+    """
 
     def __init__(self, file: File, unpacker: Unpacker) -> None:
         self._file = file
@@ -52,7 +64,7 @@ class Damage:
     def may_be_needed(self, fault: Fault) -> bool | None:
         """Return whether the fault may hide an object that Berth needs, or None if there is no sign of any object."""
         if fault.text:
-            # If the last document is damaged, the file may be truncated, and have lost more of what it has.
+            # If the last document is damaged, the file may be truncated, and may have lost objects of any type in it.
             is_last = self._file.data.endswith(fault.text.encode())
             types = _own_types(fault.text)
             if types and not (self._needs(types) or (is_last and self._has_needed_types)):
@@ -70,6 +82,7 @@ class Damage:
 
     @cached_property
     def _mentions_a_kind(self) -> bool:
+        """Whether the file's text anywhere looks like a list of objects, or names a kind that Berth watches."""
         kinds = "|".join(map(re.escape, self._unpacker.scheme.followed))
         pattern = rf"(?i)kind\W+(?:List|(?:{kinds})(?:List)?)\b|apiVersion\W+[\w./]+\W+items\b"
         return re.search(pattern.encode(), self._file.data.replace(b"\0", b"")) is not None
@@ -77,6 +90,7 @@ class Damage:
 
 def _own_types(text: str) -> set[tuple[str, str]]:
     """Return each (apiVersion, kind) that the outermost objects may have. Deeper fields are references."""
+    # The values of `apiVersion` and of `kind` that appear at each indentation.
     levels: dict[int, dict[str, list[str]]] = {}
     for line in _TYPE_LINE.finditer(text):
         for field, value in _TYPE_FIELD.findall(line[2]):
@@ -89,39 +103,44 @@ def _own_types(text: str) -> set[tuple[str, str]]:
         outer = inner[0]
     versions = outer["apiVersion"]
     kinds = outer["kind"]
+    # Some object has no apiVersion.
     if len(versions) < len(kinds):
         versions.append("")
     return set(product(set(versions), set(kinds)))
 
 
 class LoadReporter(Frozen):
-    """Receives a line that describes the current step, and notes for the user."""
+    """The callbacks of a load: `progress` gets a line about the current step, and `note` a remark for the user."""
 
     progress: Callable[[str], None] = lambda _line: None
     note: Callable[[str], None] = lambda _line: None
 
 
 class BundleReader:
-    """Reads the sources of one cluster."""
+    """Reads the sources of one cluster. A source is one value of `--cluster`: a file, a folder, an archive or `-`."""
 
     def __init__(self, scheme: Scheme, reporter: LoadReporter) -> None:
         self.scheme = scheme
         self.reporter = reporter
         self._damaged: list[str] = []
+        """The problems of the damaged objects that were skipped in the current source."""
         self.unpacker = Unpacker(scheme, self._damaged.append)
         self._count = 0
         self._aliases = Aliases()
 
     def read(self, source: str, stdin: BinaryIO | None, *, alone: bool) -> Iterator[list[ManifestObject]]:
-        """Yield the objects of each file of a source. `alone`: there is no other source. Raises ManifestError."""
+        """Yield a list of objects for each file of a source. Raises ManifestError.
+
+        `alone` means that there is no other source. Only then is a file from `berth dump` reported as IsDumpError.
+        """
         skipped: list[str] = []
         names = []
         for file in files(source, stdin, skip=skipped.append):
             if isinstance(file, Fault):
                 raise ManifestError(str(file))
             if not file.is_member and _DUMP.match(file.data):
-                merged = ManifestError(f"{shown(file.name)}: only manifests can be merged; give --cluster once")
-                raise IsDumpError(file) if alone else merged
+                cannot_merge = ManifestError(f"{shown(file.name)}: only manifests can be merged; give --cluster once")
+                raise IsDumpError(file) if alone else cannot_merge
             names.append(PurePath(file.name))
             try:
                 yield list(self._counted(file, self._objects(_without_logs(_as_utf8(file)), skipped)))
@@ -147,11 +166,13 @@ class BundleReader:
             yield listed
 
     def _objects(self, file: File, skipped: list[str]) -> Iterator[ManifestObject]:
+        """Yield the objects of one file. Add the file's name to `skipped` if a document is not a Kubernetes object."""
         implied = self._implied(file) if file.is_member else {}
         if values := split(file, self._aliases, self.reporter.progress):
             for number, value in enumerate(values, 1):
                 yield from self.unpacker.unpack(f"{shown(file.name)}: document {number}", value, implied)
             return
+        # The fast path does not know this file's layout, so use the full parser.
         is_empty = True
         damage = Damage(file, self.unpacker)
         for document in documents(
@@ -182,6 +203,7 @@ class BundleReader:
         return {"kind": kind} if kind else {}
 
     def _kind_named(self, plural: str) -> str:
+        """Return the kind for a name such as `pods` or `pvcs`, or "" if Berth reads no such resource."""
         plural = plural.replace("-", "")
         plural = _SHORT_NAMES.get(plural, plural)
         apis = (CORE_EVENTS, *(followed.api for followed in self.scheme.followed.values()))
@@ -203,6 +225,7 @@ class BundleReader:
         return value
 
     def _has_objects(self, value: Any, implied: JSON) -> bool:
+        """Whether a document looks like a Kubernetes object or a list of objects, and not like other YAML or JSON."""
         if isinstance(value, list):
             if not value:
                 return bool(implied)
@@ -216,7 +239,7 @@ class BundleReader:
 
 
 def _as_utf8(file: File) -> File:
-    """Convert the UTF-16 that Windows PowerShell writes. If that fails, the parser words the error."""
+    """Convert the UTF-16 that Windows PowerShell writes. If that fails, the parser reports the error later."""
     if not file.data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return file
     try:
@@ -226,10 +249,13 @@ def _as_utf8(file: File) -> File:
 
 
 def _without_logs(file: File) -> File:
-    """Blank out the container logs that `kubectl cluster-info dump` prints between its lists, and its last words."""
+    """Remove the container logs that `kubectl cluster-info dump` prints between its lists, and its closing line.
+
+    The logs become empty lines, so that errors have the line numbers of the original file.
+    """
     data = file.data
-    if last_words := _LAST_WORDS.search(data, max(len(data) - 1024, 0)):
-        data = data[: last_words.start()]
+    if closing_line := _CLOSING_LINE.search(data, max(len(data) - 1024, 0)):
+        data = data[: closing_line.start()]
     if _LOG_START in data:
         data = _LOGS.sub(lambda logs: b"\n" * logs[0].count(b"\n") if logs["end"] else logs[0], data)
     return replace(file, data=data)

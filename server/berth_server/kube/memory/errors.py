@@ -8,7 +8,7 @@ class ManifestError(Exception):
 
 
 class IsDumpError(ManifestError):
-    """The only source was written by `berth dump`. It is attached, because a pipe cannot be read twice."""
+    """The only source is a file from `berth dump`. `file` has its content, because a pipe cannot be read twice."""
 
     def __init__(self, file: File) -> None:
         super().__init__(f"{file.name}: a dump cannot be served; read it with `berth VERB --cluster FILE`")

@@ -30,7 +30,9 @@ class History:
     def __init__(self, limit: int) -> None:
         self._changes: deque[StoredChange] = deque(maxlen=limit)
         self._appended = 0
+        """The position of the next change. Positions count all changes so far, including the dropped ones."""
         self._floor = 0
+        """The oldest version after which no change was dropped. A watch cannot start before this version."""
         self._waiting: set[asyncio.Future[None]] = set()
 
     def append(self, change: StoredChange) -> None:
@@ -44,6 +46,7 @@ class History:
     def skip_to(self, version: int) -> None:
         """Forget all changes up to `version`. A watch that has not seen them gets GoneError."""
         self._changes.clear()
+        # Count a change that is not kept, so that even a watch that was up to date has fallen behind.
         self._appended += 1
         self._floor = version
         self.wake()

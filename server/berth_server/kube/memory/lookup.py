@@ -12,7 +12,7 @@ from berth_server.objects.reports import CORE_EVENTS
 
 
 class FileLookup(Lookup):
-    """Returns a whole namespace at once, so it needs no selectors."""
+    """Returns all objects of a kind in the namespace, and ignores the selectors."""
 
     def __init__(self, store: EmbeddedStore) -> None:
         self._store = store
@@ -27,4 +27,5 @@ class FileLookup(Lookup):
 
 
 def _store_names(api: Api) -> tuple[str, ...]:
+    """Return the store names of a resource's objects. Files may have Events of the core API or of events.k8s.io."""
     return (api.name, EVENTS.name) if api == CORE_EVENTS else (api.name,)

@@ -1,8 +1,14 @@
 """Loads a cluster from manifests, for `--cluster FILE|DIR|-`.
 
-It loads all objects that Berth needs or fails, because a skipped one would cause wrong answers. Missing UIDs and
-creation times are filled in. By default the cluster's clock is stopped at a time taken from the manifests, so that the
-heartbeats of Runtime Pods do not expire. Specs are not validated here, and the store assigns the resource versions.
+It loads all objects that Berth needs or fails, because a skipped object would cause wrong answers. The steps are:
+
+1. Read the files, and keep one copy of each object.
+2. Choose the cluster's current time. By default the clock is stopped at a time taken from the manifests, so that the
+   heartbeats of Runtime Pods do not expire.
+3. Fill in what an API server would have set: priorities, UIDs and creation times.
+
+An object with a resourceVersion was exported from a cluster, so admission has already checked and completed it. Specs
+are not validated here, and the store assigns new resource versions.
 """
 
 import re
@@ -31,8 +37,9 @@ from berth_server.objects.timestamps import format_time, parse_time
 
 _UIDS: Final = uuid.uuid5(uuid.NAMESPACE_DNS, "berth.dev")
 """The UUIDv5 namespace of generated UIDs. Never change it: a file must always yield the same UIDs."""
-_USUAL_TIME: Final = 20
-_KINDS: Final = ("Pod", POD_GROUP, COMPOSITE_POD_GROUP)
+_USUAL_TIME_LENGTH: Final = 20
+"""The length of a timestamp such as 2026-01-01T00:00:00Z."""
+_WITH_PRIORITY: Final = ("Pod", POD_GROUP, COMPOSITE_POD_GROUP)
 _WITH_QUANTITIES: Final = frozenset(
     (
         "Pod",
@@ -60,7 +67,11 @@ class _AsOf(Frozen):
 
 
 class LoadedCluster(Frozen):
-    """A cluster's objects in input order, and the cluster's current time."""
+    """A cluster's objects in input order, and the cluster's current time, `as_of`.
+
+    `as_of_origin` says how that time was chosen. If `live` is true the clock runs on from there; otherwise it is
+    stopped.
+    """
 
     objects: list[JSON | Verbatim]
     as_of: datetime
@@ -89,24 +100,24 @@ def load_cluster(
     given = _given(as_of, now) if as_of else None
     reader = BundleReader(scheme, reporter or LoadReporter())
     stdin = stdin or getattr(sys.stdin, "buffer", None)
-    files = (file for one in (source, *more) for file in reader.read(one, stdin, alone=not more))
+    files = (file for path in (source, *more) for file in reader.read(path, stdin, alone=not more))
     merged = _merged(files, scheme, reader.reporter)
     if not merged:
         raise ManifestError(f"{'stdin' if source == '-' else source}: there is no Kubernetes object in it")
     moment = given or _time_of(merged, now)
     created = format_time(moment.instant)
-    objects = [_completed(one, created) for one in with_priorities(merged, reader.reporter.note)]
-    _check_uids(one for one in merged if one.kind in scheme.followed)
+    objects = [_completed(manifest, created) for manifest in with_priorities(merged, reader.reporter.note)]
+    _check_uids(manifest for manifest in merged if manifest.kind in scheme.followed)
     if warning := next(_doubtful_quantities(merged), None):
         reader.reporter.note(FileWarning(warning))
-    lacking = frozenset(scheme.followed.keys() - reader.unpacker.listed - {one.kind for one in merged})
+    lacking = frozenset(scheme.followed.keys() - reader.unpacker.listed - {manifest.kind for manifest in merged})
     if "Pod" in lacking:
         _warn_of_empty_nodes(merged, scheme, reader.reporter)
     return LoadedCluster(objects, moment.instant, moment.origin, moment.live, lacking)
 
 
 def _warn_of_empty_nodes(objects: list[ManifestObject], scheme: Scheme, reporter: LoadReporter) -> None:
-    if any(_is_real_node(one, scheme) for one in objects):
+    if any(_is_real_node(manifest, scheme) for manifest in objects):
         reporter.note("the dump contains no Pods, so all Nodes seem empty: add `pods -A` to kubectl get")
 
 
@@ -117,22 +128,26 @@ def _time_of(objects: list[ManifestObject], now: datetime) -> _AsOf:
 
 
 def _doubtful_quantities(objects: Iterable[ManifestObject]) -> Iterator[str]:
-    """Check the objects that no API server has stored. Most repeat the quantities of another, and are not decoded."""
+    """Yield a warning for each quantity that is probably a mistake, in the objects that no API server has stored.
+
+    Most objects repeat the quantities of an earlier object, and are not decoded.
+    """
     checked: set[bytes] = set()
-    for one in objects:
-        if one.version or one.kind not in _WITH_QUANTITIES:
+    for manifest in objects:
+        if manifest.version or manifest.kind not in _WITH_QUANTITIES:
             continue
         lists = _RESOURCE_LIST.findall(
-            one.raw.source if isinstance(one.raw, Verbatim) else msgspec.json.encode(one.raw)
+            manifest.raw.source if isinstance(manifest.raw, Verbatim) else msgspec.json.encode(manifest.raw)
         )
         if not checked.issuperset(lists):
             checked.update(lists)
-            for path, problem in doubtful_quantities(_whole(one)):
-                yield shown(f"{one.place}: {one.title}: {'.'.join(map(str, path))}: {problem}")
+            for path, problem in doubtful_quantities(_whole(manifest)):
+                yield shown(f"{manifest.place}: {manifest.title}: {'.'.join(map(str, path))}: {problem}")
 
 
-def _is_real_node(one: ManifestObject, scheme: Scheme) -> bool:
-    node = one.resource(scheme) if one.kind == "Node" and one.version else None
+def _is_real_node(manifest: ManifestObject, scheme: Scheme) -> bool:
+    """Whether the object is a Node that was exported from a running cluster, and not written by hand."""
+    node = manifest.resource(scheme) if manifest.kind == "Node" and manifest.version else None
     return node is not None and "kubernetes.io/os" in (node.metadata.labels or ())
 
 
@@ -147,17 +162,22 @@ def _merged(files: Iterable[list[ManifestObject]], scheme: Scheme, reporter: Loa
     merged: dict[tuple[str, str, str], ManifestObject] = {}
     differing: dict[tuple[str, str, str], None] = {}
     for file in files:
-        own: dict[tuple[str, str, str], ManifestObject] = {}
-        for one in file:
-            key = one.kind, one.namespace, one.name
-            other = own.setdefault(key, one)
-            if other is not one and scheme.is_needed(one.kind) and not (one.uid and one.uid == other.uid):
-                raise one.fault(f"the same object is in {other.place}")
-            if (other := merged.setdefault(key, one)) is one:
+        in_this_file: dict[tuple[str, str, str], ManifestObject] = {}
+        for manifest in file:
+            key = manifest.kind, manifest.namespace, manifest.name
+            earlier = in_this_file.setdefault(key, manifest)
+            if (
+                earlier is not manifest
+                and scheme.is_needed(manifest.kind)
+                and not (manifest.uid and manifest.uid == earlier.uid)
+            ):
+                raise manifest.fault(f"the same object is in {earlier.place}")
+            if (earlier := merged.setdefault(key, manifest)) is manifest:
                 continue
-            if not (is_version(one.version) and is_version(other.version) and int(one.version) < int(other.version)):
-                merged[key] = one
-            if not _are_alike(one, other, scheme):
+            have_versions = is_version(manifest.version) and is_version(earlier.version)
+            if not (have_versions and int(manifest.version) < int(earlier.version)):
+                merged[key] = manifest
+            if not _are_alike(manifest, earlier, scheme):
                 differing[key] = None
     if differing:
         kept = merged[next(iter(differing))]
@@ -167,19 +187,19 @@ def _merged(files: Iterable[list[ManifestObject]], scheme: Scheme, reporter: Loa
     return list(merged.values())
 
 
-def _are_alike(one: ManifestObject, other: ManifestObject, scheme: Scheme) -> bool:
-    """Whether Berth reads the same of two objects, apart from their identity."""
-    if one.kind not in scheme.decoder or one.raw == other.raw:
+def _are_alike(first: ManifestObject, second: ManifestObject, scheme: Scheme) -> bool:
+    """Whether two copies of an object agree in all that Berth reads, apart from UID, version and creation time."""
+    if first.kind not in scheme.decoder or first.raw == second.raw:
         return True
     try:
-        return _content(one, scheme) == _content(other, scheme)
+        return _content(first, scheme) == _content(second, scheme)
     except msgspec.DecodeError:  # a number is out of range
         return False
 
 
-def _content(one: ManifestObject, scheme: Scheme) -> Resource:
+def _content(manifest: ManifestObject, scheme: Scheme) -> Resource:
     # Some fields stay JSON, whose layout differs between files.
-    resource = scheme.decoder.decode(one.kind, msgspec.json.encode(_whole(one), order="sorted"))
+    resource = scheme.decoder.decode(manifest.kind, msgspec.json.encode(_whole(manifest), order="sorted"))
     metadata = structs.replace(resource.metadata, resource_version="", uid="", creation_timestamp=None)
     return structs.replace(resource, metadata=metadata)
 
@@ -188,6 +208,7 @@ def _content(one: ManifestObject, scheme: Scheme) -> Resource:
 
 
 def _given(text: str, now: datetime) -> _AsOf:
+    """Parse the value of `--as-of`."""
     if text == "now":
         return _AsOf(now, "--as-of now", live=True)
     instant = parse_time(text)
@@ -201,73 +222,85 @@ def _newest(stamps: Iterable[_AsOf]) -> _AsOf | None:
 
 
 def _heartbeats(objects: list[ManifestObject]) -> Iterator[_AsOf]:
-    for one in objects:
-        if one.heartbeat and (instant := parse_time(one.heartbeat)):
-            yield _AsOf(instant, f"the last heartbeat of {one.title}")
+    for manifest in objects:
+        if manifest.heartbeat and (instant := parse_time(manifest.heartbeat)):
+            yield _AsOf(instant, f"the last heartbeat of {manifest.title}")
 
 
 def _creations(objects: list[ManifestObject]) -> Iterator[_AsOf]:
     """Yield the creation times. A deletionTimestamp is not used, because it is usually in the future."""
     # Times of the usual form, such as 2026-01-01T00:00:00Z, are ordered like their text. Only the newest is needed.
-    newest = max((one.created for one in objects if len(one.created) == _USUAL_TIME), default="")
-    for one in objects:
-        if (one.created == newest or len(one.created) != _USUAL_TIME) and (instant := parse_time(one.created)):
-            yield _AsOf(instant, f"the creation of {one.title}")
+    newest = max((manifest.created for manifest in objects if len(manifest.created) == _USUAL_TIME_LENGTH), default="")
+    for manifest in objects:
+        may_be_newest = manifest.created == newest or len(manifest.created) != _USUAL_TIME_LENGTH
+        if may_be_newest and (instant := parse_time(manifest.created)):
+            yield _AsOf(instant, f"the creation of {manifest.title}")
 
 
 # --- completion ----------------------------------------------------------------------------------------------------
 
 
-def _uid(one: ManifestObject) -> str:
-    return one.uid or str(uuid.uuid5(_UIDS, f"{one.kind}/{one.namespace}/{one.name}"))
+def _uid(manifest: ManifestObject) -> str:
+    return manifest.uid or str(uuid.uuid5(_UIDS, f"{manifest.kind}/{manifest.namespace}/{manifest.name}"))
 
 
-def _completed(one: ManifestObject, as_of: str) -> JSON | Verbatim:
-    if one.uid and one.created:
-        return one.raw
-    uid = _uid(one)
-    created = one.created or as_of
-    if isinstance(one.raw, Verbatim):
-        one.raw.uid = uid
-        one.raw.created = created
-        return one.raw
-    return {**one.raw, "metadata": {**one.raw["metadata"], "uid": uid, "creationTimestamp": created}}
+def _completed(manifest: ManifestObject, as_of: str) -> JSON | Verbatim:
+    """Return the object for the store, with a UID and a creation time. The default creation time is `as_of`."""
+    if manifest.uid and manifest.created:
+        return manifest.raw
+    uid = _uid(manifest)
+    created = manifest.created or as_of
+    if isinstance(manifest.raw, Verbatim):
+        manifest.raw.uid = uid
+        manifest.raw.created = created
+        return manifest.raw
+    return {**manifest.raw, "metadata": {**manifest.raw["metadata"], "uid": uid, "creationTimestamp": created}}
 
 
 def _check_uids(objects: Iterable[ManifestObject]) -> None:
     uids: dict[str, ManifestObject] = {}
-    for one in objects:
-        if (other := uids.setdefault(_uid(one), one)) is not one:
-            raise one.fault(f"metadata.uid {_uid(one)} is also that of {other.title} in {other.place}")
+    for manifest in objects:
+        if (earlier := uids.setdefault(_uid(manifest), manifest)) is not manifest:
+            raise manifest.fault(f"metadata.uid {_uid(manifest)} is also that of {earlier.title} in {earlier.place}")
 
 
 def with_priorities(found: list[ManifestObject], note: Callable[[str], None]) -> Iterator[ManifestObject]:
-    """Yield the objects. One without a priority gets the priority and the policy of its class or the default class."""
-    classes = PriorityClasses({one.name: _whole(one) for one in found if one.kind == "PriorityClass"})
+    """Yield the objects, with their priorities filled in as admission would do.
+
+    A Pod or group without a priority gets the priority and the preemption policy of its PriorityClass, or of the
+    default class. `note` gets a line for each class that is missing.
+    """
+    classes = PriorityClasses(
+        {manifest.name: _whole(manifest) for manifest in found if manifest.kind == "PriorityClass"}
+    )
     missing: dict[str, str] = {}
-    for one in found:
-        raw = _whole(one) if _may_need_class(one, classes) else {}
+    for manifest in found:
+        raw = _whole(manifest) if _may_need_class(manifest, classes) else {}
         spec = raw.get("spec")
         name = classes.needed_by(spec) if isinstance(spec, dict) else None
         if name is None:
-            yield one
+            yield manifest
         elif fields := classes.fields(name):
             if fields.get("preemptionPolicy") != "Never":
                 fields.pop("preemptionPolicy", None)  # keep the object's own policy
-            yield structs.replace(one, raw=raw | {"spec": raw["spec"] | fields})
+            yield structs.replace(manifest, raw=raw | {"spec": raw["spec"] | fields})
         else:
-            missing.setdefault(name, one.title)
-            yield one
+            missing.setdefault(name, manifest.title)
+            yield manifest
     for name, title in missing.items():
         note(f"{title} gets priority 0: it has no spec.priority, and the files have no valid PriorityClass {name}")
 
 
-def _may_need_class(one: ManifestObject, classes: PriorityClasses) -> bool:
-    """Rule out most objects without decoding them. One with a resourceVersion has been admitted."""
-    if one.version or one.kind not in _KINDS:
+def _may_need_class(manifest: ManifestObject, classes: PriorityClasses) -> bool:
+    """Rule out most objects without decoding them. An object with a resourceVersion has passed admission."""
+    if manifest.version or manifest.kind not in _WITH_PRIORITY:
         return False
-    return bool(classes.default) or not isinstance(one.raw, Verbatim) or b"priorityClassName" in bytes(one.raw.source)
+    return (
+        bool(classes.default)
+        or not isinstance(manifest.raw, Verbatim)
+        or b"priorityClassName" in bytes(manifest.raw.source)
+    )
 
 
-def _whole(one: ManifestObject) -> JSON:
-    return one.raw.whole() if isinstance(one.raw, Verbatim) else one.raw
+def _whole(manifest: ManifestObject) -> JSON:
+    return manifest.raw.whole() if isinstance(manifest.raw, Verbatim) else manifest.raw

@@ -1,6 +1,8 @@
-"""Splits a file into the JSON of its objects without building them, which takes a fraction of the time and memory.
+"""Splits a file into the raw JSON of its objects, without building Python objects for the whole file.
 
-It knows the layouts that programs write. For any other file, `berth.manifests.documents` parses or words the error.
+This fast path takes a fraction of the time and memory of a full parse. It knows only the layouts that programs such as
+kubectl write. For any other file `split` returns None, and `bundles` calls `berth.manifests.documents`, which parses
+the file or reports the error.
 """
 
 import codecs
@@ -25,14 +27,18 @@ _OTHER_BREAKS: Final = (b"\r", b"\n...", b"\n--- ", b"\n---\t", *(char.encode() 
 """These may start a line or a document in ways that only the full parser knows."""
 _UNINDENTED: Final = re.compile(rb"\n(?=[^ \n])")
 _BETWEEN: Final = re.compile(rb"\n(?=\{)")
+"""The line break between two top-level JSON objects."""
 
 
 class _Head(msgspec.Struct, rename="camel", gc=False):
+    """The type of a document, and its raw `items` if it has that field."""
+
     api_version: str | None = None
     kind: str | None = None
     items: list[msgspec.Raw] | msgspec.UnsetType | None = msgspec.UNSET
 
     def as_list(self) -> dict[str, Any] | None:
+        """Return the document as a mapping if it is a list of objects, such as a PodList; otherwise None."""
         if self.items is msgspec.UNSET or not (self.kind or "").endswith("List"):
             return None
         return {"apiVersion": self.api_version, "kind": self.kind, "items": self.items}
@@ -54,7 +60,7 @@ def split(file: File, aliases: Aliases, progress: Callable[[str], None]) -> list
     if not values or not all(head.kind for head, _ in values):
         return None
     if file.is_member and any(head.items is msgspec.UNSET for head, _ in values):
-        return None  # it may be no Kubernetes object
+        return None  # in a folder or an archive, a document that is not a list may be no Kubernetes object
     return [head.as_list() or source for head, source in values]
 
 
@@ -99,6 +105,7 @@ def _yaml_values(
         return msgspec.Raw(msgspec.json.encode(value[0] if is_item else value))
 
     values = []
+    # The start and the end of each document, in turn.
     bounds = [0, *(at for match in _SEPARATOR.finditer(data) for at in match.span()), len(data)]
     try:
         for start, end in zip(bounds[::2], bounds[1::2], strict=True):
@@ -108,6 +115,7 @@ def _yaml_values(
                     values.append((_heads.decode(source), source))
                 continue
             starts = _starts_of_items(data, items.end(), end)
+            # Parse the list without its items first, and then each item alone.
             rest = _yaml((data[start : items.start()] + b"items: []\n" + data[starts[-1] : end]).decode(), aliases)
             head = _heads.decode(msgspec.json.encode(rest))
             if not (head.kind or "").endswith("List") or head.items != []:
@@ -130,6 +138,7 @@ def _starts_of_items(data: bytes, first: int, end: int) -> list[int]:
 
 
 def _yaml(text: str, aliases: Aliases) -> Any:
+    """Parse YAML with the fast parser for plain block style, or with the full parser if the text needs it."""
     try:
         return block_value(text, aliases)
     except UnusualError:

@@ -2,6 +2,9 @@
 
 Following the Kubernetes API conventions, a timestamp is an RFC 3339 value in a field whose name ends in Time or
 Timestamp.
+
+`--play` uses this to run a saved cluster on the real clock. A heartbeat that was 3 s old when the cluster was saved is
+then 3 s old at the start.
 """
 
 from dataclasses import replace
@@ -23,6 +26,7 @@ def brought_to(cluster: LoadedCluster, now: datetime) -> LoadedCluster:
 
 
 def _moved(value: Any, by: timedelta, field: str = "") -> Any:
+    """Return a copy of a JSON value with its timestamps shifted. `field` is the key under which the value stands."""
     match value:
         case Verbatim():
             return _moved(value.whole(), by)

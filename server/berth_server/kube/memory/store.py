@@ -62,6 +62,7 @@ class Watch(AsyncIterator[WatchEvent]):
         self._since = since
         self._newest = newest
         self._place: int | None = None
+        """The position of the next change in the history, or None before the first read."""
         self._closed = False
 
     def __aiter__(self) -> Self:
@@ -110,6 +111,8 @@ class Watch(AsyncIterator[WatchEvent]):
 
 
 class _Encoded(Frozen):
+    """A stored object as JSON bytes. An object from a file may instead stay a `Verbatim` until its first write."""
+
     json: bytes
     uid: str
     version: int
@@ -135,6 +138,7 @@ class EmbeddedStore(Store):
     ) -> None:
         self._scheme = scheme
         self._objects: dict[str, dict[tuple[str, str], _Stored]] = {}
+        """The objects by kind, and then by namespace and name."""
         self._histories: dict[str, History] = {}
         self._version = 0
         self._limit = history
@@ -152,10 +156,10 @@ class EmbeddedStore(Store):
     async def list(self, kind: str) -> AsyncIterator[Listing]:
         """Objects are sorted by namespace and name."""
         version = self._version
-        every = [stored for _, stored in sorted(self._objects.get(kind, {}).items())]
-        for start in range(0, len(every) or 1, PAGE):
-            is_last = start + PAGE >= len(every)
-            page = every[start : start + PAGE]
+        objects = [stored for _, stored in sorted(self._objects.get(kind, {}).items())]
+        for start in range(0, len(objects) or 1, PAGE):
+            is_last = start + PAGE >= len(objects)
+            page = objects[start : start + PAGE]
             decoder = self._scheme.decoder
             resources, undecodable = decoder.decode_all(
                 kind, (stored.resource(decoder) if isinstance(stored, Verbatim) else stored.json for stored in page)
@@ -194,8 +198,8 @@ class EmbeddedStore(Store):
         # A round trip through JSON copies the caller's values and turns msgspec.Raw into plain data.
         patch = msgspec.json.decode(msgspec.json.encode(status))
         if self._scheme.api(ref.kind).merges_conditions and patch.get("conditions"):
-            there = (old.get("status") or {}).get("conditions") or ()
-            patch["conditions"] = merge_by_type(there, patch["conditions"])
+            old_conditions = (old.get("status") or {}).get("conditions") or ()
+            patch["conditions"] = merge_by_type(old_conditions, patch["conditions"])
         new = {**old, "status": merge_patch(old.get("status"), patch)}
         if _canonical(new) == _canonical(old):
             return self._decoded(ref.kind, stored)
@@ -218,8 +222,14 @@ class EmbeddedStore(Store):
             raise ConflictError(f"{_named(ref)} is already assigned, gated or terminating")
         status = {key: value for key, value in (old.get("status") or {}).items() if key != "nominatedNodeName"}
         bound = {"type": "PodScheduled", "status": "True", "lastTransitionTime": format_time(self._now())}
-        others = [other for other in status.get("conditions") or () if other.get("type") != bound["type"]]
-        new = {**old, "spec": {**spec, "nodeName": target}, "status": {**status, "conditions": [*others, bound]}}
+        other_conditions = [
+            condition for condition in status.get("conditions") or () if condition.get("type") != bound["type"]
+        ]
+        new = {
+            **old,
+            "spec": {**spec, "nodeName": target},
+            "status": {**status, "conditions": [*other_conditions, bound]},
+        }
         await self._commit(ref, EventType.MODIFIED, self._successor(stored, new))
 
     @override
@@ -304,8 +314,8 @@ class EmbeddedStore(Store):
 
     def sources(self, kind: str, namespace: str) -> Iterable[msgspec.Raw | bytes]:
         """Yield the JSON of a namespace's objects. It may lack the metadata that the store has filled in."""
-        for (where, _), stored in self._objects.get(kind, {}).items():
-            if where == namespace:
+        for (object_namespace, _), stored in self._objects.get(kind, {}).items():
+            if object_namespace == namespace:
                 yield stored.source if isinstance(stored, Verbatim) else stored.json
 
     # --- helpers -----------------------------------------------------------------------------------------------
@@ -342,6 +352,7 @@ class EmbeddedStore(Store):
         return stored
 
     def _new(self, raw: JSON, metadata: JSON) -> tuple[ObjectRef, _Stored]:
+        """Return the reference and the encoding of a new object, without storing it. Raises ConflictError."""
         ref = self._ref_of(raw)
         if (ref.namespace, ref.name) in self._objects.get(ref.kind, {}):
             raise ConflictError(f"{_named(ref)} already exists")
@@ -372,7 +383,10 @@ class EmbeddedStore(Store):
 
 
 def _updated(old: JSON, raw: JSON, *, status_apart: bool) -> JSON:
-    """Return `raw` with the fields of `old` that an update must keep, and a new generation if the spec changed."""
+    """Return `raw` with the fields of `old` that an update must keep, and a new generation if the spec changed.
+
+    `status_apart` means that the kind has a status subresource, so the update keeps the old status.
+    """
     kept = {key: old["metadata"].get(key) for key in ("uid", "creationTimestamp", "generation", "resourceVersion")}
     new = {**raw, "metadata": {**raw["metadata"], **{key: value for key, value in kept.items() if value is not None}}}
     if status_apart:

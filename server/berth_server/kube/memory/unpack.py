@@ -1,7 +1,10 @@
 """Converts documents to objects: flattens lists, validates metadata, and normalizes objects for the store.
 
-Raw JSON is decoded straight into the structs that Berth needs. Only what fails there is parsed and checked by field.
-An error names the file, the object and the field. Specs are validated later, by the adapters in the `kinds` package.
+There are two paths. On the fast path, `_verbatim` decodes raw JSON straight into the struct that Berth needs. An object
+that fails there, or that is parsed already, takes the slow path: `_checked` validates it field by field, and an error
+names the file, the object and the field. Specs are validated later, by the adapters in the `kinds` package.
+
+Throughout, `where` is the file and document for messages, such as `pods.yaml: document 1, items[3]`.
 """
 
 import re
@@ -86,6 +89,7 @@ class Unpacker:
         """The kinds of which a typed list was read. If such a list is empty, the cluster has no such objects."""
         self._skip = skip
         self._kinds: dict[tuple[str, str], tuple[str, JSON, bool] | None] = {}
+        """The results of `_kind_of`, by apiVersion and kind."""
 
     def unpack(self, where: str, value: Any, implied: JSON) -> Iterator[ManifestObject]:
         """Yield the object in a document, or the items of a List or an array. Raises ManifestError.
@@ -100,7 +104,10 @@ class Unpacker:
             raise ManifestError(f"{where}: is nested too deeply, or contains itself") from None
 
     def _item_type(self, of_list: JSON, implied: JSON) -> JSON:
-        """Return the apiVersion and kind that the items of a list may omit, as those from an API server do."""
+        """Return the apiVersion and kind that a list's items may omit, and record the kind in `listed`.
+
+        For example, the items of a PodList from an API server do not say that they are Pods.
+        """
         if of_list["kind"] != "List":
             implied = {"apiVersion": of_list.get("apiVersion"), "kind": of_list["kind"].removesuffix("List")}
         if implied:
@@ -108,7 +115,10 @@ class Unpacker:
         return implied
 
     def misspelling(self, value: JSON) -> str:
-        """Return the fix if an object would be lost or misread because its type is almost one that Berth reads."""
+        """Return the fix if an object would be lost or misread because its type is almost a type that Berth reads.
+
+        For `kind: pod`, the fix is "kind must be written Pod". The result is empty if nothing is wrong.
+        """
         if (followed := self.scheme.followed.get(self.scheme.store_name(value))) is not None:
             _, slash, version = (value.get("apiVersion") or "").partition("/")
             if slash and followed.older_versions and not followed.reads(version):
@@ -126,7 +136,7 @@ class Unpacker:
         return "" if _KIND.fullmatch(value["kind"]) else "kind must consist of ASCII letters and digits"
 
     def may_need(self, api_version: str, kind: str) -> bool:
-        """Whether Berth reads objects or lists of this type, or of one that it may be a damaged spelling of."""
+        """Whether Berth reads objects or lists of this type, or the type may be a damaged spelling of such a type."""
         named = {"apiVersion": api_version, "kind": kind.removesuffix("List")}
         if self.scheme.is_needed(self.scheme.store_name(named)):
             return True
@@ -166,7 +176,7 @@ class Unpacker:
             yield from self._unpack(f"{where}, items[{index}]", item, of_items)
 
     def _verbatim(self, where: str, source: msgspec.Raw, implied: JSON) -> ManifestObject | None:
-        """Decode an object without building its JSON. Return None if anything about it is unusual."""
+        """The fast path: decode an object without building its JSON. Return None if anything about it is unusual."""
         try:
             if (known := self._kind_of(source, implied)) is None:
                 return None
@@ -191,7 +201,10 @@ class Unpacker:
         return ManifestObject(where, kind, namespace, name, uid, created, version, verbatim, heartbeat or "")
 
     def _kind_of(self, source: msgspec.Raw, implied: JSON) -> tuple[str, JSON, bool] | None:
-        """Return an object's store name, its apiVersion and kind, and whether it has a namespace."""
+        """Return an object's store name, its apiVersion and kind, and whether it has a namespace.
+
+        Return None if the object needs the slow path: it has no kind, is a list, or has a misspelled type.
+        """
         if first := _TYPE_FIRST.match(source):
             key = first[1].decode(), first[2].decode()
         else:
@@ -214,6 +227,7 @@ def _parsed(where: str, source: msgspec.Raw) -> Any:
 
 
 def _checked(where: str, kind: str, value: JSON, unpacker: Unpacker) -> ManifestObject:
+    """The slow path: validate the type and metadata of a parsed object, and decode it. Raises ManifestError."""
     metadata = value.get("metadata")
     scheme = unpacker.scheme
     name = _text(metadata, "name", f"{where}: {kind}: metadata") if isinstance(metadata, dict) else ""

@@ -1,6 +1,7 @@
-"""An object of a file that is known to decode. It is a view of the file's bytes.
+"""An object from a file that is known to decode, kept as a view of the file's bytes to save time and memory.
 
-The struct from its validation is kept until the first list takes it, so that most objects are decoded only once.
+The loader decodes each object to validate it. That struct is kept until the store's first list takes it, so that most
+objects are decoded only once.
 """
 
 from typing import Any
@@ -13,7 +14,7 @@ from berth_server.objects.resources import Resource
 
 
 class Verbatim(msgspec.Struct, gc=False):
-    """`source` is the JSON from the file. The namespace, UID, creation time and version here override it.
+    """`source` is the JSON from the file. The namespace, UID, creation time and version here override the source's.
 
     The loader fills in those fields, and one store then owns the object.
     """
@@ -28,6 +29,7 @@ class Verbatim(msgspec.Struct, gc=False):
     uid: str
     created: str
     decoded: Resource | None = None
+    """The struct from the validation, until `resource` hands it out."""
     version: int = 0
 
     @property
