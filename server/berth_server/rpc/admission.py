@@ -1,6 +1,7 @@
-"""Limits the number of concurrent calls, and rejects new calls during shutdown.
+"""Limits the number of concurrent gRPC calls, and rejects new calls during shutdown.
 
-It needs no lock, because there is no await between the check and the increment.
+This has nothing to do with the admission of Kubernetes. The limiter needs no lock, because there is no await between
+the check and the increment.
 """
 
 from types import TracebackType
@@ -20,10 +21,12 @@ class CallLimiter:
     """
 
     def __init__(self, limit: int = DEFAULT_LIMIT, what: str = "calls") -> None:
+        """`what` is the plural noun for the counted calls in error messages, such as "watches"."""
         self._what = what
         self._limit = limit
         self._in_progress = 0
         self._share = limit - limit // 4
+        """The limit for one authenticated caller."""
         self._by_caller: dict[str, int] = {}
         self._closed = False
         self._turned_away = 0

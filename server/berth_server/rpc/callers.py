@@ -24,9 +24,9 @@ def identity_of(context: Context) -> str:
     """
     if context.peer().startswith("unix:"):
         return UNIX_IDENTITY
-    known = context.auth_context()
+    peer_properties = context.auth_context()
     for key in ("x509_common_name", "x509_subject_alternative_name"):
-        for name in known.get(key) or ():
+        for name in peer_properties.get(key) or ():
             return CERTIFICATE + name.decode(errors="replace")
     return LOCAL_IDENTITY
 

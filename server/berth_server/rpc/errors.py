@@ -50,7 +50,8 @@ def _bad_request(error: PlacementError) -> Detail:
 def _resource_info(default_type: str, key: str, **by_kind: str) -> Callable[[PlacementError], Detail]:
     """Return a builder of the ResourceInfo for a missing object. `key` is the metadata key of the object's name.
 
-    `by_kind` overrides `default_type` for the given kinds of item.
+    `by_kind` overrides `default_type` for the given kinds of item. For example, `Pod="Node"` says that the missing
+    candidate of a Pod is a Node.
     """
 
     def build(error: PlacementError) -> Detail:
@@ -137,7 +138,10 @@ def message_of(error: PlacementError) -> Detail:
 
 
 def sent_metadata(reason: Reason, metadata: Mapping[str, str]) -> Mapping[str, str]:
-    """Return an error's metadata for a client. It says if the error is passing, so that no client needs a list."""
+    """Return an error's metadata for a client, with the key PASSING added if the error is temporary.
+
+    With that key, a client needs no list of the temporary reasons.
+    """
     return {**metadata, PASSING: "true"} if is_passing(reason, metadata) else metadata
 
 
@@ -179,13 +183,13 @@ def _packed(message: Detail) -> AnyMessage:
 def _fitting(violations: Sequence[FieldViolation]) -> list[Detail]:
     """Return as many violations as fit in the trailers. If some are omitted, a last entry counts them."""
     fitting: list[Detail] = []
-    room = _MAX_VIOLATIONS
+    bytes_left = _MAX_VIOLATIONS
     for index, violation in enumerate(violations):
         row = details_pb.BadRequest.FieldViolation(
             field=_cut(violation.field, _MAX_VALUE), description=_cut(violation.description, _MAX_VALUE)
         )
-        room -= row.ByteSize()
-        if room < 0:
+        bytes_left -= row.ByteSize()
+        if bytes_left < 0:
             rest = f"and {len(violations) - index} more wrong fields"
             fitting.append(details_pb.BadRequest.FieldViolation(field="...", description=rest))
             break
@@ -194,6 +198,7 @@ def _fitting(violations: Sequence[FieldViolation]) -> list[Detail]:
 
 
 def _cut(text: str, most: int) -> str:
+    """Shorten `text` to at most `most` bytes of UTF-8, ending in "..." if anything was cut."""
     raw = text.encode()
     if len(raw) <= most:
         return text

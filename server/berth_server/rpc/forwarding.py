@@ -2,6 +2,10 @@
 
 A standby never lends its own rights: it has no token for Berth, and presents no certificate. So it forwards a call only
 if the leader will see the same caller. All other calls keep their NOT_LEADER, and the client goes to the leader itself.
+
+`Forwarder._keeps_identity` has the rule. A call with a bearer token is forwarded over TLS, and the leader checks the
+token itself. A call with a client certificate is not forwarded, because the standby does not have the client's key.
+`guard` is the caller of this module.
 """
 
 import asyncio
@@ -53,12 +57,16 @@ class LeaderStatusError(Exception):
 
 
 class _LeaderChannel(Mutable, eq=False):
+    """The channel to one leader, and its state. It is replaced when the address or the trusted certificates change."""
+
     address: str
     trust: PeerTrust | None
     channel: grpc.aio.Channel
     calls: int = 0
+    """The number of calls that use the channel. A replaced channel is closed when its last call ends."""
     has_connected: bool = False
     failing_since: float | None = None
+    """Since when connecting has failed, in monotonic seconds; None if the last try succeeded."""
     has_warned: bool = False
 
 
@@ -144,6 +152,7 @@ class Forwarder:
             await self._close_if_unused(used)
 
     async def _connects(self, used: _LeaderChannel, context: Context) -> bool:
+        """Wait briefly for the channel to connect, and return whether it is ready. Log if it is not."""
         # Leave the caller the time to follow a redirect.
         left = time_remaining(context)
         state = used.channel.get_state(try_to_connect=True)
@@ -167,7 +176,10 @@ class Forwarder:
         return False
 
     def _check_for_failover(self, context: Context) -> None:
-        """Raise NO_LEADER, which clients retry, if the leader seems to have died. A redirect would not help then."""
+        """Raise NO_LEADER, which clients retry, if the leader seems to have died. A redirect would not help then.
+
+        The leader seems dead if this replica has reached it before, and has failed to for less than FAILOVER_SECONDS.
+        """
         used = self._current
         if used is None or not used.has_connected or used.failing_since is None:
             return

@@ -1,5 +1,13 @@
 """Middleware for every call: authentication, admission, deadlines, forwarding, error mapping, metrics and tracing.
 
+A unary call passes these steps, from the outside in:
+
+1. `_observed` records the call's metrics, and turns an exception into a gRPC status.
+2. `_in_time` applies the default deadline.
+3. `_admit` authenticates the caller, and applies the caller's rate limit.
+4. The call takes a slot of its concurrency limit (`_gate`), and a read waits for the `ReadThrottle`.
+5. The request is decoded, and the servicer runs. After NOT_LEADER, a standby tries to forward the call.
+
 Each handler is wrapped once, and the wrapper is reused. A gRPC interceptor would wrap the handler again for every call,
 which would add a third to the cost of a call.
 
@@ -35,22 +43,29 @@ from berth_server.rpc.method_rights import READS, RIGHTS, SERVER_INFO
 from berth_server.rpc.read_throttle import ReadThrottle
 
 DEADLINE_KEY: Final = "berth-deadline-seconds"
+"""The trailer that tells a client without a deadline which default deadline its call had."""
 MAX_STREAMS: Final = 1024
-_OURS: Final = "/berth."
+_BERTH_PREFIX: Final = "/berth."
+"""The prefix of Berth's own methods, as opposed to those of health and reflection."""
 _WAIT: Final = "/berth.v1.PlacementService/WaitForReservation"
-"""It is unary, but lasts as a stream does. It must neither take the slots of other calls nor delay a shutdown."""
+"""This RPC is unary, but lasts as a stream does. It must neither take the slots of other calls nor delay a shutdown."""
 _RENEWALS: Final = frozenset({"RenewReservation", "RenewReservations"})
 _KEEPING_CALLS: Final = _RENEWALS | {"GetReservation", "Release", "ReleaseGroup"}
-"""They have slots of their own. Binds that wait for volumes can fill the others for longer than a reservation lasts."""
+"""The calls that keep or end a reservation, which have a concurrency limit of their own.
+
+Binds that wait for volumes can fill the general limit for longer than a reservation lasts.
+"""
 _DRAIN_SECONDS: Final = 0.2  # lets a health watcher see NOT_SERVING before its stream ends
 
 Context = grpc.aio.ServicerContext[Any, Any]
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"  # generic in the stubs only
 Behaviour = Callable[[Any, Context], Any]
-_OPEN: Final[AbstractContextManager[Any]] = nullcontext()
+"""gRPC's word for the function that handles a call, given the request and the context."""
+_NO_LIMIT: Final[AbstractContextManager[Any]] = nullcontext()
 LONG_CALLS: Final = frozenset(
     {"PlanBatch", "PlanGroup", "Explain", "ExplainPending", "Simulate", "PreviewPreemption", "GetServerInfo"}
 )
+"""The calls that can compute for a long time. See `one_at_a_time`."""
 
 
 class CallGuard:
@@ -86,6 +101,8 @@ class CallGuard:
         """The throttle for reads, shared with the reads inside streams."""
         self._now = deadlines.clock.monotonic
         self._streams: set[asyncio.Timeout] = set()
+        """A timeout around each open stream and each WaitForReservation. `drain` ends them by setting these timeouts.
+        """
         self._open_streams = CallLimiter(MAX_STREAMS, "streams")
         self._keeping_calls = CallLimiter(what="renewals and releases")
         self._draining = False
@@ -105,7 +122,7 @@ class CallGuard:
     def drain(self) -> None:
         """Reject new Berth calls and end open streams, both with SHUTTING_DOWN. Unary calls in progress continue."""
         if self._draining:
-            return  # every stream has its end, and one that is ending cannot be given another
+            return  # every stream's timeout is set already, and an expiring timeout cannot be rescheduled
         self._draining = True
         self.admission.close()
         self._keeping_calls.close()
@@ -114,8 +131,9 @@ class CallGuard:
             stream.reschedule(end)
 
     def _wrap(self, method: str, handler: Handler) -> Handler:
+        """Return the handler of `method` with all the middleware around it. It takes the request as bytes."""
         _, service, name = method.split("/")
-        assert not method.startswith(_OURS) or method in RIGHTS, f"rpc.method_rights does not list {method}"
+        assert not method.startswith(_BERTH_PREFIX) or method in RIGHTS, f"rpc.method_rights does not list {method}"
         authenticator = None if service in self._open_to_all else self._authenticator
         observe = self._metrics.call_observer(service, name)
         work = (self._streaming if handler.response_streaming else self._unary)(method, handler, authenticator)
@@ -125,7 +143,7 @@ class CallGuard:
             return await self._observed(method, observe, context, work(request, context))
 
         behaviour: Behaviour = answer
-        if self._tracer is not None and method.startswith(_OURS):
+        if self._tracer is not None and method.startswith(_BERTH_PREFIX):
             behaviour = _joining(self._tracer, answer)
         make = {
             (False, False): grpc.unary_unary_rpc_method_handler,
@@ -141,8 +159,8 @@ class CallGuard:
 
     def _gate(self, method: str) -> AbstractContextManager[Any]:
         """Return the limit that a unary call counts against."""
-        if not method.startswith(_OURS):
-            return _OPEN
+        if not method.startswith(_BERTH_PREFIX):
+            return _NO_LIMIT
         if method == _WAIT:
             return self._open_streams
         return self._keeping_calls if method.rpartition("/")[2] in _KEEPING_CALLS else self.admission
@@ -177,15 +195,16 @@ class CallGuard:
         return work
 
     async def _wait_for_turn(self, method: str) -> None:
+        """Throttle a read. GetServerInfo may have to wait, but is never rejected. Other calls pass at once."""
         if method in READS:
             await self.turns.take()
         elif method == SERVER_INFO:
             await self.turns.wait()
 
     def _streaming(self, method: str, handler: Handler, authenticator: Authenticator | None) -> Behaviour:
-        gate = self._open_streams if method.startswith(_OURS) else _OPEN
+        gate = self._open_streams if method.startswith(_BERTH_PREFIX) else _NO_LIMIT
         behaviour: Behaviour = handler.unary_stream or handler.stream_stream  # type: ignore[assignment]
-        forwarder = self._forwarder if method.startswith(_OURS) else None
+        forwarder = self._forwarder if method.startswith(_BERTH_PREFIX) else None
 
         async def respond(request: Any, context: Context) -> None:
             # Each of Berth's streams is about the leader's state, so a standby does not try it first.
@@ -205,7 +224,9 @@ class CallGuard:
     async def _admit(
         self, authenticator: Authenticator, context: Context, request: object, *, is_renewal: bool = False
     ) -> None:
+        """Authenticate the caller, and charge the call and its size to the rate limit. Raises PlacementError."""
         caller = await authenticator.authenticate(identity_of(context), token_of(context), is_renewal=is_renewal)
+        # A trusted caller has no user, and no rate limit.
         if caller.user is not None:
             self.pace.take(caller.identity)
             if isinstance(request, bytes):
@@ -227,6 +248,7 @@ class CallGuard:
             raise _OutOfTimeError(f"No answer within {limit} s, the limit for a call without a deadline.") from None
 
     async def _until_drained(self, work: Awaitable[Any]) -> Any:
+        """Await a long-lived call, and end it with SHUTTING_DOWN when the server drains."""
         scope = asyncio.timeout(_DRAIN_SECONDS if self._draining else None)
         self._streams.add(scope)
         try:
@@ -240,6 +262,7 @@ class CallGuard:
             self._streams.discard(scope)
 
     async def _observed(self, method: str, observe: ObserveCall, context: Context, work: Awaitable[Any]) -> Any:
+        """Await a call, record its status code and duration, and send any exception to the client as a status."""
         started = self._now()
         code = StatusCode.OK
         try:
@@ -304,7 +327,7 @@ async def _write_all(messages: AsyncGenerator[Any, Any], context: Context) -> No
 
 
 def _encoded(serialize: Callable[[Any], bytes], response: Any) -> bytes:
-    """Serialize a response, unless the leader has done that."""
+    """Serialize a response. The response to a forwarded call is bytes already."""
     return response if isinstance(response, bytes) else serialize(response)
 
 
@@ -343,7 +366,7 @@ def _status(error: Exception, method: str, context: Context) -> grpc.Status | Le
 
 
 def one_at_a_time(behaviour: Callable[[Any, Any], Awaitable[Any]]) -> Callable[[Any, Any], Awaitable[Any]]:
-    """Wrap a handler so that each caller's calls run in turn. Callers without quotas bypass this.
+    """Wrap a handler so that each caller's calls run one after another. Trusted callers bypass this.
 
     A long call works for 10 ms in every iteration of the event loop. Without this limit, a hundred concurrent long
     calls would stretch each iteration to a second.

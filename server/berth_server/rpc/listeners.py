@@ -20,6 +20,7 @@ from berth_server.rpc.tls import Certificates
 SOCKET_MODE: Final = 0o660
 _PROBE_SECONDS: Final = 1.0
 _NOT_HERE: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
+"""The errors for an IP address or an address family that this machine does not have."""
 
 
 class ListenError(Exception):
@@ -27,7 +28,10 @@ class ListenError(Exception):
 
 
 def check_addresses(addresses: Iterable[ListenAddress], *, authenticated: bool = False) -> None:
-    """Probe every address before any is opened, and remove stale socket files. Raises ListenError."""
+    """Probe every address before any is opened, and remove stale socket files. Raises ListenError.
+
+    Unless the server's callers are `authenticated`, a TCP address must be a loopback address.
+    """
     for address in addresses:
         if isinstance(address, UnixAddress):
             _check_unix(address)
@@ -92,6 +96,7 @@ def _check_unix(address: UnixAddress) -> None:
 
 
 def _remove_dead_socket(address: UnixAddress) -> None:
+    """Remove a socket file on which nobody listens. Raises ListenError if the path is in use or is not a socket."""
     path = address.path
     try:
         mode = path.lstat().st_mode

@@ -17,6 +17,7 @@ class PlacementServicer(PlacementServiceServicer):
     """Serves placement RPCs from a `Service`. `CallGuard` converts the service's exceptions to statuses."""
 
     def __init__(self, service: Service, deadlines: CallDeadlines, turns: ReadThrottle) -> None:
+        """`turns` throttles the dry runs among the Plans, which the guard cannot tell from Plans that reserve."""
         self._service = service
         self._deadlines = deadlines
         self._turns = turns
@@ -34,7 +35,7 @@ class PlacementServicer(PlacementServiceServicer):
     @override
     async def Plan(self, request: pb.PlanRequest, context: Context) -> pb.PlanResponse:
         if _is_read(request):
-            await self._turns.wait()  # the guard cannot tell this read from a Plan that reserves
+            await self._turns.wait()
         decoded = decode.plan_question(request, identity=caller_of(context), deadline=self._deadlines.until(context))
         return encode.plan_response(await self._service.plan(decoded))
 
@@ -105,5 +106,5 @@ class PlacementServicer(PlacementServiceServicer):
 
 
 def _is_read(request: pb.PlanRequest) -> bool:
-    """A manifest cannot be reserved, but it is decoded before that is found."""
+    """Whether a Plan is throttled as a read: it is a dry run, or its item is a manifest, which cannot be reserved."""
     return request.dry_run or request.item.HasField("manifest")

@@ -29,10 +29,11 @@ class QueueServicer(QueueServiceServicer):
     @override
     async def Pop(self, request: pb.PopRequest, context: Context) -> pb.PopResponse:
         clock = self._deadlines.clock
-        asked = queue.pop_arguments(request)
-        left = self._deadlines.until(context) - clock.monotonic() - ANSWER_SECONDS
-        wait = max(min(asked.wait, left), 0.0)
-        popped = await self._service.pop(max_items=asked.max_items, wait=wait, lease=asked.lease)
+        arguments = queue.pop_arguments(request)
+        # Stop waiting just before the deadline. A late response would leave the items idle until their leases expire.
+        seconds_left = self._deadlines.until(context) - clock.monotonic() - ANSWER_SECONDS
+        wait = max(min(arguments.wait, seconds_left), 0.0)
+        popped = await self._service.pop(max_items=arguments.max_items, wait=wait, lease=arguments.lease)
         return queue.pop_response(popped, clock)
 
     @override
@@ -45,11 +46,11 @@ class QueueServicer(QueueServiceServicer):
         self, request: pb.WatchQueueStatsRequest, context: Context
     ) -> AsyncIterator[pb.WatchQueueStatsResponse]:
         interval = queue.stats_interval(request)
-        told = None
+        last_sent = None
         while True:
             stats = await self._inspection.queue_stats()
-            if stats != told:
-                told = stats
+            if stats != last_sent:
+                last_sent = stats
                 yield encoded(pb.WatchQueueStatsResponse, stats)
             await asyncio.sleep(interval)
 
@@ -57,5 +58,5 @@ class QueueServicer(QueueServiceServicer):
     def Drive(
         self, request_iterator: AsyncIterator[pb.DriveRequest], context: Context
     ) -> AsyncGenerator[pb.DriveResponse, None]:
-        conversation = StreamSession(self._service, self._rules, caller_of(context), has_quota=bool(known_caller()))
-        return conversation.hold(request_iterator)
+        session = StreamSession(self._service, self._rules, caller_of(context), has_quota=bool(known_caller()))
+        return session.hold(request_iterator)

@@ -3,6 +3,9 @@
 Without the throttle, reads that arrive together would all run in one iteration and delay other work, such as a bind or
 a lease renewal. If iterations are slow despite the throttle, a read that cannot start at once is rejected with a retry
 delay. The throttle treats all callers alike, and writes bypass it.
+
+A *read* is a read-only RPC, such as Filter or Explain. A long read works in short steps (`objects.steps`). The throttle
+sets NEXT_STEP for the read's task, so that the steps of all running reads also take turns.
 """
 
 import asyncio
@@ -32,10 +35,12 @@ class ReadThrottle:
         self._late = late
         self._most = most
         self._retry = retry
-        self._taken = False
+        self._has_started_a_read = False
+        """Whether a read has started in this iteration, so that further reads must wait."""
         self._waiting: deque[asyncio.Future[None]] = deque()
         self._stepping = asyncio.Lock()
-        self._took = 0.0
+        """Lets only one running read begin its next step in each iteration."""
+        self._last_iteration_seconds = 0.0
         """The duration in seconds of the last iteration in which a read started."""
 
     async def take(self) -> None:
@@ -44,8 +49,8 @@ class ReadThrottle:
         Raises PlacementError OVER_LIMIT instead of waiting if iterations are slow or too many reads are waiting.
         """
         NEXT_STEP.set(self._next_step)
-        if self._taken:
-            if self._took > self._late or len(self._waiting) >= self._most:
+        if self._has_started_a_read:
+            if self._last_iteration_seconds > self._late or len(self._waiting) >= self._most:
                 raise self._refusal()
             turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._waiting.append(turn)
@@ -65,19 +70,20 @@ class ReadThrottle:
             await asyncio.sleep(0)
 
     def _begin(self) -> None:
-        self._taken = True
+        """Give this iteration to one read, and schedule `_end` for the next iteration."""
+        self._has_started_a_read = True
         asyncio.get_running_loop().call_soon(self._end, self._now())
 
     def _end(self, began: float) -> None:
         """Wake the next waiting read. This runs one iteration of the event loop after `_begin`."""
-        self._took = self._now() - began
+        self._last_iteration_seconds = self._now() - began
         while self._waiting:
             turn = self._waiting.popleft()
             if not turn.done():
                 turn.set_result(None)
                 self._begin()
                 return
-        self._taken = False
+        self._has_started_a_read = False
 
     def _refusal(self) -> PlacementError:
         return PlacementError(

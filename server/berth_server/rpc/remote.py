@@ -37,8 +37,8 @@ from berth_server.rpc.codec.manifest import POD, RUN
 
 PAUSES: Final = (1.0, 2.0, 5.0, 10.0)
 """The seconds between retries while no server responds. The last value repeats."""
-_KNOWN: Final = {reason.value: reason for reason in Reason}
-_WRONG: Final = {Reason.UNAUTHENTICATED, Reason.PERMISSION_DENIED, Reason.INVALID_FIELD}
+_REASONS_BY_NAME: Final = {reason.value: reason for reason in Reason}
+_PERMANENT: Final = {Reason.UNAUTHENTICATED, Reason.PERMISSION_DENIED, Reason.INVALID_FIELD}
 """Errors that a retry cannot fix."""
 
 
@@ -67,7 +67,7 @@ class RemotePlacing(Placing):
                 popped = await self._client.pop(max_items=max_items, wait=wait, lease=self._lease)
             except berth.BerthError as error:
                 failure = _failure(error)
-                if failure.reason in _WRONG:
+                if failure.reason in _PERMANENT:
                     raise failure from None
                 if not tries:
                     self._log.info("cannot pop from the server; retrying", reason=str(error))
@@ -93,7 +93,7 @@ class RemotePlacing(Placing):
     async def bind(self, request: BindRequest) -> object:
         """Supports only binding by reservation ID, which is all that a driver uses."""
         assert isinstance(request.what, str)
-        return await _patiently(
+        return await _bind_until_answered(
             partial(self._client.bind, request.what, attempt_id=request.attempt_id, owner_token=request.owner)
         )
 
@@ -109,7 +109,7 @@ class RemotePlacing(Placing):
     @override
     async def bind_group(self, request: BindGroupRequest) -> object:
         group = _group(request.what)
-        return await _patiently(
+        return await _bind_until_answered(
             partial(self._client.bind_group, group, attempt_id=request.attempt_id, owner_token=request.owner)
         )
 
@@ -121,8 +121,8 @@ class RemotePlacing(Placing):
             raise _failure(error) from None
 
 
-async def _patiently(bind: Callable[[], Awaitable[object]]) -> object:
-    """Repeat a bind while its deadline expires. A repeated call waits for the same writes.
+async def _bind_until_answered(bind: Callable[[], Awaitable[object]]) -> object:
+    """Call `bind` again each time that its deadline expires. A repeated call waits for the same writes.
 
     Giving up would lead the driver to call Done, which loses the outcome, and releases the members not yet bound.
     """
@@ -139,6 +139,7 @@ async def _patiently(bind: Callable[[], Awaitable[object]]) -> object:
 
 
 def _popped(item: queue_pb.PoppedItem, until: float) -> PoppedItem:
+    """Convert a popped item or root group from protobuf. `until` is the end of its lease, in monotonic seconds."""
     for kind, root in ((POD_GROUP, item.pod_group), (COMPOSITE_POD_GROUP, item.composite_pod_group)):
         if root.uid:
             named = ExistingItem(kind, root.namespace, root.name, root.uid)
@@ -161,5 +162,5 @@ def _group(root: GroupRef | ExistingItem) -> GroupLike:
 
 def _failure(error: berth.BerthError) -> PlacementError:
     """Convert an SDK error to a PlacementError. A transport error, which has no known reason, becomes NO_LEADER."""
-    reason = _KNOWN.get(error.reason, Reason.NO_LEADER)
+    reason = _REASONS_BY_NAME.get(error.reason, Reason.NO_LEADER)
     return PlacementError(reason, error.message, metadata=error.metadata)

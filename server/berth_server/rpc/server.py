@@ -44,6 +44,7 @@ INSPECTION: Final = inspection_service_pb2.DESCRIPTOR.services_by_name["Inspecti
 QUEUE: Final = queue_service_pb2.DESCRIPTOR.services_by_name["QueueService"].full_name
 WRITER: Final = "berth.v1.Writer"  # only a health check name, SERVING on the leader
 DRAIN_QUIET: Final = 0.1
+"""`drain` ends when no call has arrived for this many seconds."""
 DRAIN_LIMIT: Final = 2.0
 _MINUTE: Final = 60_000
 _PING_TIMEOUT: Final = 20_000

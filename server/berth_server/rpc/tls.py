@@ -17,6 +17,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.observability.logging import Log
 
 _Stamp = tuple[tuple[int, int, int], ...]
+"""The modification time, inode and size of each file. The files are read again only if this changes."""
 
 
 class ListenerTlsError(Exception):
@@ -40,12 +41,12 @@ class Certificates:
     """The certificate files, and the last valid content that was read from them."""
 
     def __init__(self, files: TlsFiles, log: Log) -> None:
-        """Read the files. Raises TlsError."""
+        """Read the files. Raises ListenerTlsError."""
         self._files = files
         self._log = log
         self._lock = threading.Lock()
         self._stamp = self._stamps()
-        self._said = ""
+        self._logged_error = ""
         self._content = self._previous = self._read()
 
     @property
@@ -90,12 +91,12 @@ class Certificates:
                     return
                 content = self._read()
             except ListenerTlsError as error:
-                if str(error) != self._said:
-                    self._said = str(error)
+                if str(error) != self._logged_error:
+                    self._logged_error = str(error)
                     self._log.warning("cannot reload the certificate; keeping the old one", reason=str(error))
                 return
             self._stamp = stamp
-            self._said = ""
+            self._logged_error = ""
             if content == self._content:
                 return
             self._previous = self._content
@@ -135,13 +136,15 @@ def _name_in(chain: bytes) -> str:
 
     try:
         certificate = x509.load_pem_x509_certificate(chain)
-        extensions = [extension.value for extension in certificate.extensions]
+        all_extensions = [extension.value for extension in certificate.extensions]
     except ValueError:
         return ""  # OpenSSL accepts more than this parser does. Calls are then redirected.
     names: list[str] = []
-    for extension in extensions:
+    for extension in all_extensions:
         if isinstance(extension, x509.SubjectAlternativeName):
+            # The name to verify must be a concrete host, so give a wildcard some label that it matches.
             hosts = [host.replace("*", "berth") for host in extension.get_values_for_type(x509.DNSName)]
+            # A Service's name comes first, then other names with a dot, then short names, and `localhost` last.
             names += sorted(hosts, key=lambda host: (not host.endswith(".svc"), "." not in host, host == "localhost"))
             names += map(str, extension.get_values_for_type(x509.IPAddress))
     names += (str(name.value) for name in certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME))

@@ -1,1 +1,20 @@
-"""Converts protobuf requests to `api` requests (`decode`), and `api` results to protobuf responses (`encode`)."""
+"""Converts protobuf requests to `api` requests, and `api` results to protobuf responses.
+
+Decoding. A decoder records each invalid field in a `Violations`, named `check`, and raises one error for all of them:
+
+- `violations`: collects the invalid fields.
+- `fields`: validates single values, such as names and durations.
+- `parts`: the messages that several requests share, such as an item.
+- `decode`, `decode_groups`, `decode_inspection`: the requests of the placement, group and inspection services.
+- `simulation`, `preemption`: the requests of Simulate and PreviewPreemption.
+- `manifest`, `inline_group`, `related_objects`: the manifests inside a request.
+
+Encoding:
+
+- `encode`: the responses of the scheduling cycle, written by hand for speed.
+- `by_name`: a generic encoder, which copies attributes to the fields of the same name.
+- `responses`: configures the generic encoder for the other responses.
+- `times`: Timestamps and Durations.
+
+`queue` does both for QueueService, and `history` for WatchDecisions.
+"""

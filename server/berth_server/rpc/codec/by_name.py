@@ -1,6 +1,8 @@
 """Fills protobuf messages from plain values, field by field, by name.
 
-A field takes the value's attribute of the same name, unless the encoder is told another source. None leaves it unset.
+A field takes the value's attribute of the same name, unless the encoder is told another source. None leaves the field
+unset. For example, the field `next_page_token` gets `result.next_page_token`. A field that is itself a message is
+filled from its attribute in the same way. `responses` has the encoder that the servicers use.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -23,20 +25,29 @@ Filler = Callable[[Any, Any], None]
 _Part = tuple[Any, Any]
 """A message that is still empty, and the value to fill it from."""
 _Writer = Callable[[Any, Any], Iterable[_Part] | None]
-"""Writes a value into one field of a message. A field of messages returns them as parts, to be filled next."""
+"""Writes a value into one field of a message.
+
+For a scalar field it returns None. For a field of messages it returns those messages as parts, to be filled next.
+"""
 
 MAX_RESPONSE_BYTES: Final = 16 * 2**20
 _BITS: Final = {FieldDescriptor.CPPTYPE_INT32: 31, FieldDescriptor.CPPTYPE_INT64: 63}
+"""The bits of each signed integer type, without the sign."""
 _TIMES: Final[Mapping[str, Filler]] = {"Timestamp": put_instant, "Duration": put_span}
 
 
 class MessageEncoder:
-    """`sources` has the fields whose name differs, and `by_hand` the messages with a codec of their own, by name."""
+    """Encodes a value as a message of any type: `encoder(MessageType, value)`.
+
+    `sources` maps a message's name to those of its fields that do not come from the attribute of the same name.
+    `by_hand` maps a message's name to a function that fills the whole message.
+    """
 
     def __init__(self, sources: Mapping[str, Mapping[str, Source]], by_hand: Mapping[str, Filler]) -> None:
         self.sources = sources
         self.by_hand = {**_TIMES, **by_hand}
         self._steps: dict[str, list[tuple[Callable[[Any], Any], _Writer]]] = {}
+        """For each message name, the reader and the writer of each field. They are built at first use."""
 
     def __call__(self, message_type: type[MessageT], value: object) -> MessageT:
         """Return a new message for the value."""
@@ -46,9 +57,10 @@ class MessageEncoder:
         return message
 
     async def in_steps(self, message_type: type[MessageT], value: object, pause: ShortSteps) -> MessageT:
-        """Like a call, for a response whose size the request decides. Raises PlacementError INVALID_FIELD.
+        """Encode a response that may be large, and yield to the event loop on the way.
 
-        A text that the value shares among thousands of parts is copied for each, so the size is checked on the way.
+        Raises PlacementError INVALID_FIELD if the response exceeds MAX_RESPONSE_BYTES. A text that the value shares
+        among thousands of parts is copied for each part, so the size is checked while the message grows.
         """
         message = message_type()
         size = 0
@@ -66,7 +78,7 @@ class MessageEncoder:
         return self.sources.get(field.containing_type.name, {}).get(field.name, field.name)
 
     def _fill(self, message: Any, value: object) -> Iterator[Message]:
-        """Fill a message and those in it. Yield each before its parts are filled, so that their sizes add up."""
+        """Fill a message and its submessages. Yield each before its parts are filled, so that their sizes add up."""
         message.SetInParent()  # a message whose fields are all zero is still present
         descriptor: Descriptor = message.DESCRIPTOR
         if fill := self.by_hand.get(descriptor.name):
@@ -89,6 +101,7 @@ class MessageEncoder:
         return attrgetter(source) if isinstance(source, str) else source
 
     def _writer(self, field: FieldDescriptor) -> _Writer:
+        """Return the writer for a field: a scalar, a submessage, a list of either, or a map."""
         name = field.name
         inner = field.message_type
         if inner is None:
@@ -106,6 +119,7 @@ class MessageEncoder:
 
 
 def _converter(field: FieldDescriptor) -> Callable[[Any], Any]:
+    """Return the function that turns a Python value into the value of a scalar field."""
     if field.enum_type is not None:
         numbers = enum_numbers(field.enum_type)
         return lambda member: numbers[member.name]
@@ -117,6 +131,9 @@ def _converter(field: FieldDescriptor) -> Callable[[Any], Any]:
 
 
 def enum_numbers(enum: EnumDescriptor) -> dict[str, Any]:
-    """Return the numbers of a protobuf enum by their names, without the prefix that all its names share."""
+    """Return the numbers of a protobuf enum by their names, without the prefix that all its names share.
+
+    For example, the key of RESERVATION_STATE_HELD is `HELD`.
+    """
     prefix = enum.values[0].name.removesuffix("UNSPECIFIED")
     return {value.name.removeprefix(prefix): value.number for value in enum.values}

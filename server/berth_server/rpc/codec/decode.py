@@ -3,6 +3,9 @@
 This module does not read the cluster: the service checks whether a named object exists. For an invalid request, every
 function raises PlacementError INVALID_FIELD with all violations. The decoders of mutating calls can also raise
 UID_REQUIRED and INLINE_NOT_ALLOWED.
+
+`check.passed` raises the violations that were recorded so far. `check.passed(None)` does so where the next step needs
+valid fields.
 """
 
 from collections.abc import Sequence
@@ -81,7 +84,7 @@ def plan_question(request: pb.PlanRequest, *, identity: str, deadline: float | N
     )
     check.passed(question)
     if not question.dry_run:
-        existing(question.item)
+        existing(question.item)  # raises INLINE_NOT_ALLOWED for a manifest, which cannot be reserved
     return question
 
 
@@ -129,16 +132,19 @@ def renew_question(request: pb.RenewReservationRequest | pb.GetReservationReques
 def renew_batch(request: pb.RenewReservationsRequest, *, identity: str) -> RenewBatchRequest:
     """Decode a RenewReservations from the caller `identity`."""
     check = Violations()
-    if len(request.renewals) > MAX_BATCH or sum(len(some.reservation_ids) for some in request.renewals) > MAX_BATCH:
+    if (
+        len(request.renewals) > MAX_BATCH
+        or sum(len(renewal.reservation_ids) for renewal in request.renewals) > MAX_BATCH
+    ):
         check.add("renewals", f"must name at most {MAX_BATCH} reservations: send the rest in another call")
         check.passed(None)
     renewals = [
         Renewal(
-            reservation_ids=parts.names(some.reservation_ids[:], f"renewals[{index}].reservation_ids", check),
-            owner=parts.owner_of(identity, some.owner_token, check),
-            hold=parts.hold_seconds(some.hold, check),
+            reservation_ids=parts.names(renewal.reservation_ids[:], f"renewals[{index}].reservation_ids", check),
+            owner=parts.owner_of(identity, renewal.owner_token, check),
+            hold=parts.hold_seconds(renewal.hold, check),
         )
-        for index, some in enumerate(request.renewals)
+        for index, renewal in enumerate(request.renewals)
     ]
     return check.passed(RenewBatchRequest(renewals))
 

@@ -72,6 +72,10 @@ def release_group_question(
 
 
 def _what(request: _Request, check: Violations) -> GroupRef | ExistingItem:
+    """Decode the group that a request names, either directly or through one of its members.
+
+    A call that reserves, binds or releases must give the UID. After a violation, the result is an empty placeholder.
+    """
     writes = not isinstance(request, pb.PlanGroupRequest)
     match request.WhichOneof("what"):
         case "pod_group":

@@ -28,6 +28,8 @@ _REQUIREMENT: Final = re.compile(
     rf"(?:\s*(?P<sign>==?|!=)(?P<value>{_VALUE})|\s+(?P<word>in|notin)\s*\((?P<values>{_VALUE}(?:,{_VALUE})*)\))?",
     re.ASCII,
 )
+"""One requirement of a label selector: `!key`, `key`, `key=value`, `key!=value`, `key in (a,b)` or `key notin (a,b)`.
+"""
 _COMMA_OUTSIDE_PARENTHESES: Final = re.compile(r",(?![^()]*+\))")
 
 
@@ -63,6 +65,7 @@ def explain_pending_request(request: pb.ExplainPendingRequest, *, deadline: floa
 def list_query(request: ListRequest, kind: str = "") -> ListQuery:
     """Decode any list call. `kind` is the default kind of item. Phases are not checked: a newer CRD may have more."""
     check = Violations()
+    # Each type of list request has only some of the fields, so the optional fields are read with `getattr`.
     kind = getattr(request, "kind", "") or kind
     if kind not in ("", RUN, POD):
         check.add("kind", f"must be {RUN} or {POD}")
@@ -87,10 +90,11 @@ def list_query(request: ListRequest, kind: str = "") -> ListQuery:
 
 def label_selector(text: str, check: Violations) -> Selector:
     """Parse a selector as kubectl's -l takes it: `app=web,tier in (a,b),!canary`. An empty text selects everything."""
-    if not 0 < len(fields.bounded(text.strip(), _FIELD, check, most=_MAX_LENGTH)) <= _MAX_LENGTH:
+    text = fields.bounded(text.strip(), _FIELD, check, most=_MAX_LENGTH)
+    if not text or len(text) > _MAX_LENGTH:  # `bounded` has recorded the violation of a long text
         return EVERYTHING
     requirements = []
-    for part in _COMMA_OUTSIDE_PARENTHESES.split(text.strip()):
+    for part in _COMMA_OUTSIDE_PARENTHESES.split(text):
         match = _REQUIREMENT.fullmatch(part.strip())
         if match is None:
             check.add(_FIELD, f"{part.strip()[:64]!r} is not one of k=v, k!=v, k in (a,b), k notin (a,b), k, !k")

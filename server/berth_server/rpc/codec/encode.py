@@ -2,6 +2,8 @@
 
 Submessages are filled in place, because a constructor copies its arguments, which doubles the cost of a ranking. A
 submessage that a response always has is marked as present even if all its fields are zero.
+
+A `put_` function fills the message that it is given. An `add_` function takes the `add` method of a repeated field.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -23,7 +25,7 @@ _MAX_INT32: Final = 2**31 - 1
 _STATE: Final = enum_numbers(pb.ReservationState.DESCRIPTOR)
 _OUTCOME: Final = enum_numbers(placement_pb.BindOutcome.DESCRIPTOR)
 _VERDICT: Final = enum_numbers(pb.VerdictCode.DESCRIPTOR)
-_WHY: Final = enum_numbers(placement_pb.IneligibleReason.DESCRIPTOR)
+_INELIGIBLE_REASON: Final = enum_numbers(placement_pb.IneligibleReason.DESCRIPTOR)
 
 
 def int32(value: int) -> int:
@@ -34,7 +36,7 @@ def int32(value: int) -> int:
 def filter_response(answer: results.FilterResult) -> placement_pb.FilterResponse:
     """Encode one page of filter results."""
     response = placement_pb.FilterResponse(next_page_token=answer.next_page_token, missing_right=answer.missing_right)
-    _put_head(response, answer)
+    _put_common_fields(response, answer)
     for row in answer.rows:
         into = response.rows.add(feasible=not row.rejections)
         put_candidate(into.candidate, row.candidate)
@@ -48,7 +50,7 @@ def score_response(answer: results.ScoreResult) -> placement_pb.ScoreResponse:
     response = placement_pb.ScoreResponse(
         unknown_candidates=answer.unknown_candidates, missing_right=answer.missing_right
     )
-    _put_head(response, answer)
+    _put_common_fields(response, answer)
     if answer.chosen is not None:
         put_candidate(response.chosen, answer.chosen)
     _add_scored(response.rows.add, answer.rows)
@@ -86,7 +88,7 @@ def put_bind(response: placement_pb.BindResponse, answer: results.BindResult) ->
 
 def put_plan(response: placement_pb.PlanResponse, answer: results.PlanResult) -> None:
     """Fill a PlanResponse."""
-    _put_head(response, answer)
+    _put_common_fields(response, answer)
     if answer.best:
         _add_scored(response.best.add, answer.best)
     _put_result(response, answer.result)
@@ -129,10 +131,11 @@ def put_reservation(into: pb.Reservation, reservation: results.ReservationInfo) 
     put_instant(into.created_at, reservation.created_at)
 
 
-def _put_head(
+def _put_common_fields(
     response: placement_pb.FilterResponse | placement_pb.ScoreResponse | placement_pb.PlanResponse,
     answer: results.FilterResult | results.ScoreResult | results.PlanResult,
 ) -> None:
+    """Fill what Filter, Score and Plan all return: the snapshot, the pool, the diagnosis and the verdict."""
     put_snapshot(response.snapshot, answer.snapshot)
     pool = response.pool
     pool.SetInParent()
@@ -225,6 +228,7 @@ def add_scores(add: Callable[..., Any], scores: Sequence[results.PluginScore]) -
 
 
 def _put_result(response: placement_pb.PlanResponse, result: results.PlanOutcome) -> None:
+    """Fill the one field of a PlanResponse that matches the type of the outcome."""
     match result:
         case results.Reserved():
             put_reservation(response.reserved, result.reservation)
@@ -232,12 +236,12 @@ def _put_result(response: placement_pb.PlanResponse, result: results.PlanOutcome
             put_reservation(response.already_reserved, result.reservation)
         case results.Fits():
             put_candidate(response.fits.candidate, result.candidate)
-            _put_aside(response.fits, result)
+            _put_group_and_reservation(response.fits, result)
         case results.Unschedulable():
             response.unschedulable.SetInParent()
-            _put_aside(response.unschedulable, result)
+            _put_group_and_reservation(response.unschedulable, result)
         case Ineligible():
-            response.ineligible.why = _WHY[result.why.name]
+            response.ineligible.why = _INELIGIBLE_REASON[result.why.name]
             response.ineligible.detail = result.detail
             if result.until is not None:
                 put_instant(response.ineligible.until, result.until)
@@ -251,7 +255,7 @@ def _put_result(response: placement_pb.PlanResponse, result: results.PlanOutcome
                 )
 
 
-def _put_aside(
+def _put_group_and_reservation(
     into: placement_pb.Fits | placement_pb.Unschedulable, result: results.Fits | results.Unschedulable
 ) -> None:
     into.group = result.group

@@ -1,7 +1,9 @@
 """Decodes the manifests of an inline group into the groups and members that applying the manifests would create.
 
-Pod templates are expanded as their controllers would expand them. This module does not read the cluster. Whether the
-objects form one tree of groups is checked later, together with the existing groups.
+An *inline group* is a tree of groups that a request gives as manifests, and that need not exist in the cluster. Pod
+templates are expanded as their controllers would expand them: a Job with `parallelism: 4` and a gang policy becomes a
+PodGroup, and one Pod with 4 copies. This module does not read the cluster. Whether the objects form one tree of groups
+is checked later, together with the existing groups.
 """
 
 from dataclasses import replace
@@ -40,7 +42,7 @@ async def inline_group(inline: pb.InlineGroup, field: str, check: Violations, pa
 
 
 def checked_tree(found: list[InlineObject], field: str, check: Violations) -> InlineGroup:
-    """Check the size and the namespace of decoded objects."""
+    """Return the decoded objects as one group. Record a violation if they are none, too many, or in two namespaces."""
     if not found:
         check.add(field, "must hold a group or a member")
         return InlineGroup(DEFAULT_NAMESPACE, ())
@@ -61,13 +63,14 @@ def checked_tree(found: list[InlineObject], field: str, check: Violations) -> In
 
 
 def _objects(given: pb.InlineObject, path: str, check: Violations) -> list[InlineObject]:
+    """Decode one manifest into the groups and members that it stands for. `path` is its field in the request."""
     field = f"{path}.manifest"
     whole = as_json(given.manifest, field, check)
     whole.pop("status", None)  # the API server drops it on create
     kind = whole.get("kind")
     if kind not in _KINDS:
         check.add(f"{field}.kind", f"must be {', '.join(_KINDS)}")
-        return [_group({**whole, "kind": POD_GROUP}, field)]
+        return [_group({**whole, "kind": POD_GROUP}, field)]  # a placeholder, so that the tree is not reported as empty
     if given.count < 0 or (given.count and kind in (*_GROUPS, _WORKLOAD)):
         check.add(f"{path}.count", "must be unset, or a positive number of copies of a member")
     if kind == _WORKLOAD:
@@ -80,8 +83,12 @@ def _objects(given: pb.InlineObject, path: str, check: Violations) -> list[Inlin
 
 
 def of_template(owner: JSON, count: int, field: str, check: Violations) -> list[InlineObject]:
-    """Return the Pods that a controller would create. For a Job with `spec.scheduling`, also return its PodGroup."""
-    *to_spec, _ = TEMPLATES[owner["kind"]][1]
+    """Return the Pods that the controller `owner` would create. For a Job with `spec.scheduling`, also its PodGroup.
+
+    The Pods are one object with a number of copies. A `count` other than 0 overrides the replicas or the parallelism.
+    """
+    _, template_path = TEMPLATES[owner["kind"]]
+    to_spec = template_path[:-1]  # the path of the spec that has the template, such as spec.jobTemplate.spec
     spec = at(owner, *to_spec)
     path = ".".join((field, *to_spec))
     if owner["kind"] not in _JOBS:
@@ -112,12 +119,14 @@ def _with_policy(scheduling: JSON, parallelism: int) -> JSON:
 
 
 def _group(whole: JSON, field: str) -> InlineObject:
+    """Return the manifest of a group as an object. The PodGroup of another scheduler gets a kind of its own."""
     api_group = str(whole.get("apiVersion")).partition("/")[0]
     foreign = FOREIGN_GROUPS.get(COSCHEDULING if api_group == OLD_COSCHEDULING else api_group)
     return InlineObject(field, as_object(whole, foreign.kind if foreign else whole["kind"]))
 
 
 def _number(spec: JSON, key: str, default: int, path: str, check: Violations) -> int:
+    """Return the count in `spec[key]`, or `default` if it is unset or invalid."""
     value = spec.get(key)
     if type(value) is int and value >= 0:
         return value

@@ -27,16 +27,24 @@ POD: Final = "Pod"
 """The kind of the item in a message's `pod` field."""
 DEFAULT_NAME: Final = "hypothetical"
 DEFAULT_NAMESPACE: Final = "default"
-_API_VERSION: Final = {RUN: "kruntimes.io/v1alpha1", POD: "v1", **{kind: at[0] for kind, at in TEMPLATES.items()}}
+_API_VERSION: Final = {
+    RUN: "kruntimes.io/v1alpha1",
+    POD: "v1",
+    **{kind: version for kind, (version, _) in TEMPLATES.items()},
+}
 _EXACT: Final = 2.0**53  # from here up neighbouring integers share a double
 _MAX_PATH: Final = 512  # each error repeats its path
 MAX_KEY: Final = 512
-"""A result can repeat a key or a name for every candidate. Those of Kubernetes have up to 317 characters."""
+"""The limit on the length of a key or a name, which a result can repeat for every candidate.
+
+Valid keys and names of Kubernetes have up to 317 characters.
+"""
 _FREE_TEXT: Final = re.compile(r"\.(annotations|volumeAttributes|options|parameters|data)\b")
 """Users choose the keys below these fields, so a key such as `ssh-key` does not make its value a name."""
 _PLAIN_KEY: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _Path = str | tuple["_Path", str | int]
-"""A field, or a parent with a key or an index. Only an error needs it as text."""
+"""The place of a value in a request: a field, or a parent path with a key or an index. Only an error needs it as text.
+"""
 
 
 def hypothetical(manifest: Struct, field: str, check: Violations) -> HypotheticalItem:
@@ -55,7 +63,7 @@ def as_json(manifest: Struct, field: str, check: Violations) -> dict[str, Any]:
 
 
 def as_item(whole: dict[str, Any], field: str, check: Violations) -> HypotheticalItem:
-    """Convert the result of `as_json` to an item."""
+    """Convert the result of `as_json` to an item: a Run, a Pod, or the Pod of a controller's template."""
     kind = _checked_kind(whole, field, check)
     if kind == RUN:
         return as_object(whole, RUN)
@@ -67,13 +75,14 @@ def as_item(whole: dict[str, Any], field: str, check: Violations) -> Hypothetica
         return item
 
     def numbered(index: int) -> list[HypotheticalItem]:
+        """Return the Pod with that index and its claims, for Pods that differ, as those of a StatefulSet do."""
         return [as_object(body, body["kind"]) for body in template.numbered(pod, whole, index)]
 
     return replace(item, numbered=numbered, has_claims=bool(template.claim_templates(pod, whole)))
 
 
 def as_object(whole: dict[str, Any], kind: str) -> HypotheticalItem:
-    """Convert the result of `as_json` as it is."""
+    """Wrap the result of `as_json` unchanged, without expanding a template or checking the kind."""
     return HypotheticalItem(kind, msgspec.json.encode(whole), whole["metadata"]["namespace"])
 
 
@@ -89,6 +98,7 @@ def _checked_kind(whole: dict[str, Any], field: str, check: Violations) -> str:
 
 
 def _metadata(metadata: Any, field: str, check: Violations) -> dict[str, Any]:
+    """Return validated metadata, with the default name and namespace filled in."""
     if metadata is None:
         metadata = {}
     if not isinstance(metadata, dict):
@@ -118,6 +128,7 @@ class _Converter:
         """The length of each list and object so far. The longest is the one to shorten."""
 
     def members(self, struct: Struct, path: _Path) -> dict[str, Any]:
+        """Convert a Struct to a dict, and record a violation for each key or name that is too long."""
         fields = struct.fields
         self._count(len(fields), path)
         members = {}
@@ -153,6 +164,7 @@ class _Converter:
                 return None
 
     def _count(self, entries: int, path: _Path) -> None:
+        """Count the entries of a list or an object. Past MAX_VALUES, raise an error that names the longest of them."""
         self._values += entries
         self._lengths.append((entries, path))
         if self._values > MAX_VALUES:
@@ -171,6 +183,7 @@ class _Converter:
         return number
 
     def _spelled(self, path: _Path) -> str:
+        """Return a path as text, such as `item.manifest.spec.containers[0]`."""
         if isinstance(path, str):
             return path
         if path not in self._texts:  # thousands of errors may share a long parent

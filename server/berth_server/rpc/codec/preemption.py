@@ -1,4 +1,4 @@
-"""Decodes the request of PreviewPreemption."""
+"""Decodes the request of PreviewPreemption, which asks what would be evicted to place an item or a group."""
 
 from berth.v1 import preemption_pb2 as pb
 from berth_server.api.preemption import PreviewRequest

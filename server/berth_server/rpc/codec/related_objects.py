@@ -1,6 +1,7 @@
 """Decodes the related objects of a simulation, such as claims and classes.
 
-A scheduling cycle compares some of them with every Node or device, without a pause, so a request may have few of those.
+A scheduling cycle compares some of these objects with every Node or device, without yielding to the event loop. An
+example is the node affinity of a PersistentVolume. So a request may have only a few such objects.
 """
 
 from collections.abc import Sequence
@@ -22,7 +23,7 @@ MAX_SHARED: Final = 64
 
 
 async def related_objects(given: Sequence[Struct], check: Violations, pause: ShortSteps) -> list[HypotheticalItem]:
-    """Decode the objects. Raises PlacementError INVALID_FIELD at the first one that is past a limit."""
+    """Decode the objects. Raises PlacementError INVALID_FIELD at the first object that exceeds a limit."""
     objects = []
     affinities = set[bytes]()
     devices = shared = 0
@@ -31,8 +32,8 @@ async def related_objects(given: Sequence[Struct], check: Violations, pause: Sho
         whole = as_json(manifest, field, check)
         whole.pop("status", None)
         objects.append(as_object(whole, str(whole.get("kind"))))
-        if isinstance(of_slice := at(whole, "spec").get("devices"), list):
-            devices += len(of_slice)
+        if isinstance(slice_devices := at(whole, "spec").get("devices"), list):
+            devices += len(slice_devices)
         if devices > MAX_DEVICES:
             problem = f"the objects may have at most {MAX_DEVICES:,} devices in all"
             raise invalid_field(f"{field}.spec.devices", f"{problem}: describe one Node, and add copies of it")
@@ -44,7 +45,11 @@ async def related_objects(given: Sequence[Struct], check: Violations, pause: Sho
 
 
 def _shared(whole: JSON, affinities: set[bytes]) -> int:
-    """Return what an object counts toward MAX_SHARED. Volumes with equal `affinities` are evaluated together."""
+    """Return how much an object counts toward MAX_SHARED.
+
+    `affinities` collects the node affinities of the volumes so far. Volumes with equal affinities are evaluated
+    together, so only the first of them counts.
+    """
     spec = at(whole, "spec")
     match whole.get("kind"):
         case "PersistentVolume":
@@ -62,6 +67,7 @@ def _shared(whole: JSON, affinities: set[bytes]) -> int:
 
 
 def _is_local(volume: JSON) -> bool:
+    """Whether the node affinity of a volume's spec is exactly one hostname."""
     match at(volume, "nodeAffinity", "required").get("nodeSelectorTerms"):
         case [{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [_]}]} as term]:
             return len(term) == 1
@@ -69,6 +75,7 @@ def _is_local(volume: JSON) -> bool:
 
 
 def _requirements(value: Any) -> int:
+    """Count the requirements of all selectors in a JSON value: each `key`, and each entry of `matchLabels`."""
     if isinstance(value, dict):
         return ("key" in value) + len(at(value, "matchLabels")) + sum(map(_requirements, value.values()))
     return sum(map(_requirements, value)) if isinstance(value, list) else 0

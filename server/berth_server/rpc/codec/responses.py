@@ -1,6 +1,11 @@
-"""Encodes the responses of the calls that are not hot. Those of the scheduling cycle have their codecs in `encode`.
+"""Configures `encoded`, the generic encoder for the responses whose speed matters less, such as lists.
 
-A new field of a response needs nothing here if the result in `api` has an attribute of the same name.
+The responses of the scheduling cycle have faster codecs in `encode`. A new field of a response needs nothing here if
+the result in `api` has an attribute of the same name.
+
+The tables list the exceptions, as message name -> field name -> source. A source is a dotted path of attributes, or a
+function of the result. For example, `"ListPodsResponse": {"pods": "rows"}` fills the field `pods` from `result.rows`. A
+source that gives None leaves the field unset.
 """
 
 from operator import itemgetter
@@ -16,10 +21,12 @@ _MAX_AMOUNT: Final = 2**62  # capacity and use saturate here
 
 
 def _within(attribute: str, *fields: str) -> dict[str, Source]:
+    """Return sources that read each of `fields` from the result's `attribute`, such as `kind` from `group.kind`."""
     return {field: f"{attribute}.{field}" for field in fields}
 
 
 def _itself(value: Any) -> Any:
+    """The source of a field that is filled from the whole result, and not from one of its attributes."""
     return value
 
 
@@ -42,6 +49,7 @@ def _used(amounts: tuple[int, int]) -> int:
 
 
 def _backoff_left(row: Any) -> Any:
+    """Return the remaining backoff, or None to leave the field unset if the row has no `not_before`."""
     return row.not_before and row.backoff_left
 
 

@@ -1,4 +1,8 @@
-"""Decodes the request of Simulate. Raises PlacementError INVALID_FIELD with all violations."""
+"""Decodes the request of Simulate. Raises PlacementError INVALID_FIELD with all violations.
+
+A simulation places its *steps*, each an item or a group with a number of copies, on a copy of the cluster. Its
+*changes*, such as an added or a drained Node, alter that copy. Its *objects* are related objects, such as claims.
+"""
 
 from collections.abc import Mapping, Sequence
 from itertools import islice
@@ -35,6 +39,7 @@ MAX_ADDED: Final = 5000
 MAX_RESOURCES: Final = 16
 """The most distinct resource names in all changes. Each name costs memory for every candidate in the changed pool."""
 _SCALED: Final = ("Deployment", "StatefulSet", "ReplicaSet", "ReplicationController")
+"""The kinds that have `spec.replicas`."""
 _GROUPS: Final = {"pod_group": POD_GROUP, "composite_pod_group": COMPOSITE_POD_GROUP}
 
 
@@ -73,6 +78,7 @@ async def simulate_question(
 def _check_counts(request: pb.SimulateRequest, check: Violations) -> None:
     """Raise if a list is too long. No list is read past its limit, because it can have two million entries."""
     changes = request.changes[:MAX_CHANGES]
+    # A request needs no step if it drains a candidate.
     drains = any(change.HasField("drain") for change in changes)
     for field, least, most in (
         ("steps", int(not drains), MAX_STEPS),
@@ -100,6 +106,7 @@ def _check_sizes_of_changes(changes: Sequence[pb.ClusterChange], check: Violatio
 
 
 async def _step(step: pb.SimulationStep, field: str, check: Violations, pause: ShortSteps, *, updates: bool) -> Step:
+    """Decode one step. With `updates`, a manifest is also decoded as an update of the existing workload."""
     if not 0 <= step.count <= MAX_PLACED or (step.count and step.fill):
         check.add(f"{field}.count", f"must be 0 to {MAX_PLACED}, and 0 with fill")
     which = step.WhichOneof("what") or "item"
@@ -119,6 +126,7 @@ async def _step(step: pb.SimulationStep, field: str, check: Violations, pause: S
         autoscaled |= whole.get("kind") in _SCALED and at(whole, "spec").get("replicas") is None
     else:
         what = parts.item_ref(step.item, f"{field}.item", check)
+    # A DaemonSet has no number of replicas: it places one Pod on each candidate.
     given = step.item.manifest.fields
     if "kind" in given and given["kind"].string_value == "DaemonSet":
         return Step(field, what, 1, per_candidate=True, update=update)
@@ -134,11 +142,13 @@ def _created(whole: JSON, field: str, check: Violations) -> tuple[HypotheticalIt
         return HypotheticalItem(RUN, b""), None
     if kind not in TEMPLATES:
         return as_item(whole, field, check), None
-    made = of_template(whole, 0, field, check)
-    return (made[0].what, made[0].copies) if len(made) == 1 else (checked_tree(made, field, check), None)
+    objects = of_template(whole, 0, field, check)
+    # Only a Job or CronJob with its own PodGroup yields more than one object.
+    return (objects[0].what, objects[0].copies) if len(objects) == 1 else (checked_tree(objects, field, check), None)
 
 
 def _change(change: pb.ClusterChange, path: str, check: Violations) -> Change | None:
+    """Decode one change to the cluster, or record a violation and return None if its type is not usable."""
     which = change.WhichOneof("change")
     field = f"{path}.{which}"
     match which:
@@ -162,7 +172,7 @@ def _change(change: pb.ClusterChange, path: str, check: Violations) -> Change | 
             return _without_item(change, field, check)
         case None:
             check.add(path, "must hold a change that this server knows")
-        case _:
+        case _:  # without_pod_group or without_composite_pod_group
             kind = _GROUPS[which.removeprefix("without_")]
             return Without(field, parts.group_ref(kind, getattr(change, which), field, check))
     return None
@@ -177,6 +187,10 @@ def _without_item(change: pb.ClusterChange, field: str, check: Violations) -> Wi
 
 
 def _candidate(key: pb.CandidateKey, field: str, check: Violations, *, named: bool = True) -> CandidateKey:
+    """Decode the key of a Node or a Runtime Pod. Its `kind` is that of the items: Pod for a Node, and by default Run.
+
+    Unless `named` is set, the name may be empty.
+    """
     if key.kind not in ("", RUN, POD):
         check.add(f"{field}.kind", f"must be {RUN} for a Runtime Pod or {POD} for a Node")
     namespace = parts.namespace_of(key.namespace, f"{field}.namespace", check) or DEFAULT_NAMESPACE

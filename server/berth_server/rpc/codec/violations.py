@@ -20,6 +20,7 @@ class Violations:
     def __init__(self) -> None:
         self._found: list[FieldViolation] = []
         self._reason = Reason.UID_REQUIRED
+        """The reason of the error. It stays UID_REQUIRED as long as every violation is a missing UID."""
 
     def add(self, field: str, description: str) -> None:
         """Record that `field` (a proto field path) is invalid. `description` states the requirement.

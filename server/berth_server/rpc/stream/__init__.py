@@ -1,1 +1,7 @@
-"""The Drive RPC, which multiplexes a scheduling client's calls (pop, plan, bind and others) on one stream."""
+"""The Drive RPC, which multiplexes a scheduling client's calls (pop, plan, bind and others) on one stream.
+
+- `session`: serves one stream. It reads the calls, runs them, and sends their answers.
+- `verbs`: the types of call, each with its decoder, service method and encoder.
+- `call`: the state of one call.
+- `call_ordering`: makes the calls for one item run in the order in which they were sent.
+"""

@@ -25,7 +25,8 @@ _OUT_OF_TIME: Final = grpc.StatusCode.DEADLINE_EXCEEDED
 class Call:
     """The state of one call. It times out `timeout` seconds after `arrived` (monotonic seconds).
 
-    `verb` is the name of the field that is set in the DriveCall, or empty if none is.
+    `verb` is the name of the field that is set in the DriveCall, such as `plan`, or empty if none is. `question` is the
+    decoded request. A finished call has a `result` or an `error`, or has `timed_out`.
     """
 
     __slots__ = ("arrived", "error", "message", "question", "result", "timed_out", "timeout", "verb")
@@ -83,6 +84,7 @@ class Call:
 
 
 def _timeout(message: pb.DriveCall) -> float:
+    """Return the call's own timeout in seconds, or 0 if it has none. Raises PlacementError INVALID_FIELD."""
     if not message.HasField("timeout"):
         return 0.0
     check = Violations()
@@ -90,6 +92,7 @@ def _timeout(message: pb.DriveCall) -> float:
 
 
 def _put_error(into: pb.DriveAnswer, error: PlacementError) -> str:
+    """Fill in a failed answer, and return the name of its gRPC status code."""
     status = errors.message_of(error)
     into.failure.code = status.code
     into.failure.reason = error.reason.value

@@ -3,6 +3,9 @@
 A call's subjects are the identifiers of its item, and calls that share a subject are ordered. Both the UID and the name
 of an item are subjects. An attempt ID resolves to its item if the attempt was popped on this stream. A reservation ID
 resolves to its item if the service knows the reservation.
+
+For example, a client sends a Bind and the Done of the same attempt without waiting between them. Both calls have the
+attempt ID as a subject, so the Done waits for the Bind. A Bind of another item runs at the same time.
 """
 
 import asyncio
@@ -34,12 +37,14 @@ class CallOrdering:
     def __init__(self, service: Service) -> None:
         self._service = service
         self._last: dict[str, asyncio.Task[None]] = {}
+        """For each subject, the task of the newest call that has not finished."""
         self._attempts: dict[str, _Attempt] = {}
+        """The attempts that were popped on this stream and are not done, by ID, oldest first."""
 
     def subjects(self, verb: str, call: pb.DriveCall) -> tuple[str, ...]:
         """Return the call's subjects: every identifier that another call could use for the same item.
 
-        Some of them may be empty.
+        An identifier that is not known is an empty string, which the caller must skip.
         """
         if verb == "plan" and call.plan.attempt_id:
             return *_of_item(call.plan.item), *self._of_attempt(call.plan.attempt_id), QUEUE_ORDER
@@ -96,5 +101,6 @@ class CallOrdering:
 
 
 def _of_item(item: resources_pb2.Item) -> tuple[str, str]:
+    """Return the item's UID and its `kind/namespace/name`. Each is empty if the request does not give it."""
     kind, key = (POD, item.pod) if item.HasField("pod") else (RUN, item.run)
     return key.uid, key.name and f"{kind}/{key.namespace or DEFAULT_NAMESPACE}/{key.name}"

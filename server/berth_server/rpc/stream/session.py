@@ -3,6 +3,9 @@
 A call is in progress from when it is read until its answer is sent. At MAX_CALLS the session stops reading, which
 applies backpressure to a client that does not read its answers. All answers that are ready go into one message, because
 sending a message costs more than adding an answer to it.
+
+Three kinds of task share the work. `_read` decodes the incoming messages, and starts a task for each call or series of
+plans. Those tasks run the calls, and add the finished calls to `_ready`. `hold` encodes and sends their answers.
 """
 
 import asyncio
@@ -37,7 +40,10 @@ PACE_SHARE: Final = 1 / 3
 
 
 class StreamRules:
-    """The limits, deadlines and metrics that all streams of a server share."""
+    """The limits, deadlines and metrics that all streams of a server share.
+
+    `admission` limits the concurrent calls, `pace` the rate of each caller, and `turns` the reads.
+    """
 
     def __init__(
         self, admission: CallLimiter, pace: RateLimiter, turns: ReadThrottle, metrics: Metrics, deadlines: CallDeadlines
@@ -69,13 +75,16 @@ class StreamSession:
         self._identity = identity
         self._has_quota = has_quota
         self._clock = rules.deadlines.clock
-        self._lanes = CallOrdering(service)
+        self._ordering = CallOrdering(service)
         self._verbs = verbs_of(service, self._clock, identity)
         self._ready: list[Call] = []
+        """The finished calls whose answers are not sent yet."""
         self._tasks = Tasks()
         self._in_progress = 0
-        self._news = asyncio.Event()
-        self._room = asyncio.Event()
+        self._has_news = asyncio.Event()
+        """Wakes `hold` when an answer is ready, or when reading has ended."""
+        self._has_capacity = asyncio.Event()
+        """Wakes `_read` when answers were sent, so that fewer calls are in progress."""
 
     async def hold(self, requests: AsyncIterator[pb.DriveRequest]) -> AsyncGenerator[pb.DriveResponse, None]:
         """Yield responses until the client has closed its side and every call is answered.
@@ -83,22 +92,22 @@ class StreamSession:
         When the stream ends for any reason, the scheduling attempts that it popped and did not finish are abandoned.
         """
         reading = asyncio.create_task(self._read(requests), name="read a stream of calls")
-        reading.add_done_callback(lambda _: self._news.set())
+        reading.add_done_callback(lambda _: self._has_news.set())
         try:
             while not (reading.done() and self._in_progress == 0):
-                await self._news.wait()
-                self._news.clear()
+                await self._has_news.wait()
+                self._has_news.clear()
                 if self._ready:
                     calls = self._ready
                     self._ready = []
                     yield await self._encode(calls)
                     self._in_progress -= len(calls)
-                    self._room.set()
+                    self._has_capacity.set()
             await reading
         finally:
             reading.cancel()
             self._tasks.cancel()  # a bind that has already sent its write continues in the background
-            self._service.abandon(self._lanes.open_attempts())
+            self._service.abandon(self._ordering.open_attempts())
 
     # --- reading --------------------------------------------------------------------------------------------------
 
@@ -108,15 +117,15 @@ class StreamSession:
             if len(calls) > MAX_REFUSED:
                 raise _too_many(len(calls))
             while self._in_progress and self._in_progress + len(calls) > MAX_CALLS:
-                self._room.clear()
-                await self._room.wait()
+                self._has_capacity.clear()
+                await self._has_capacity.wait()
             if len(calls) > MAX_CALLS:
                 self._refuse(calls)
                 continue
-            await self._keep_pace(message)
+            await self._wait_for_quota(message)
             self._start(await self._decode(calls))
 
-    async def _keep_pace(self, message: pb.DriveRequest) -> None:
+    async def _wait_for_quota(self, message: pb.DriveRequest) -> None:
         """Wait until the caller's quota allows this message. A stream is slowed down instead of rejected."""
         if not self._has_quota:
             return
@@ -140,52 +149,55 @@ class StreamSession:
         return [Call(message, now, timeout) for message in messages]
 
     def _refuse(self, messages: Sequence[pb.DriveCall]) -> None:
+        """Answer each call of an oversized message with an error, without running it."""
         error = _too_many(len(messages))
         self._in_progress += len(messages)
         for call in self._arrived(messages):
             call.fail(error)
-            self._say(call)
+            self._queue_answer(call)
 
     def _start(self, calls: Sequence[Call]) -> None:
         """Start the calls of one message: one task for each call, except that adjacent plans share a task."""
-        for verb, run in groupby(calls, key=lambda call: call.verb):
+        for verb, adjacent in groupby(calls, key=lambda call: call.verb):
             if verb == PLAN:
-                self._begin(list(run))
+                self._begin(list(adjacent))
             else:
-                for call in run:
+                for call in adjacent:
                     self._begin([call])
 
     def _begin(self, calls: Sequence[Call]) -> None:
+        """Start one task for `calls`. The task first waits for the earlier calls about the same items."""
         subjects: list[str] = []
         for call in calls:
-            subjects += filter(None, self._lanes.subjects(call.verb, call.message))
-        waits_for = {task for subject in subjects if (task := self._lanes.before(subject)) is not None}
-        task = asyncio.create_task(self._ask_all(deque(calls), waits_for))
+            subjects += filter(None, self._ordering.subjects(call.verb, call.message))
+        waits_for = {task for subject in subjects if (task := self._ordering.before(subject)) is not None}
+        task = asyncio.create_task(self._execute_all(deque(calls), waits_for))
         self._tasks.add(task)
         self._in_progress += len(calls)
-        self._lanes.enter(subjects, task)
-        task.add_done_callback(lambda done: self._lanes.leave(subjects, done))
+        self._ordering.enter(subjects, task)
+        task.add_done_callback(lambda done: self._ordering.leave(subjects, done))
 
     # --- executing ------------------------------------------------------------------------------------------------
 
-    async def _ask_all(self, left: deque[Call], waits_for: set[asyncio.Task[None]]) -> None:
+    async def _execute_all(self, remaining: deque[Call], waits_for: set[asyncio.Task[None]]) -> None:
         """Run calls in order, after the tasks in `waits_for`. Adjacent calls with the same timeout share a timer."""
         if waits_for:
             await asyncio.wait(waits_for)
         pause = ShortSteps(self._clock)
-        while left:
-            first = left[0]
+        while remaining:
+            first = remaining[0]
             try:
                 async with asyncio.timeout(max(first.arrived + first.timeout - self._clock.monotonic(), 0.0)):
-                    while left and left[0].timeout == first.timeout:
+                    while remaining and remaining[0].timeout == first.timeout:
                         await pause()
-                        await self._ask(left[0])
-                        self._say(left.popleft())
+                        await self._execute(remaining[0])
+                        self._queue_answer(remaining.popleft())
             except TimeoutError:
-                left[0].timed_out = left[0].error is None
-                self._say(left.popleft())
+                # A call that already has an error, such as an invalid field, reports that error and not the timeout.
+                remaining[0].timed_out = remaining[0].error is None
+                self._queue_answer(remaining.popleft())
 
-    async def _ask(self, call: Call) -> None:
+    async def _execute(self, call: Call) -> None:
         if call.error is not None:
             return
         try:
@@ -196,15 +208,15 @@ class StreamSession:
             call.fail(error)
             return
         if call.verb == "pop":
-            self._lanes.popped(call.result, self._clock.monotonic())
+            self._ordering.popped(call.result, self._clock.monotonic())
         elif call.verb == "done":
-            self._lanes.done(call.question)
+            self._ordering.done(call.question)
 
     # --- writing --------------------------------------------------------------------------------------------------
 
-    def _say(self, call: Call) -> None:
+    def _queue_answer(self, call: Call) -> None:
         self._ready.append(call)
-        self._news.set()
+        self._has_news.set()
 
     async def _encode(self, calls: Sequence[Call]) -> pb.DriveResponse:
         response = pb.DriveResponse()

@@ -26,7 +26,11 @@ If the response came too late, the popped items would not be scheduled until the
 
 
 class Verb(Frozen, Generic[Question, Result]):
-    """The three steps of a call. `decode` gets the deadline in monotonic seconds. Any step may raise PlacementError."""
+    """The three steps of a call. Any step may raise PlacementError.
+
+    `decode` turns the message and its deadline, in monotonic seconds, into a request. `ask` passes that request to the
+    service. `encode` writes the result into the answer.
+    """
 
     decode: Callable[[pb.DriveCall, float], Question]
     ask: Callable[[Question], Awaitable[Result]]
@@ -45,9 +49,9 @@ def method_of(verb: str) -> tuple[str, str]:
 
 def _queue_verbs(service: Service, clock: Clock) -> Mapping[str, Verb[Any, Any]]:
     async def pop(request: tuple[queue.PopArguments, float]) -> Sequence[PoppedItem]:
-        asked, deadline = request
-        wait = max(min(asked.wait, deadline - clock.monotonic() - ANSWER_SECONDS), 0.0)
-        return await service.pop(max_items=asked.max_items, wait=wait, lease=asked.lease)
+        arguments, deadline = request
+        wait = max(min(arguments.wait, deadline - clock.monotonic() - ANSWER_SECONDS), 0.0)
+        return await service.pop(max_items=arguments.max_items, wait=wait, lease=arguments.lease)
 
     verbs: dict[str, Verb[Any, Any]] = {}
     verbs["pop"] = Verb(
