@@ -22,6 +22,31 @@ Read any version into the same models, or predict an API server's answer:
 Models are frozen structs that can hold invalid values. `review` validates them, and `replace(group.spec, ...)` makes a
 changed copy. Support for v1alpha2 (Kubernetes v1.36) is based on its documentation alone, because no API server since
 v1.37 serves it.
+
+The models and their JSON:
+
+- `models`: the structs, which all versions share.
+- `codec`, `times`: convert JSON to models and back.
+- `versions`, `v1alpha2`: read and write each version of the API.
+
+What differs between clusters:
+
+- `gates`: the feature gates.
+- `rules`: the validation rules that only some releases enforce.
+- `releases`: what each Kubernetes release serves, defaults and validates.
+
+Predicting an API server's answer:
+
+- `review`: runs the steps below in order.
+- `request`: decodes the new and the stored object.
+- `defaulting`: fills in unset fields.
+- `admission`: resolves the PriorityClass, and adds the finalizer.
+- `gating`: drops the fields of disabled feature gates.
+- `resources`: the supported kinds, and what an update keeps of the stored object.
+- `validation`: finds the invalid fields.
+- `errors`, `answer`: the field errors, and the result.
+
+`builder` makes a Workload and its groups from a controller's own API.
 """
 
 from msgspec.structs import replace

@@ -33,19 +33,19 @@ SYSTEM_CLASSES = (_class("system-cluster-critical", 2_000_000_000), _class("syst
 
 # Used when an object names no class and there is no default class.
 _NO_CLASS = _class("", 0)
-_OF_THE_SYSTEM = {item.name: item for item in SYSTEM_CLASSES}
+_SYSTEM_CLASSES_BY_NAME = {item.name: item for item in SYSTEM_CLASSES}
 
 
 class PriorityClasses:
     """The PriorityClasses of a cluster, including the two system classes."""
 
     def __init__(self, classes: Iterable[PriorityClass] = ()) -> None:
-        self._by_name = _OF_THE_SYSTEM
+        self._by_name = _SYSTEM_CLASSES_BY_NAME
         self.default = _NO_CLASS
-        own = tuple(classes)
-        if not own:
+        given = tuple(classes)
+        if not given:
             return
-        self._by_name = _OF_THE_SYSTEM | {item.name: item for item in own}
+        self._by_name = _SYSTEM_CLASSES_BY_NAME | {item.name: item for item in given}
         defaults = [item for item in self._by_name.values() if item.global_default]
         # A race can leave two default classes. The lower value wins, and the name breaks a tie.
         self.default = min(defaults, key=lambda item: (item.value, item.name), default=_NO_CLASS)
@@ -74,10 +74,10 @@ def admit(new: AnyObject, classes: PriorityClasses, release: Release, gates: fro
     """
     match new:
         case PodGroup():
-            return _protected(resolve_priority(new, classes, gates), FINALIZER)
+            return _with_finalizer(resolve_priority(new, classes, gates), FINALIZER)
         case CompositePodGroup():
             resolved = resolve_priority(new, classes, gates)
-            return _protected(resolved, COMPOSITE_FINALIZER) if release.protects_composites else resolved
+            return _with_finalizer(resolved, COMPOSITE_FINALIZER) if release.protects_composites else resolved
         case Pod():
             return _resolved_pod(new, classes)
     return new
@@ -125,7 +125,7 @@ def admit_class(new: PriorityClass, classes: PriorityClasses) -> None:
         raise Forbidden(f"PriorityClass {classes.default.name} is already marked as default")
 
 
-def _protected(group: ResolvedT, finalizer: str) -> ResolvedT:
+def _with_finalizer(group: ResolvedT, finalizer: str) -> ResolvedT:
     """Add the finalizer that every new group gets, even in a dry run."""
     meta: ObjectMeta = group.metadata
     if finalizer in meta.finalizers:

@@ -18,6 +18,7 @@ REASONS = {
     422: "Invalid",
     500: "",  # the API server sets no reason
 }
+# How many causes the message of a 422 spells out.
 _SHOWN = 8
 
 
@@ -73,7 +74,7 @@ class Answer:
 
 
 class Refusal(Exception):  # noqa: N818 - an answer, not a failure
-    """Ends a request with an error status."""
+    """Ends a request with an error status. Any step of `review` may raise a Refusal, which becomes the Answer."""
 
     def __init__(
         self,

@@ -3,6 +3,9 @@
 Field names are case-sensitive, a `null` field is absent, a `null` list item is an empty item, and integers must fit
 their type. Unknown fields are collected for the caller to handle. Values are not validated here. Both directions take
 linear time and bounded stack.
+
+A model's type annotations decide how each field is converted. `_reader` and `_writer` turn an annotation into a
+function once, and cache the function. In this module a `kind` is such an annotation, like `tuple[str, ...]`.
 """
 
 import types
@@ -48,11 +51,15 @@ class Reading:
         self.depth = 0
 
 
+# Takes a JSON value, its field path and the Reading. Returns the value for the model.
 _Reader = Callable[[Any, str, Reading], Any]
+# Takes the model's value and the `served` flag of `encode`. Returns the JSON value.
 _Writer = Callable[[Any, bool], Any]
 
 
 class _Field(NamedTuple):
+    """One field of a model. `attribute` is the name in Python, and `name` is the name in JSON."""
+
     attribute: str
     name: str
     default: Any
@@ -124,25 +131,30 @@ def wrong_type(value: object, kind: Any, path: str) -> DecodeError | None:
         if not isinstance(value, tuple | list):
             return DecodeError(path, f"expected a tuple, not {describe(value)}")
         inner = typing.get_args(kind)[0]
-        below = ((item, inner, f"{path}[{index}]") for index, item in enumerate(value))
-        return next(filter(None, (wrong_type(*pair) for pair in below)), None)
+        elements = ((item, inner, f"{path}[{index}]") for index, item in enumerate(value))
+        return next(filter(None, (wrong_type(*arguments) for arguments in elements)), None)
     if isinstance(kind, type) and issubclass(kind, Model):
         if not isinstance(value, kind):
             return DecodeError(path, f"expected {kind.__name__}, not {describe(value)}")
         fields = msgspec.structs.fields(kind)
         known = ((getattr(value, info.name), info) for info in fields if info.name != "extra")
-        said = (
+        # None is right for an optional field, and is checked like any other value for a required field.
+        to_check = (
             (item, info.type, _child(path, info.encode_name))
             for item, info in known
             if item is not None or _without_none(info.type) == info.type
         )
-        return next(filter(None, (wrong_type(*pair) for pair in said)), None)
-    wants: type = object
+        return next(filter(None, (wrong_type(*arguments) for arguments in to_check)), None)
+    expected: type = object
     if origin is Mapping:
-        wants = Mapping
+        expected = Mapping
     elif kind is datetime:
-        wants = datetime
-    return None if isinstance(value, wants) else DecodeError(path, f"expected {wants.__name__}, not {describe(value)}")
+        expected = datetime
+    return (
+        None
+        if isinstance(value, expected)
+        else DecodeError(path, f"expected {expected.__name__}, not {describe(value)}")
+    )
 
 
 def _encode(model: Model, *, served: bool) -> dict[str, Any]:
@@ -215,6 +227,7 @@ def _writer(kind: Any) -> _Writer:
 
 
 def _without_none(kind: Any) -> Any:
+    """Return `X` for the annotation `X | None`, and any other annotation unchanged."""
     if typing.get_origin(kind) in (types.UnionType, typing.Union):
         (kind,) = [part for part in typing.get_args(kind) if part is not type(None)]
     return kind
@@ -288,6 +301,7 @@ _SCALARS: dict[Any, _Reader] = {str: _read_string, bool: _read_bool, datetime: _
 
 
 def _child(path: str, name: object) -> str:
+    """Return the path of the field `name` in the object at `path`."""
     shown = name if isinstance(name, str) else f"<{type(name).__name__}>"  # YAML keys need not be strings
     return f"{path}.{shown}" if path else shown
 

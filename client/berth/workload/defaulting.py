@@ -33,8 +33,8 @@ def default(new: AnyObject, release: Release, gates: frozenset[Gate]) -> AnyObje
     filled: dict[str, object] = {}
     if new.spec.disruption_mode is None:
         filled["disruption_mode"] = _SINGLE
-    fills = release.defaults_preemption_policy and Gate.PREEMPTION_POLICY in gates
-    if fills and new.spec.preemption_policy is None:
+    defaults_policy = release.defaults_preemption_policy and Gate.PREEMPTION_POLICY in gates
+    if defaults_policy and new.spec.preemption_policy is None:
         filled["preemption_policy"] = PREEMPT_LOWER_PRIORITY
     return _with_spec(new, filled)
 

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from enum import StrEnum
 
+# A message quotes at most this many characters of a value.
 _SHOWN = 80
 
 

@@ -36,6 +36,7 @@ _GATED = {
     "scheduling_group": Gate.GENERIC_WORKLOAD,
     "eviction_responders": Gate.EVICTION_REQUESTS,
 }
+# The gated fields of a leaf template, of a PodGroup and of a Pod.
 _LEAF = ("scheduling_constraints", "resource_claims", "preemption_policy")
 _GROUP = (*_LEAF, "parent_composite_pod_group_name")
 _POD = ("scheduling_group", "eviction_responders")
@@ -49,8 +50,8 @@ def drop_hidden(new: AnyObject, old: AnyObject | None, gates: Gates) -> AnyObjec
         case PodGroup():
             return replace(new, spec=_drop(new.spec, old.spec if isinstance(old, PodGroup) else None, _GROUP, gates))
         case CompositePodGroup():
-            was = old.spec if isinstance(old, CompositePodGroup) else None
-            return replace(new, spec=_drop(new.spec, was, ("preemption_policy",), gates))
+            stored_spec = old.spec if isinstance(old, CompositePodGroup) else None
+            return replace(new, spec=_drop(new.spec, stored_spec, ("preemption_policy",), gates))
         case Pod():
             return replace(new, spec=_drop(new.spec, old.spec if isinstance(old, Pod) else None, _POD, gates))
     return new
@@ -68,6 +69,7 @@ def _workload_spec(new: WorkloadSpec, old: WorkloadSpec | None, gates: Gates) ->
 
 
 def _children(new: ParentT, old: ParentT | None, gates: Gates) -> ParentT:
+    """Drop the disabled fields from the child templates of a Workload's spec or of a composite template."""
     return replace(
         new,
         pod_group_templates=_leaves(new.pod_group_templates, old.pod_group_templates if old else (), gates),
@@ -97,9 +99,10 @@ def _composite(
 
 
 def _drop(new: ModelT, old: ModelT | None, names: Sequence[str], gates: Gates) -> ModelT:
-    gone: dict[str, Any] = {}
+    """Unset each field in `names` whose gate is disabled, unless the stored object `old` uses the field."""
+    cleared: dict[str, Any] = {}
     for name in names:
         unset = () if isinstance(getattr(new, name), tuple) else None
         if _GATED[name] not in gates and (old is None or getattr(old, name) == unset):
-            gone[name] = unset
-    return replace(new, **gone) if gone else new
+            cleared[name] = unset
+    return replace(new, **cleared) if cleared else new

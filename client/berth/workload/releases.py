@@ -12,7 +12,7 @@ from berth.workload.errors import CauseType
 from berth.workload.gates import NEEDS, Gate
 from berth.workload.rules import Rules
 
-_GROUPS = ("v1beta1", "v1alpha3")
+_BOTH_VERSIONS = ("v1beta1", "v1alpha3")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -57,7 +57,7 @@ class Release:
 _V1_37 = Release(
     name="1.37",
     gates=frozenset(Gate),
-    versions={"Workload": _GROUPS, "PodGroup": _GROUPS, "CompositePodGroup": ("v1alpha3",)},
+    versions={"Workload": _BOTH_VERSIONS, "PodGroup": _BOTH_VERSIONS, "CompositePodGroup": ("v1alpha3",)},
     max_tree_depth=4,
     max_group_priority=1_000_000_000,
     defaults_preemption_policy=True,
@@ -70,7 +70,7 @@ _V1_38 = Release(
     name="1.38",
     gates=frozenset(Gate) - {Gate.PREEMPTION_POLICY},
     graduated=frozenset({Gate.PREEMPTION_POLICY}),
-    versions={"Workload": _GROUPS, "PodGroup": _GROUPS, "CompositePodGroup": _GROUPS},
+    versions={"Workload": _BOTH_VERSIONS, "PodGroup": _BOTH_VERSIONS, "CompositePodGroup": _BOTH_VERSIONS},
     rules=Rules(all_needs_gang=True, gang_needs_gang=True, all_needs_all=True, one_preemption_policy=True),
 )
 
@@ -97,7 +97,8 @@ def release_of(kubernetes: str | Release) -> Release:
 def successor(release: Release) -> Release | None:
     """Return the next supported release, or None for the newest."""
     names = list(RELEASES)
-    return RELEASES[following[0]] if (following := names[names.index(release.name) + 1 :]) else None
+    following = names[names.index(release.name) + 1 :]
+    return RELEASES[following[0]] if following else None
 
 
 def open_gates(names: Collection[str] | None, release: Release = NEWEST) -> frozenset[Gate]:
@@ -109,7 +110,7 @@ def open_gates(names: Collection[str] | None, release: Release = NEWEST) -> froz
     Raises:
         ValueError: the release has no gate of that name, or a gate depends on one that is disabled.
     """
-    return _opened(None if names is None or names is ALL else frozenset(names), release)
+    return _enabled_gates(None if names is None or names is ALL else frozenset(names), release)
 
 
 @lru_cache(maxsize=64)
@@ -119,7 +120,7 @@ def rules_in(rules: Rules, release: Release) -> Rules:
 
 
 @lru_cache(maxsize=64)
-def _opened(names: frozenset[str] | None, release: Release) -> frozenset[Gate]:
+def _enabled_gates(names: frozenset[str] | None, release: Release) -> frozenset[Gate]:
     gates = release.all_gates if names is None else frozenset(_known(name, release) for name in sorted(names))
     for gate in sorted(gates):
         for needed in NEEDS.get(gate, ()):

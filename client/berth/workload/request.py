@@ -24,7 +24,11 @@ FieldValidation: TypeAlias = Literal["Ignore", "Warn", "Strict"]
 
 
 class Request(Struct, frozen=True):
-    """The parameters of a request, without the object."""
+    """The parameters of a request, without the object.
+
+    `status` is true for a request to the status subresource. `update` is false for a create. `gates`, `classes`,
+    `rules` and `release` describe the API server that answers.
+    """
 
     version: str
     status: bool
@@ -127,6 +131,7 @@ def _as_json(sent: object) -> object:
 
 
 def _kind_of(sent: object) -> tuple[str, dict[Any, Any]]:
+    """Return the object's `kind`, and a copy of its other fields. Raises Refusal (400)."""
     if not isinstance(sent, dict):
         raise Refusal(400, "the object provided is unrecognized: it must be a JSON object")
     kind = sent.get("kind")
@@ -147,6 +152,7 @@ def _served(kind: str, request: Request) -> Resource:
 
 
 def _where(kind: str, resource: Resource | None, request: Request) -> str:
+    """Name the requested kind and version for a 404, and the versions that do serve the kind, if any."""
     asked = f"{kind[:63]} in {request.version}"
-    there = resource.versions(request.release, request.gates) if resource else ()
-    return f"{asked}; Kubernetes {request.release.name} serves it in {' and '.join(there)}" if there else asked
+    served_in = resource.versions(request.release, request.gates) if resource else ()
+    return f"{asked}; Kubernetes {request.release.name} serves it in {' and '.join(served_in)}" if served_in else asked

@@ -1,4 +1,8 @@
-"""The kinds that `review` supports: where each is served, how it is validated, and what an update may change."""
+"""The kinds that `review` supports: where each is served, how it is validated, and what an update may change.
+
+The `with_` and `without_` functions are what an API server does to an object before validation. For example, an update
+of a PodGroup keeps the stored status, whatever status was sent. `review` calls these functions.
+"""
 
 from dataclasses import dataclass
 from typing import assert_never
@@ -17,7 +21,11 @@ from berth.workload.versions import GROUP
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Resource:
-    """One kind. `api_version` is None if the version of the request determines it."""
+    """One kind of object.
+
+    `api_version` is None if the version of the request determines it. The kind is served only if all of its `gates` are
+    enabled.
+    """
 
     model: type[AnyObject]
     api_version: str | None = None
@@ -119,7 +127,7 @@ def with_stored_metadata(new: AnyObject, old: AnyObject) -> AnyObject:
     return replace(new, metadata=replace(meta, resource_version=meta.resource_version or was.resource_version))
 
 
-def judge(new: AnyObject, old: AnyObject | None, case: Case, *, status: bool) -> Errors:
+def validation_errors(new: AnyObject, old: AnyObject | None, case: Case, *, status: bool) -> Errors:
     """Return all validation errors of a create (`old` is None), an update, or a status update."""
     match new:
         case Workload():

@@ -26,7 +26,7 @@ from berth.workload.request import (
 )
 from berth.workload.resources import (
     Resource,
-    judge,
+    validation_errors,
     with_stored_metadata,
     with_stored_rest,
     with_stored_status,
@@ -118,6 +118,7 @@ def review(
 
 
 def _answer(resource: Resource, new: AnyObject, old: AnyObject | None, request: Request, warnings: list[str]) -> Answer:
+    """Return the answer to an accepted request, or raise Refusal. Adds to `warnings`, which a refusal shows too."""
     if isinstance(new, Workload) and request.rules.warn_unknown_class:
         warnings.extend(unknown_classes(new.spec, request.classes))
     new = _update(new, old, resource, request) if request.update else _create(new, old, resource.kind, request)
@@ -154,6 +155,7 @@ def _update(new: AnyObject, old: AnyObject | None, resource: Resource, request: 
         raise Refusal(404, f'{resource.kind} "{new.metadata.name[:253]}" not found')
     if new.metadata.name != old.metadata.name:
         raise Refusal(400, "the name of the object does not match the name of the stored object")
+    # The namespace and the UID are compared only if both objects have them. `old` may be a manifest without either.
     if new.metadata.namespace not in ("", old.metadata.namespace or new.metadata.namespace):
         raise Refusal(400, "the namespace of the object does not match the namespace of the stored object")
     if new.metadata.uid not in ("", old.metadata.uid or new.metadata.uid):
@@ -183,7 +185,7 @@ def _check_resource_version(new: AnyObject, old: AnyObject, resource: Resource) 
 
 def _validate(new: AnyObject, old: AnyObject | None, kind: str, request: Request) -> None:
     case = Case(update=old is not None, gates=request.gates, rules=request.rules, release=request.release)
-    causes = tuple(judge(new, old, case, status=request.status))
+    causes = tuple(validation_errors(new, old, case, status=request.status))
     if causes:
         raise invalid_object(kind, new.metadata.name, causes)
     if isinstance(new, PriorityClass):

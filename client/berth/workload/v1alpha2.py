@@ -32,8 +32,10 @@ from berth.workload.models import (
 
 ModelT = TypeVar("ModelT", bound=Model)
 
+# The type of a PodGroup's condition in v1alpha2, and in later versions.
 _SCHEDULED = "PodGroupScheduled"
 _INITIALLY_SCHEDULED = "PodGroupInitiallyScheduled"
+# The disruption mode of later versions for each of v1alpha2's strings.
 _MODES = {"Pod": DisruptionMode(single=Empty()), "PodGroup": DisruptionMode(all=Empty())}
 
 
@@ -200,11 +202,13 @@ def _refuse_known(extra: Mapping[str, Any] | None, model: type[Model], path: str
 
 
 def _refuse_set(value: object, field: str) -> None:
+    """Raise NotExpressibleError if a field that v1alpha2 lacks has a value."""
     if value is not None:
         raise NotExpressibleError("v1alpha2", field)
 
 
 def _mode_from(item: TemplateV1alpha2 | PodGroupSpecV1alpha2, index: int | None = None) -> DisruptionMode | None:
+    """Convert a v1alpha2 disruption mode. `index` is the template's position, or None for a PodGroup's spec."""
     if item.disruption_mode is None:
         return None
     if item.disruption_mode not in _MODES:
@@ -216,8 +220,8 @@ def _mode_from(item: TemplateV1alpha2 | PodGroupSpecV1alpha2, index: int | None 
 def _mode_to(mode: DisruptionMode | None, field: str) -> str | None:
     if mode is None:
         return None
-    for word, same in _MODES.items():
-        if mode == same:
+    for word, equivalent in _MODES.items():
+        if mode == equivalent:
             return word
     raise NotExpressibleError("v1alpha2", field)
 

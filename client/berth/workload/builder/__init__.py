@@ -22,6 +22,31 @@
 
 It follows Kubernetes' Go library k8s.io/component-helpers/scheduling/schedulingv1/workloadbuilder (v0.38). The guide
 for controller authors lists where and why it differs.
+
+Here an *item* is one part of a workload, such as its workers, and a *block* is one scheduling setting of an item.
+
+The input:
+
+- `item`: the tree of items, with their blocks, defaults and callbacks.
+- `options`: the Workload's name and owner, and what the controller allows.
+- `expect`, `errors`: check the types of the input, and report a controller's mistakes.
+
+Building:
+
+- `build`: `Builder`, the entry point.
+- `resolve`: merges an item's defaults, blocks and callbacks into one config.
+- `compile`: turns the items into templates. `preemption` chooses their preemption policy.
+- `templates`: builds groups from templates.
+- `names`: generates the names of Workloads and groups.
+- `counts`: copies a changed `minCount` to stored objects.
+
+Validating:
+
+- `validate`: runs the checks below in order.
+- `tree`: the structure of the tree, and the API server's limits.
+- `freeze`: changes to immutable settings.
+- `relations`: rules between an item and its ancestors.
+- `verdict`: what an API server would say about the compiled Workload.
 """
 
 from berth.workload.builder.build import Builder

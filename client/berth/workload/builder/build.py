@@ -94,24 +94,24 @@ class Builder:
         Raises:
             BuilderError: no Workload was built yet, it has no such template, or the template conflicts with its class.
         """
-        workload = self._ready()
+        workload = self._built_workload()
         template = find_template(workload, PodGroupTemplate, template_name)
         return pod_group(workload, template, self._metadata(name), parent, self._options.priority_classes)
 
     def new_composite_pod_group(self, name: str, template_name: str, *, parent: str | None = None) -> CompositePodGroup:
         """Return a CompositePodGroup from a composite template at any level. See `new_pod_group`."""
-        workload = self._ready()
+        workload = self._built_workload()
         template = find_template(workload, CompositePodGroupTemplate, template_name)
         return composite_pod_group(workload, template, self._metadata(name), parent, self._options.priority_classes)
 
-    def _ready(self) -> Workload:
+    def _built_workload(self) -> Workload:
         if self._workload is None:
             raise BuilderError("there is no Workload yet: call build_workload, or use from_existing_workload")
         return self._workload
 
     def _metadata(self, name: str) -> ObjectMeta:
         owners = () if self._options.owner is None else (self._options.owner,)
-        return ObjectMeta(name=name, namespace=self._ready().metadata.namespace, owner_references=owners)
+        return ObjectMeta(name=name, namespace=self._built_workload().metadata.namespace, owner_references=owners)
 
     def _build(self, root: WorkloadItem) -> Workload:
         check_tree(root)
@@ -128,6 +128,7 @@ class Builder:
 
 
 def _with_controller(spec: WorkloadSpec, owner: OwnerReference) -> WorkloadSpec:
+    """Return the spec with a `controllerRef` to the owner. Raises BuilderError for an invalid apiVersion."""
     group, _, _ = owner.api_version.rpartition("/")
     if "/" in group:
         raise BuilderError(f"the owner's apiVersion {owner.api_version!r} is not valid")

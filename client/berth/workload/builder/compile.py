@@ -96,10 +96,12 @@ def _composite_policy(item: WorkloadItem, policy: PodGroupSchedulingPolicy | Non
 
 
 def _constraints(constraints: SchedulingConstraints | None) -> SchedulingConstraints | None:
+    """Return the constraints, or None if they have no topology, so that the template omits the field."""
     return constraints if constraints is not None and constraints.topology else None
 
 
 def _mode(mode: DisruptionMode | None) -> DisruptionMode | None:
+    """Return a mode with exactly one member, or None for an empty mode. If both members are set, `all` wins."""
     if mode is None or (mode.single is None and mode.all is None):
         return None
     return single() if mode.all is None else whole()

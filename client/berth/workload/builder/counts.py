@@ -47,19 +47,20 @@ def _leaves(leaves: Sequence[PodGroupTemplate], counts: Mapping[str, int]) -> tu
 
 
 def _composites(
-    nodes: Sequence[CompositePodGroupTemplate], counts: Mapping[str, int]
+    composites: Sequence[CompositePodGroupTemplate], counts: Mapping[str, int]
 ) -> tuple[CompositePodGroupTemplate, ...]:
     return tuple(
         replace(
-            node,
-            pod_group_templates=_leaves(node.pod_group_templates, counts),
-            composite_pod_group_templates=_composites(node.composite_pod_group_templates, counts),
+            composite,
+            pod_group_templates=_leaves(composite.pod_group_templates, counts),
+            composite_pod_group_templates=_composites(composite.composite_pod_group_templates, counts),
         )
-        for node in nodes
+        for composite in composites
     )
 
 
 def _policy(policy: PodGroupSchedulingPolicy, count: int | None) -> PodGroupSchedulingPolicy:
+    """Return a gang policy with this minCount. A basic policy, or a `count` of None, changes nothing."""
     if count is None or policy.gang is None or policy.gang.min_count == count:
         return policy
     return gang(count)

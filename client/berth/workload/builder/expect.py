@@ -20,8 +20,8 @@ def expect(name: str, value: object, kinds: type | tuple[type, ...], path: str =
         return
     if not isinstance(value, kinds):
         names = " or ".join(kind.__name__ for kind in (kinds if isinstance(kinds, tuple) else (kinds,)))
-        read = "; read it with read_part" if isinstance(value, dict) else ""
-        raise BuilderError(f"{name}: expected {names}, not {describe(value)}{read}", path)
+        hint = "; read it with read_part" if isinstance(value, dict) else ""
+        raise BuilderError(f"{name}: expected {names}, not {describe(value)}{hint}", path)
     if isinstance(value, Model):
         wrong: DecodeError | None = wrong_type(value, type(value), path)
         if wrong is not None:

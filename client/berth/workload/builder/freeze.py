@@ -7,13 +7,13 @@ from collections.abc import Iterator
 
 from berth.workload.builder.item import SchedulingConfig, WorkloadItem
 from berth.workload.builder.options import Frozen
-from berth.workload.builder.resolve import said
+from berth.workload.builder.resolve import user_config
 from berth.workload.models import PodGroupSchedulingPolicy
 
 
 def changed(new: WorkloadItem, old: WorkloadItem) -> frozenset[Frozen]:
     """Return the parts that differ between two versions of an item. An empty block equals an omitted one."""
-    return frozenset(_changed(said(new.input), said(old.input), composite=new.is_composite))
+    return frozenset(_changed(user_config(new.input), user_config(old.input), composite=new.is_composite))
 
 
 def _changed(new: SchedulingConfig, old: SchedulingConfig, *, composite: bool) -> Iterator[Frozen]:
@@ -30,6 +30,7 @@ def _changed(new: SchedulingConfig, old: SchedulingConfig, *, composite: bool) -
 
 
 def _variant(policy: PodGroupSchedulingPolicy | None) -> str | None:
+    """Return "basic" or "gang", or None for an omitted policy. A change of the count keeps the variant."""
     if policy is None:
         return None
     return "basic" if policy.gang is None else "gang"

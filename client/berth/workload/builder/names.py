@@ -7,8 +7,10 @@ that match, a trailing dot or dash left by truncation is not removed.
 
 from berth.workload.validation.formats import MAX_LONG_NAME
 
+# The offset basis and the prime of 32-bit FNV-1a.
 _OFFSET = 0x811C9DC5
 _PRIME = 0x01000193
+# The alphabet of apimachinery's SafeEncodeString.
 _LETTERS = "bcdfghjklmnpqrstvwxz2456789"
 
 
@@ -36,18 +38,18 @@ def generate_pod_group_name(workload_name: str, template_name: str, owner_uid: s
 def _joined(digest: str, *names: str) -> str:
     """Join the non-empty names and the hash with dashes, truncating the names to fit 253 characters."""
     kept = [name for name in names if name]
-    room = MAX_LONG_NAME - len(digest) - len(kept)
-    if sum(map(len, kept)) > room and len(kept) == 1:
-        kept = [kept[0][:room]]
-    elif sum(map(len, kept)) > room:
+    max_length = MAX_LONG_NAME - len(digest) - len(kept)  # a dash follows each name
+    if sum(map(len, kept)) > max_length and len(kept) == 1:
+        kept = [kept[0][:max_length]]
+    elif sum(map(len, kept)) > max_length:
         first, second = kept
-        half = room // 2
+        half = max_length // 2
         if len(first) <= half:
-            second = second[: room - len(first)]
+            second = second[: max_length - len(first)]
         elif len(second) <= half:
-            first = first[: room - len(second)]
+            first = first[: max_length - len(second)]
         else:
-            first = first[: room - half]
+            first = first[: max_length - half]
             second = second[:half]
         kept = [first, second]
     return "-".join([*kept, digest])

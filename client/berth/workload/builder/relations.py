@@ -32,10 +32,10 @@ def parents_of(root: WorkloadItem, above: Above | None = None) -> Mapping[str, A
     is_gang = config.policy is not None and config.policy.gang is not None
     is_all = config.disruption_mode is not None and config.disruption_mode.all is not None
     below = Above(gang=root.name if is_gang else here.gang, all=root.name if is_all else here.all)
-    places = {root.name: here}
+    by_name = {root.name: here}
     for child in root.children:
-        places |= parents_of(child, below)
-    return places
+        by_name |= parents_of(child, below)
+    return by_name
 
 
 def unlike_parents(item: WorkloadItem, config: SchedulingConfig, above: Above) -> Iterator[FieldError]:
@@ -62,6 +62,7 @@ def unlike_classes(root: WorkloadItem, options: BuildOptions) -> Iterator[FieldE
 
 
 def _priority(item: WorkloadItem, config: SchedulingConfig, options: BuildOptions) -> tuple[str, str | None]:
+    """Return the name of the item's PriorityClass, and the preemption policy that its template would get."""
     try:
         policy = preemption_policy_of(item, config, options.priority_classes)
     except BuilderError:  # the conflict with the class is reported on the item

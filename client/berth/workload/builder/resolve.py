@@ -29,7 +29,7 @@ def resolve(item: WorkloadItem) -> SchedulingConfig:
     Raises:
         BuilderError: a callback did not return a config.
     """
-    config = _over(item.default_config or SchedulingConfig(), said(item.input))
+    config = _overridden(item.default_config or SchedulingConfig(), user_config(item.input))
     for callback in item.callbacks:
         if callback is None:
             continue
@@ -39,7 +39,7 @@ def resolve(item: WorkloadItem) -> SchedulingConfig:
     return config
 
 
-def said(blocks: WorkloadInput) -> SchedulingConfig:
+def user_config(blocks: WorkloadInput) -> SchedulingConfig:
     """Return the config that the user's blocks specify, without defaults."""
     return SchedulingConfig(
         policy=policy_of(blocks.policy.data),
@@ -49,7 +49,8 @@ def said(blocks: WorkloadInput) -> SchedulingConfig:
     )
 
 
-def _over(default: SchedulingConfig, user: SchedulingConfig) -> SchedulingConfig:
+def _overridden(default: SchedulingConfig, user: SchedulingConfig) -> SchedulingConfig:
+    """Return the default config, with each block that the user has set in place of its default."""
     policy = user.policy or default.policy
     constraints = user.constraints or default.constraints
     mode = user.disruption_mode or default.disruption_mode

@@ -46,6 +46,7 @@ def check_tree(root: WorkloadItem) -> None:
 
 
 def _faults(item: WorkloadItem | None, names: set[str]) -> Iterator[str]:
+    """Yield the problems of an item and its descendants. `names` collects the names that were seen so far."""
     if item is None:
         yield "an item must not be None"
         return

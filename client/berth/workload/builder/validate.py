@@ -66,16 +66,18 @@ def tree_errors(root: WorkloadItem, old_root: WorkloadItem | None, options: Buil
 def _item_errors(place: ItemAt, options: BuildOptions) -> Errors:
     item = place.item
     config = resolve(place.item)
-    fixed = frozenset(options.frozen) & (changed(item, place.old) if place.old is not None else frozenset())
-    yield from _frozen(item, fixed)
+    changes = changed(item, place.old) if place.old is not None else frozenset()
+    frozen_changes = frozenset(options.frozen) & changes
+    yield from _frozen(item, frozen_changes)
     if options.declarative_validation:
-        yield from _structure(item, place.old.input if place.old is not None else WorkloadInput(), fixed)
+        yield from _structure(item, place.old.input if place.old is not None else WorkloadInput(), frozen_changes)
     yield from limits(item, place.level, config)
     yield from _not_allowed(item, config, options)
     yield from _contradictions(item, config, options)
 
 
 def _frozen(item: WorkloadItem, parts: frozenset[Frozen]) -> Errors:
+    """Yield "field is immutable" for each of the changed `parts`."""
     blocks = item.input
     paths = {
         Frozen.POLICY_VARIANT: item.at(blocks.policy),
@@ -87,16 +89,16 @@ def _frozen(item: WorkloadItem, parts: frozenset[Frozen]) -> Errors:
     yield from (frozen(path) for part, path in paths.items() if part in parts)
 
 
-def _structure(item: WorkloadItem, old: WorkloadInput, fixed: frozenset[Frozen]) -> Errors:
-    """Validate each block's structure. `fixed` has the immutable blocks that changed, which are already reported."""
+def _structure(item: WorkloadItem, old: WorkloadInput, frozen_changes: frozenset[Frozen]) -> Errors:
+    """Validate each block's structure, except the immutable blocks in `frozen_changes`, which have an error already."""
     new = item.input
-    if not fixed & {Frozen.POLICY_VARIANT, Frozen.MIN_GROUP_COUNT}:
+    if not frozen_changes & {Frozen.POLICY_VARIANT, Frozen.MIN_GROUP_COUNT}:
         yield from _policy(item, old.policy.data)
-    if Frozen.CONSTRAINTS not in fixed:
+    if Frozen.CONSTRAINTS not in frozen_changes:
         yield from _block(item, new.constraints, old.constraints, validate_constraints_block)
-    if Frozen.DISRUPTION_MODE not in fixed:
+    if Frozen.DISRUPTION_MODE not in frozen_changes:
         yield from _block(item, new.disruption_mode, old.disruption_mode, validate_disruption_mode_block)
-    if Frozen.RESOURCE_CLAIMS not in fixed:
+    if Frozen.RESOURCE_CLAIMS not in frozen_changes:
         yield from _claims(item, old.resource_claims.data or ())
 
 
@@ -112,7 +114,7 @@ def _policy(item: WorkloadItem, old: PolicyData | None) -> Errors:
     block = item.input.policy
     if block.data is not None:
         before = validate_policy_block(old, item.at(block)) if old is not None else []
-        yield from _news(validate_policy_block(block.data, item.at(block)), before)
+        yield from _new_errors(validate_policy_block(block.data, item.at(block)), before)
 
 
 def _claims(item: WorkloadItem, old: Sequence[PodGroupResourceClaim]) -> Errors:
@@ -123,10 +125,10 @@ def _claims(item: WorkloadItem, old: Sequence[PodGroupResourceClaim]) -> Errors:
         path = f"{item.at(block)}[{index}]"
         former = stored.get(claim.name)
         before = resource_claim(former, path, CREATION) if former is not None else []
-        yield from _news(resource_claim(claim, path, CREATION), before)
+        yield from _new_errors(resource_claim(claim, path, CREATION), before)
 
 
-def _news(errors: Iterable[FieldError], before: Iterable[FieldError]) -> Errors:
+def _new_errors(errors: Iterable[FieldError], before: Iterable[FieldError]) -> Errors:
     """Drop the errors that the stored block also has, so that unchanged values are not rejected."""
     known = frozenset(before)
     return (error for error in errors if error not in known)
@@ -143,6 +145,7 @@ def _not_allowed(item: WorkloadItem, config: SchedulingConfig, options: BuildOpt
 
 
 def _contradictions(item: WorkloadItem, config: SchedulingConfig, options: BuildOptions) -> Errors:
+    """Yield errors for the mode `all` without a gang, and for a preemption policy that its class rules out."""
     if PolicyOption.BASIC in _policies(config.policy) and ModeOption.ALL in _modes(config.disruption_mode):
         yield invalid(item.at(item.input.disruption_mode), "all", "needs the policy `gang`")
     try:

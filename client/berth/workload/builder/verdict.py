@@ -26,22 +26,29 @@ def server_errors(root: WorkloadItem, classes: PriorityClasses | None) -> Iterat
         yield FieldError(CauseType.REQUIRED, error.field, error.problem)
         return
     answer = review("create", Workload(metadata=_NAME, spec=spec), version="v1beta1", rules="server")
-    items = dict(_places(root, "spec"))
+    items = dict(_template_paths(root, "spec"))
     for cause in answer.causes:
-        yield replace(cause, field=_said_at(cause.field, items, root))
+        yield replace(cause, field=_user_path(cause.field, items, root))
 
 
-def _places(item: WorkloadItem, above: str, index: int = 0) -> Iterator[tuple[str, WorkloadItem]]:
+def _template_paths(item: WorkloadItem, parent_path: str, index: int = 0) -> Iterator[tuple[str, WorkloadItem]]:
     """Yield each item with the field path of its template in the compiled Workload."""
-    path = f"{above}.{'compositePodGroupTemplates' if item.is_composite else 'podGroupTemplates'}[{index}]"
+    path = f"{parent_path}.{'compositePodGroupTemplates' if item.is_composite else 'podGroupTemplates'}[{index}]"
     yield path, item
+    # Leaves and composites go into separate lists, so each sort has its own indexes.
     for composite in (False, True):
         children = [child for child in item.children if child.is_composite == composite]
-        for place, child in enumerate(children):
-            yield from _places(child, path, place)
+        for child_index, child in enumerate(children):
+            yield from _template_paths(child, path, child_index)
 
 
-def _said_at(field: str, items: dict[str, WorkloadItem], root: WorkloadItem) -> str:
+def _user_path(field: str, items: dict[str, WorkloadItem], root: WorkloadItem) -> str:
+    """Translate a field path in the compiled Workload to the path that the user wrote.
+
+    `items` has each item by the path of its template. For example, `spec.podGroupTemplates[0].schedulingPolicy.gang`
+    may become `spec.scheduling.policy.gang`. A field outside the blocks is reported at the item's path.
+    """
+    # Split the path into the innermost template and the rest.
     template = field
     rest = ""
     while template and template not in items:

@@ -1,4 +1,13 @@
-"""The objects of scheduling.k8s.io as frozen structs. All versions use these models, which follow v1beta1."""
+"""The objects of scheduling.k8s.io as frozen structs. All versions use these models, which follow v1beta1.
+
+- `model`: the base class, and the integer and time types.
+- `meta`: ObjectMeta, OwnerReference and Condition.
+- `parts`: the policies, constraints and references that templates and groups share.
+- `workloads`: Workload and its templates.
+- `groups`: PodGroup and CompositePodGroup.
+- `neighbours`: PriorityClass, and the fields of a Pod that concern its group.
+- `shorthand`: constructors such as `gang(4)`.
+"""
 
 from berth.workload.models.groups import (
     CompositePodGroup,

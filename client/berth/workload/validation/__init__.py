@@ -1,6 +1,34 @@
 """The validation rules of scheduling.k8s.io, one topic per module. `berth.workload.review` combines them.
 
 Field paths and reasons match Kubernetes exactly. The wording of messages may differ.
+
+What the rules share:
+
+- `case`: the context of a request, and the signature of a rule.
+- `formats`: the formats of names and labels.
+- `shapes`: unions, and lists with unique keys.
+
+Entry points:
+
+- `objects`: whole Workloads and groups.
+- `neighbours`: PriorityClasses, and a Pod's reference to its group.
+- `blocks`: single scheduling settings that another API embeds.
+
+Single fields:
+
+- `metadata`: names, labels, annotations, owners and finalizers.
+- `policy`: `schedulingPolicy`.
+- `placement`: `schedulingConstraints` and `disruptionMode`.
+- `priority`: the PriorityClass, the priority and the preemption policy.
+- `claims`: resource claims and their statuses.
+- `references`: `controllerRef`, `workloadRef` and the parent.
+- `status`: conditions.
+
+Several fields together:
+
+- `templates`: each template, and the lists of templates.
+- `tree`: the names and the depth of a whole tree of templates.
+- `consistency`: a policy against its disruption mode, and a template against its parent.
 """
 
 from berth.workload.validation.blocks import (

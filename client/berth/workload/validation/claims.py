@@ -53,6 +53,7 @@ def claim_statuses(new: Statuses, old: Statuses, claims: Claims, path: str) -> E
         yield too_many(path, len(new), MAX_CLAIMS)
     elif new != old:
         yield from unique((item.name for item in new), path)
+        # Of several stored entries with the same name, the first counts.
         stored = {item.name: item for item in reversed(old)}
         for index, item in enumerate(new):
             if item != stored.get(item.name) and item.resource_claim_name is not None:

@@ -32,7 +32,7 @@ def consistent_templates(spec: WorkloadSpec, path: str, case: Case) -> Errors:
 
     The comparison with the parent covers both the disruption mode and the policy.
     """
-    for item, where in _below(spec, path):
+    for item, where in _descendants(spec, path):
         yield from all_needs_gang(item.scheduling_policy, item.disruption_mode, where, case)
     yield from _parents(spec, path, case)
 
@@ -43,6 +43,7 @@ def stuck(spec: WorkloadSpec, case: Case) -> FieldError | None:
 
 
 def _parents(spec: WorkloadSpec | CompositePodGroupTemplate, path: str, case: Case) -> Errors:
+    """Check every template below `spec` against its parent template."""
     for index, item in enumerate(spec.composite_pod_group_templates):
         where = f"{path}.compositePodGroupTemplates[{index}]"
         for child, below in _children(item, where):
@@ -51,14 +52,15 @@ def _parents(spec: WorkloadSpec | CompositePodGroupTemplate, path: str, case: Ca
 
 
 def _child(parent: CompositePodGroupTemplate, child: _Template, path: str, case: Case) -> Errors:
-    gangs = parent.scheduling_policy.gang is not None, child.scheduling_policy.gang is not None
-    if case.rules.gang_needs_gang and gangs == (True, False):
+    is_parent_gang = parent.scheduling_policy.gang is not None
+    is_child_gang = child.scheduling_policy.gang is not None
+    if case.rules.gang_needs_gang and is_parent_gang and not is_child_gang:
         problem = f"must be `gang`, because its parent {parent.name!r} is a gang"
         yield _refused("gang_needs_gang", f"{path}.schedulingPolicy", None, problem, case)
     if case.rules.all_needs_all and is_all(parent.disruption_mode) and not is_all(child.disruption_mode):
         problem = f"must be `all`, because its parent {parent.name!r} has the mode `all`"
-        said = "single" if child.disruption_mode else None
-        yield _refused("all_needs_all", f"{path}.disruptionMode", said, problem, case)
+        child_mode = "single" if child.disruption_mode else None
+        yield _refused("all_needs_all", f"{path}.disruptionMode", child_mode, problem, case)
 
 
 def one_priority(spec: WorkloadSpec, path: str, case: Case) -> Errors:
@@ -87,6 +89,7 @@ def is_all(mode: DisruptionMode | None) -> bool:
 
 
 def _children(item: WorkloadSpec | CompositePodGroupTemplate, path: str) -> Iterator[tuple[_Template, str]]:
+    """Return each direct child template with its field path, leaves first."""
     leaves = enumerate(item.pod_group_templates)
     composites = enumerate(item.composite_pod_group_templates)
     return chain(
@@ -95,11 +98,11 @@ def _children(item: WorkloadSpec | CompositePodGroupTemplate, path: str) -> Iter
     )
 
 
-def _below(item: WorkloadSpec | CompositePodGroupTemplate, path: str) -> Iterator[tuple[_Template, str]]:
+def _descendants(item: WorkloadSpec | CompositePodGroupTemplate, path: str) -> Iterator[tuple[_Template, str]]:
     for child, where in _children(item, path):
         yield child, where
         if isinstance(child, CompositePodGroupTemplate):
-            yield from _below(child, where)
+            yield from _descendants(child, where)
 
 
 def _refused(rule: str, field: str, value: str | None, problem: str, case: Case) -> FieldError:

@@ -14,6 +14,7 @@ MAX_ANNOTATIONS = 256 * 1024
 # SimpleNameGenerator uses at most 58 bytes of generateName, and adds five characters.
 _GENERATED = 58
 _SUFFIX = "xxxxx"
+# The two finalizers that exclude each other, and the finalizers that need no domain prefix.
 _EXCLUSIVE = ("orphan", "foregroundDeletion")
 _STANDARD = ("kubernetes", *_EXCLUSIVE)
 
@@ -61,6 +62,7 @@ def _common(new: ObjectMeta, path: str) -> Errors:
 
 def _long_name_prefix(text: str) -> Iterator[str]:
     """Check a generateName prefix. It may end in a dash, because a suffix follows."""
+    # Like apimachinery's maskTrailingDash, this replaces the last two characters, and not only the dash.
     return long_name(text[:-2] + "a" if len(text) > 1 and text.endswith("-") else text)
 
 
@@ -83,7 +85,7 @@ def _annotations(annotations: Mapping[str, str], path: str) -> Errors:
 
 def _owners(owners: Sequence[OwnerReference], path: str) -> Errors:
     """Require apiVersion, kind, name and uid in each owner. At most one is the controller, and none is an Event."""
-    controller = False
+    has_controller = False
     for index, owner in enumerate(owners):
         where = f"{path}[{index}]"
         parts = owner.api_version.split("/")
@@ -97,9 +99,9 @@ def _owners(owners: Sequence[OwnerReference], path: str) -> Errors:
         if owner.api_version == "v1" and owner.kind == "Event":
             yield invalid(where, "Event", "is disallowed from being an owner")
         if owner.controller:
-            if controller:
+            if has_controller:
                 yield invalid(path, owner.name, "only one reference can have controller set to true")
-            controller = True
+            has_controller = True
 
 
 def _finalizers(finalizers: Sequence[str], path: str) -> Errors:

@@ -1,4 +1,8 @@
-"""Validates whole Workloads, PodGroups and CompositePodGroups on create, update and status update."""
+"""Validates whole Workloads, PodGroups and CompositePodGroups on create, update and status update.
+
+`old` is the stored object, or None on create. Most rules for single fields take a stored value in both cases, so on
+create `stored` is an empty spec.
+"""
 
 from berth.workload.errors import required
 from berth.workload.models import (
@@ -27,9 +31,9 @@ from berth.workload.validation.tree import template_tree
 def workload(new: Workload, old: Workload | None, case: Case) -> Errors:
     """Validate a Workload's fields and its tree of templates. The tree is checked again on every update."""
     yield from _metadata(new.metadata, old.metadata if old else None)
-    was = old.spec if old else WorkloadSpec()
-    if not case.same(new.spec, was):
-        yield from _workload_spec(new.spec, was, case)
+    stored = old.spec if old else WorkloadSpec()
+    if not case.same(new.spec, stored):
+        yield from _workload_spec(new.spec, stored, case)
     yield from template_tree(new.spec, "spec", case.release.max_tree_depth)
     yield from one_priority(new.spec, "spec", case)
     yield from consistent_templates(new.spec, "spec", case)
@@ -50,6 +54,7 @@ def _workload_spec(new: WorkloadSpec, old: WorkloadSpec, case: Case) -> Errors:
 
 
 def _lists(spec: WorkloadSpec) -> dict[str, bool]:
+    """Return whether each of the two template lists is set, by its JSON name."""
     return {
         "podGroupTemplates": bool(spec.pod_group_templates),
         "compositePodGroupTemplates": bool(spec.composite_pod_group_templates),
@@ -60,23 +65,23 @@ def pod_group(new: PodGroup, old: PodGroup | None, case: Case) -> Errors:
     """Validate a PodGroup. In its spec, only `gang.minCount` may change."""
     yield from _metadata(new.metadata, old.metadata if old else None)
     spec = new.spec
-    was = old.spec if old else PodGroupSpec()
+    stored = old.spec if old else PodGroupSpec()
     yield from _parent_needs_workload(spec, old.spec if old else None, case)
     yield from parent(
         spec.parent_composite_pod_group_name,
-        was.parent_composite_pod_group_name,
+        stored.parent_composite_pod_group_name,
         "spec.parentCompositePodGroupName",
         case,
         gated=True,
     )
-    yield from workload_ref(spec.workload_ref, was.workload_ref, "spec.workloadRef", case)
-    policy = old.spec.scheduling_policy if old else None
-    yield from scheduling_policy(spec.scheduling_policy, policy, "spec.schedulingPolicy", case)
+    yield from workload_ref(spec.workload_ref, stored.workload_ref, "spec.workloadRef", case)
+    stored_policy = old.spec.scheduling_policy if old else None
+    yield from scheduling_policy(spec.scheduling_policy, stored_policy, "spec.schedulingPolicy", case)
     yield from pod_group_constraints(
-        spec.scheduling_constraints, was.scheduling_constraints, "spec.schedulingConstraints", case
+        spec.scheduling_constraints, stored.scheduling_constraints, "spec.schedulingConstraints", case
     )
-    yield from resource_claims(spec.resource_claims, was.resource_claims, "spec.resourceClaims", case)
-    yield from _common(spec, was, case)
+    yield from resource_claims(spec.resource_claims, stored.resource_claims, "spec.resourceClaims", case)
+    yield from _common(spec, stored, case)
 
 
 def _parent_needs_workload(new: PodGroupSpec, old: PodGroupSpec | None, case: Case) -> Errors:
@@ -100,21 +105,21 @@ def composite_pod_group(new: CompositePodGroup, old: CompositePodGroup | None, c
     """
     yield from _metadata(new.metadata, old.metadata if old else None)
     spec = new.spec
-    was = old.spec if old else CompositePodGroupSpec()
+    stored = old.spec if old else CompositePodGroupSpec()
     yield from parent(
         spec.parent_composite_pod_group_name,
-        was.parent_composite_pod_group_name,
+        stored.parent_composite_pod_group_name,
         "spec.parentCompositePodGroupName",
         case,
         gated=False,
     )
-    yield from required_workload_ref(spec.workload_ref, was.workload_ref, "spec.workloadRef", case)
-    policy = old.spec.scheduling_policy if old else None
-    yield from composite_group_policy(spec.scheduling_policy, policy, "spec.schedulingPolicy", case)
+    yield from required_workload_ref(spec.workload_ref, stored.workload_ref, "spec.workloadRef", case)
+    stored_policy = old.spec.scheduling_policy if old else None
+    yield from composite_group_policy(spec.scheduling_policy, stored_policy, "spec.schedulingPolicy", case)
     yield from composite_constraints(
-        spec.scheduling_constraints, was.scheduling_constraints, "spec.schedulingConstraints", case
+        spec.scheduling_constraints, stored.scheduling_constraints, "spec.schedulingConstraints", case
     )
-    yield from _common(spec, was, case)
+    yield from _common(spec, stored, case)
 
 
 def pod_group_status(new: PodGroup, old: PodGroup) -> Errors:
@@ -140,6 +145,7 @@ def _metadata(new: ObjectMeta, old: ObjectMeta | None) -> Errors:
 
 
 def _common(new: PodGroupSpec | CompositePodGroupSpec, old: PodGroupSpec | CompositePodGroupSpec, case: Case) -> Errors:
+    """Validate the fields that the specs of PodGroups and CompositePodGroups share."""
     yield from disruption_mode(new.disruption_mode, old.disruption_mode, "spec.disruptionMode", case)
     yield from priority_class_name(new.priority_class_name, old.priority_class_name, "spec.priorityClassName", case)
     yield from priority(new.priority, old.priority, "spec.priority", case)

@@ -1,4 +1,9 @@
-"""Validates `schedulingConstraints` and `disruptionMode`."""
+"""Validates `schedulingConstraints` and `disruptionMode`.
+
+Each function yields the errors for one field. `old` is the stored value, and `case` says whether the request is an
+update. Templates and groups have separate rules, because the API server treats a disabled feature gate differently for
+each.
+"""
 
 from berth.workload.errors import FieldError, forbidden, frozen, too_many
 from berth.workload.gates import Gate
@@ -16,7 +21,7 @@ def leaf_template_constraints(new: Constraints, old: Constraints, path: str, cas
     """Validate a leaf template's constraints: immutable, and forbidden while their gate is disabled (KEP-5732)."""
     if case.same(new, old):
         return
-    yield from _while_closed(new, path, case)
+    yield from _forbidden_without_gate(new, path, case)
     if case.update:
         yield frozen(path)
     elif new is not None:
@@ -28,7 +33,7 @@ def pod_group_constraints(new: Constraints, old: Constraints, path: str, case: C
     if case.same(new, old):
         return
     if Gate.TOPOLOGY not in case.gates:
-        yield from _while_closed(new, path, case)
+        yield from _forbidden_without_gate(new, path, case)
     elif case.update:
         yield frozen(path)
     elif new is not None:
@@ -64,7 +69,7 @@ def disruption_mode(new: DisruptionMode | None, old: DisruptionMode | None, path
         yield from exactly_one({"single": new.single is not None, "all": new.all is not None}, None, path, case)
 
 
-def _while_closed(new: object, path: str, case: Case) -> list[FieldError]:
+def _forbidden_without_gate(new: object, path: str, case: Case) -> list[FieldError]:
     if new is None or Gate.TOPOLOGY in case.gates:
         return []
     return [forbidden(path, f"may not be set while the feature gate {Gate.TOPOLOGY} is disabled")]

@@ -40,10 +40,10 @@ def preemption_policy(new: str | None, old: str | None, path: str, case: Case) -
     """Validate `preemptionPolicy`: Never or PreemptLowerPriority, and forbidden if its gate is disabled (KEP-5710)."""
     if case.same(new, old):
         return
-    closed = Gate.PREEMPTION_POLICY not in case.gates and new is not None
-    if closed:
+    is_gated_off = Gate.PREEMPTION_POLICY not in case.gates and new is not None
+    if is_gated_off:
         yield forbidden(path, f"may not be set while the feature gate {Gate.PREEMPTION_POLICY} is disabled")
     if case.update:
         yield frozen(path)
-    elif new is not None and not closed and new not in PREEMPTION_POLICIES:
+    elif new is not None and not is_gated_off and new not in PREEMPTION_POLICIES:
         yield not_supported(path, new, PREEMPTION_POLICIES)

@@ -52,10 +52,10 @@ def parent(new: str | None, old: str | None, path: str, case: Case, *, gated: bo
     """
     if case.same(new, old):
         return
-    closed = gated and Gate.COMPOSITE not in case.gates and new is not None
-    if closed:
+    is_gated_off = gated and Gate.COMPOSITE not in case.gates and new is not None
+    if is_gated_off:
         yield forbidden(path, f"may not be set while the feature gate {Gate.COMPOSITE} is disabled")
     if case.update:
         yield frozen(path)
-    elif new is not None and not closed:
+    elif new is not None and not is_gated_off:
         yield from formatted(new, path, long_name)

@@ -39,10 +39,10 @@ def composite_templates(
 
     The Workload's own list is `gated`: while its feature gate is disabled, it may only stay unchanged or be removed.
     """
-    closed = gated and Gate.COMPOSITE not in case.gates and len(new) > 0
-    if closed and not case.same(new, old):
+    is_gated_off = gated and Gate.COMPOSITE not in case.gates and len(new) > 0
+    if is_gated_off and not case.same(new, old):
         yield forbidden(path, f"may not be set while the feature gate {Gate.COMPOSITE} is disabled")
-    yield from _templates(new, old, path, case, _composite, unread=closed)
+    yield from _templates(new, old, path, case, _composite, skip_items=is_gated_off)
 
 
 def _templates(
@@ -52,20 +52,21 @@ def _templates(
     case: Case,
     check: Callable[[Any, Any, str, Case], Errors],
     *,
-    unread: bool = False,
+    skip_items: bool = False,
 ) -> Errors:
     """Validate a template list. Its items are skipped if it is too long, or if items were added or removed."""
     if case.same(new, old):
         return
     if len(new) > MAX_TEMPLATES:
-        unread = True
+        skip_items = True
         yield too_many(path, len(new), MAX_TEMPLATES)
+    # Of several stored templates with the same name, the first counts.
     stored = {item.name: item for item in reversed(old)}
     if case.update:
         for error in _fixed_names(new, stored, path):
-            unread = True
+            skip_items = True
             yield error
-    if unread:
+    if skip_items:
         return
     yield from unique((item.name for item in new), path)
     for index, item in enumerate(new):
@@ -86,36 +87,39 @@ def _fixed_names(new: Sequence[TemplateT], stored: dict[str, TemplateT], path: s
 
 def _leaf(new: PodGroupTemplate, old: PodGroupTemplate | None, path: str, case: Case) -> Errors:
     """Validate a PodGroupTemplate. Everything but `gang.minCount` is immutable."""
-    was = old or PodGroupTemplate()
-    yield from _common(new, old, was, path, case)
+    stored = old or PodGroupTemplate()
+    yield from _common(new, old, stored, path, case)
     yield from leaf_template_constraints(
-        new.scheduling_constraints, was.scheduling_constraints, f"{path}.schedulingConstraints", case
+        new.scheduling_constraints, stored.scheduling_constraints, f"{path}.schedulingConstraints", case
     )
-    yield from resource_claims(new.resource_claims, was.resource_claims, f"{path}.resourceClaims", case)
+    yield from resource_claims(new.resource_claims, stored.resource_claims, f"{path}.resourceClaims", case)
 
 
 def _composite(new: CompositePodGroupTemplate, old: CompositePodGroupTemplate | None, path: str, case: Case) -> Errors:
     """Validate a CompositePodGroupTemplate and its two lists of children."""
-    was = old or CompositePodGroupTemplate()
-    yield from _common(new, old, was, path, case)
+    stored = old or CompositePodGroupTemplate()
+    yield from _common(new, old, stored, path, case)
     yield from composite_constraints(
-        new.scheduling_constraints, was.scheduling_constraints, f"{path}.schedulingConstraints", case
+        new.scheduling_constraints, stored.scheduling_constraints, f"{path}.schedulingConstraints", case
     )
-    yield from leaf_templates(new.pod_group_templates, was.pod_group_templates, f"{path}.podGroupTemplates", case)
+    yield from leaf_templates(new.pod_group_templates, stored.pod_group_templates, f"{path}.podGroupTemplates", case)
     yield from composite_templates(
         new.composite_pod_group_templates,
-        was.composite_pod_group_templates,
+        stored.composite_pod_group_templates,
         f"{path}.compositePodGroupTemplates",
         case,
     )
 
 
-def _common(new: TemplateT, old: TemplateT | None, was: TemplateT, path: str, case: Case) -> Errors:
+def _common(new: TemplateT, old: TemplateT | None, stored: TemplateT, path: str, case: Case) -> Errors:
+    """Validate the fields that leaves and composites share. `stored` is `old`, or an empty template if that is None."""
     if old is None:
         yield from required_name(new.name, f"{path}.name", short_name)
     stored_policy = old.scheduling_policy if old else None
     yield from scheduling_policy(new.scheduling_policy, stored_policy, f"{path}.schedulingPolicy", case)
-    yield from disruption_mode(new.disruption_mode, was.disruption_mode, f"{path}.disruptionMode", case)
-    yield from priority_class_name(new.priority_class_name, was.priority_class_name, f"{path}.priorityClassName", case)
-    yield from priority(new.priority, was.priority, f"{path}.priority", case)
-    yield from preemption_policy(new.preemption_policy, was.preemption_policy, f"{path}.preemptionPolicy", case)
+    yield from disruption_mode(new.disruption_mode, stored.disruption_mode, f"{path}.disruptionMode", case)
+    yield from priority_class_name(
+        new.priority_class_name, stored.priority_class_name, f"{path}.priorityClassName", case
+    )
+    yield from priority(new.priority, stored.priority, f"{path}.priority", case)
+    yield from preemption_policy(new.preemption_policy, stored.preemption_policy, f"{path}.preemptionPolicy", case)

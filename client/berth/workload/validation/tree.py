@@ -57,12 +57,12 @@ def _fits(item: CompositePodGroupTemplate, levels: int) -> bool:
 def priorities(spec: WorkloadSpec) -> Iterator[tuple[str, int | None, str | None]]:
     """Yield the class name, priority and preemption policy of every template. An unset priority is None, not 0."""
     yield from (_priority(leaf) for leaf in spec.pod_group_templates)
-    waiting = list(spec.composite_pod_group_templates)
-    while waiting:
-        item = waiting.pop()
+    unvisited = list(spec.composite_pod_group_templates)
+    while unvisited:
+        item = unvisited.pop()
         yield _priority(item)
         yield from (_priority(leaf) for leaf in item.pod_group_templates)
-        waiting.extend(item.composite_pod_group_templates)
+        unvisited.extend(item.composite_pod_group_templates)
 
 
 def _priority(item: PodGroupTemplate | CompositePodGroupTemplate) -> tuple[str, int | None, str | None]:
