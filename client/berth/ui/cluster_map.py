@@ -1,6 +1,8 @@
 """Lays out Nodes or Runtime Pods as a map: one card for each topology domain, one tile for each candidate.
 
-It calls no server.
+A map shows a single resource. For example, a map of GPUs by rack has a card for each rack, and in the card a tile for
+each Node, with a bar of the used, reserved and free GPUs. The pages read an `Inventory` and pass it to `map_of`. This
+module calls no server.
 """
 
 from collections import Counter, defaultdict
@@ -19,11 +21,12 @@ NOTHING = "(nothing)"
 """The groupings that are not labels. A label key cannot contain parentheses."""
 MAX_ROWS: Final = 400
 """A map with more candidates shows each as a small square instead of a row."""
+# The limits for one page of a map.
 MAX_TILES: Final = 6000
 MAX_DOMAINS: Final = 300
 _MAX_SLOTS: Final = 16
 _NAME_WIDTH: Final = 16
-"""About what a tile has room for."""
+"""About how many characters of a name fit on a tile."""
 _HOSTNAME: Final = "kubernetes.io/hostname"
 
 
@@ -31,7 +34,8 @@ _HOSTNAME: Final = "kubernetes.io/hostname"
 class Tile:
     """The use of one resource on one candidate. `used` excludes `reserved`.
 
-    `placed` counts the items that a simulation puts here, and `change` is `new` or `drained`.
+    `unavailable` is the reason why the candidate takes no new item, such as Cordoned, or empty. `placed` counts the
+    items that a simulation puts here. `change` is `new` or `drained` if the simulation adds or drains the Node.
     """
 
     name: str
@@ -43,7 +47,7 @@ class Tile:
     placed: int = 0
     change: str = ""
     taints: Sequence[str] = ()
-    """Those that keep Pods away."""
+    """The taints that keep Pods away, which are all but PreferNoSchedule."""
 
     @property
     def free(self) -> int:
@@ -85,7 +89,10 @@ class Domain:
 
     @property
     def is_fragmented(self) -> bool:
-        """Whether a whole candidate's capacity is free in total, while each candidate has at most half of that."""
+        """Whether a whole candidate's capacity is free in total, while each candidate has at most half of that.
+
+        For example, four Nodes with 8 GPUs each have 2 free. That makes 8 free GPUs, but a Pod can get only 2.
+        """
         size = max((tile.capacity for tile in self.tiles if not tile.unavailable), default=0)
         return 0 < size <= self.free and self.largest * 2 <= size
 
@@ -101,9 +108,10 @@ class Inventory:
     notes: Sequence[str] = ()
 
     def resources(self) -> list[str]:
-        """Return the resources that some candidate has, the most telling first.
+        """Return the resources that some candidate has, in the order in which the page offers them.
 
-        Those that most candidates lack come last, because their map would be nearly empty.
+        `runs`, GPUs and cpu come first. A resource that at least half of the candidates lack comes last, because its
+        map would be nearly empty.
         """
         owners = Counter[str]()
         for row in self.candidates:
@@ -116,14 +124,14 @@ class Inventory:
         return sorted(owners, key=rank)
 
     def groupings(self) -> list[str]:
-        """Return the label keys and the other groupings, the most telling first."""
+        """Return what the map can be grouped by, the default first. Rack and zone labels precede the other labels."""
         keys = {key for candidate in self.candidates for key in self.labels.get(candidate.node, ())} - {_HOSTNAME}
         topology = sorted((key for key in keys if key.endswith(("rack", "zone"))), key=lambda key: (key[-4:], key))
-        own = [POOL, NODE] if self.kind == "Run" else []
-        return [*own, *topology, NOTHING, *sorted(keys.difference(topology))]
+        of_runs = [POOL, NODE] if self.kind == "Run" else []
+        return [*of_runs, *topology, NOTHING, *sorted(keys.difference(topology))]
 
     def value(self, candidate: CandidateSummary, by: str) -> str | None:
-        """Return the candidate's domain."""
+        """Return the candidate's domain under the grouping `by`, or None if the candidate's Node lacks that label."""
         if by == POOL:
             return f"{candidate.namespace}/{candidate.runtime}"
         return candidate.node or None if by == NODE else self.labels.get(candidate.node, {}).get(by)
@@ -140,7 +148,7 @@ class Map:
 
     @property
     def noun(self) -> str:
-        """The name of a candidate."""
+        """What the page calls a candidate of this map."""
         return "Node" if self.kind == "Pod" else "Runtime Pod"
 
     @property
@@ -155,13 +163,17 @@ class Map:
         return rounded(self.kind, self.resource, value)
 
     def short_names(self) -> dict[str, str]:
-        """Return the text for each name. Generated names differ at their end, or just before their domain."""
+        """Return a label that fits a tile for each candidate's name.
+
+        Generated names differ at their end, or just before their DNS domain. So the first abbreviation that keeps all
+        names distinct is used: the end of the host name, the end of the whole name, or its start and end.
+        """
         names = {tile.name for tile in self.whole.tiles}
         for shorten in (_end_of_host, _end, _start_and_end):
             short = {name: shorten(name) if len(name) > _NAME_WIDTH else name for name in names}
             if len(set(short.values())) == len(names):
                 return short
-        # They differ only in the middle.
+        # The names differ only in the middle, so drop the start that the long names share.
         shared = len(commonprefix([name for name in names if len(name) > _NAME_WIDTH]))  # noqa: RUF071 - no paths
         return {
             name: f"…{name[shared:]}" if shared and len(name) > max(_NAME_WIDTH, shared) else name for name in names
@@ -219,6 +231,10 @@ def _start_and_end(name: str) -> str:
 
 
 def _reserved(reservations: Iterable[pb.Reservation], resource: str) -> tuple[Counter[str], Counter[str]]:
+    """Return two amounts of the resource for each candidate, by UID.
+
+    The first is held by ordinary reservations. The second is kept for waiting items by standing reservations.
+    """
     held = Counter[str]()
     kept = Counter[str]()
     for reservation in reservations:

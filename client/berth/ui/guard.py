@@ -1,4 +1,8 @@
-"""Admits only requests from the user's own browser, and sets the security headers of every response."""
+"""Admits only requests from the user's own browser, and sets the security headers of every response.
+
+`berth ui` listens on loopback, but reads the cluster with the user's credentials. Other users of the machine, and other
+sites that are open in the browser, can reach that port too.
+"""
 
 import secrets
 from collections.abc import Awaitable, Callable
@@ -17,7 +21,7 @@ HEADERS: Final = {
     "Cache-Control": "no-store",
 }
 START: Final = "/start"
-"""Where the printed URL leads. It chooses the first page."""
+"""The path to which the printed URL redirects. Its handler chooses the first page."""
 _LOG_IN: Final = "Open the URL that `berth ui` printed in the terminal. Links then work in this browser.\n"
 
 
@@ -41,6 +45,7 @@ class Guard:
         host = request.headers.get("Host", "")
         if host not in self._hosts:
             raise web.HTTPForbidden(text="The Host header must be 127.0.0.1 or localhost, with the port.\n")
+        # Another site may link to a page, but may not load one as a frame, an image or a script.
         is_embedded = request.headers.get("Sec-Fetch-Dest", "document") != "document"
         is_foreign = request.headers.get("Sec-Fetch-Site") in ("cross-site", "same-site")
         if request.headers.get("Origin", f"http://{host}") != f"http://{host}" or (is_foreign and is_embedded):

@@ -1,4 +1,7 @@
-"""Reads what the page of an item and the report of `berth explain --html` show."""
+"""Gathers the explanation of one Pod or Run, for the item's page and for the report of `berth explain --html`.
+
+The wording comes from `berth why`, so that the browser and the terminal agree.
+"""
 
 from dataclasses import dataclass
 
@@ -20,11 +23,11 @@ class ItemAnswer:
     blocks: list[Block]
     preview: PreviewPreemptionResponse | None
     verdict: Verdict
-    """For the member of a group, it comes from the plan of that group."""
+    """Whether the item would be placed. For a member of a group, this is the verdict on the whole group."""
 
     @property
     def style(self) -> str:
-        """The style of the badge."""
+        """The CSS class of the badge: `bad` if the item would not be placed, `good` if it is placed, else `idle`."""
         if is_negative(self.verdict):
             return "bad"
         return "good" if self.verdict.code == VERDICT_CODE_PLACED else "idle"

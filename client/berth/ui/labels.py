@@ -1,4 +1,7 @@
-"""Reads the labels of Nodes, by which the map is grouped. They are large and seldom change, so they are cached."""
+"""Reads the labels of Nodes, by which the map is grouped.
+
+Labels are large and seldom change, so they are read apart from the use of the Nodes, and cached for longer.
+"""
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
@@ -10,14 +13,18 @@ from berth.ui.source import Source
 
 _SECONDS: Final = 600.0
 _NEW_NODE_REST: Final = 200
-"""A new Node causes an early read, but only after this many times the duration of the last one."""
+"""A new Node causes an early read, but only after a pause of this many times the duration of the last read."""
 _PAGE: Final = 100
-"""The labels of a GPU Node can take 10 kB."""
+"""The number of Nodes in one call. It is small, because the labels of a GPU Node can take 10 kB."""
 
 
 @dataclass(frozen=True, slots=True)
 class Labels:
-    """The labels of each Node by name, or the reason why they are unknown. `seconds` is how long the read took."""
+    """The result of reading the labels.
+
+    `of` has the labels of each Node, by the Node's name. `problem` says why the labels are unknown, if they are.
+    `seconds` is how long the read took.
+    """
 
     of: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     problem: str = ""

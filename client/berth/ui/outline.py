@@ -8,7 +8,7 @@ from berth.cli.lines import Count, Role, as_line
 
 @dataclass(slots=True)
 class Block:
-    """A line, and the lines below it. Those that are rows in a table of rejections are in `counts`."""
+    """A line with the lines indented below it. Rows of a table of rejections are in `counts`, not `children`."""
 
     text: str
     children: "list[Block]" = field(default_factory=list)
@@ -18,6 +18,7 @@ class Block:
 
 def outline(lines: Iterable[str]) -> list[Block]:
     """Nest the lines by their depth."""
+    # The path from an invisible root to the latest block. A line of depth 0 becomes a child of the root.
     parents = [Block("")]
     for line in map(as_line, filter(None, lines)):
         del parents[line.depth + 1 :]

@@ -46,8 +46,12 @@ def percent(part: float, whole: float = 1) -> int:
 
 @cache
 def stylesheet() -> str:
-    """Return the style sheet, with a class for each length of a bar, because the policy forbids inline styles."""
-    lengths = "".join(f".p{each}{{--p:{each}%}}.r{each}{{--r:{each}%}}" for each in range(101))
+    """Return the style sheet, with a generated class for each length of a bar.
+
+    The Content-Security-Policy forbids inline styles. So a bar that is 40 % used and 10 % reserved has the classes
+    `p40` and `r50`, and `s8` divides a bar into 8 segments.
+    """
+    lengths = "".join(f".p{length}{{--p:{length}%}}.r{length}{{--r:{length}%}}" for length in range(101))
     slots = "".join(f".s{slots}{{--slots:{slots}}}" for slots in range(2, 17))
     return f"{(STATIC / 'berth.css').read_text(encoding='utf-8')}{lengths}{slots}\n"
 
@@ -58,7 +62,7 @@ def _breakable(name: str) -> Markup:
 
 
 def _as_in_terminal(value: object) -> object:
-    """Escaping HTML leaves control characters, which can hide or reverse the text around them."""
+    """Blank out control characters, which can hide or reverse the text around them. HTML escaping leaves them in."""
     return printable(value) if isinstance(value, str) and not isinstance(value, Markup) else value
 
 

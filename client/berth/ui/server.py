@@ -1,4 +1,8 @@
-"""Serves the pages on loopback. It is a client of a Berth server, and makes only calls that change nothing."""
+"""Serves the pages on loopback. It is a client of a Berth server, and makes only calls that change nothing.
+
+Every request passes `guard.Guard`. `_respond` then calls the `show` function of a module in `pages`, and renders the
+result. A page of a live cluster tells its script when to ask again.
+"""
 
 import asyncio
 import signal
@@ -28,9 +32,10 @@ from berth.v1.inspection_service_pb2 import GetServerInfoResponse
 
 DEFAULT_PORT: Final = 8642
 REFRESH: Final = "X-Berth-Refresh"
-"""The header of the script's requests. They get an error page with status 200, which keeps the console clean."""
+"""Marks a refresh by the page's script. An error page then has status 200, which keeps the browser's console clean."""
 _LOOPBACK: Final = "127.0.0.1"
 _NAMED: Final = "/{namespace:[^/]+}/{name:[^/]+}"
+# The HTTP status for each error code. Any other error gets 503.
 _STATUSES: Final = {
     "NOT_FOUND": 404,
     "UNKNOWN_ITEM": 404,
@@ -100,6 +105,7 @@ async def start(source: Source, listener: socket.socket) -> tuple[web.AppRunner,
     app.router.add_get("/static/berth.css", partial(_static, stylesheet(), "text/css"))
     for name, kind in (("berth.js", "text/javascript"), ("berth.svg", "image/svg+xml")):
         app.router.add_get(f"/static/{name}", partial(_static, (STATIC / name).read_text(encoding="utf-8"), kind))
+    # Each route has its path, the section whose tab is highlighted, and the function that builds the page.
     routes: list[tuple[str, str, _Show]] = [
         ("/", "cluster", cluster.show),
         ("/waiting", "waiting", waiting.show),
@@ -134,7 +140,7 @@ async def _not_found(_source: Source, _query: Query) -> Page:
 
 
 async def _open_first_page(source: Source, _request: web.Request) -> web.Response:
-    """Redirect to what waits, if anything does. The map reports errors."""
+    """Redirect to the waiting page if anything waits, or else to the map, which also reports any error."""
     with suppress(BerthError):
         answer = (await waiting.read(source, source.namespace)).value.answer
         if answer.pending or answer.stalled:
@@ -171,9 +177,10 @@ async def _submit(source: Source, request: web.Request) -> web.Response:
 
 
 async def _respond(source: Source, section: str, show: _Show, request: web.Request) -> web.Response:
+    """Render the page that `show` builds, or an error page. `section` is the tab to highlight."""
     query = {"namespace": source.namespace, **request.query, **request.match_info}
     status = 200
-    wait = MIN_SECONDS
+    refresh_after = MIN_SECONDS
     info = None
     try:
         info = await source.info()
@@ -182,7 +189,7 @@ async def _respond(source: Source, section: str, show: _Show, request: web.Reque
         code = error.code.name if isinstance(error, BerthError) else error.reason
         status = _STATUSES.get(code, 503)
         if code in ("DEADLINE_EXCEEDED", "RESOURCE_EXHAUSTED"):  # the server is busy, perhaps with this call
-            wait = source.pause_after(source.session.timeout)
+            refresh_after = source.pause_after(source.session.timeout)
         server = source.session.settings.server
         embedded = not source.is_live
         message = (failure_of(error, server, embedded=embedded) if isinstance(error, BerthError) else error).message
@@ -192,7 +199,7 @@ async def _respond(source: Source, section: str, show: _Show, request: web.Reque
     age = 0.0
     if page.reading is not None:
         age = source.clock() - page.reading.at
-        wait = max(page.reading.until - source.clock(), 0.1)
+        refresh_after = max(page.reading.until - source.clock(), 0.1)
     if not source.is_live:
         age = source.clock() - source.read_at
     refreshes = source.is_live and (page.reading is not None or status != 200)
@@ -201,7 +208,7 @@ async def _respond(source: Source, section: str, show: _Show, request: web.Reque
         page.template,
         **frame,
         tabs=_tabs(source, info, section),
-        wait=wait if refreshes else None,
+        wait=refresh_after if refreshes else None,
         age=age,
         **page.values,
     )
@@ -219,5 +226,8 @@ def _tabs(source: Source, info: GetServerInfoResponse | None, section: str) -> d
 
 
 def _has_groups(info: GetServerInfoResponse) -> bool:
-    """An older server has no count, and its views lack the gangs that a label declares."""
+    """Whether the cluster has any group.
+
+    The count includes gangs that a label declares. An older server has no count, so its watched PodGroups decide.
+    """
     return bool(info.counts.get("groups")) or any(view.objects for view in info.views if view.kind.endswith("PodGroup"))

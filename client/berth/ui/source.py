@@ -1,4 +1,9 @@
-"""What the pages read from: an open client, behind a cache that limits the load on the server."""
+"""What the pages read from: an open client, behind a cache that limits the load on the server.
+
+Open pages refresh themselves, and each read takes the server's time from scheduling. So all requests for the same data
+share one call, and a slow call is repeated less often. For example, a list of a large cluster that took 0.5 s is reused
+for 15 s.
+"""
 
 import asyncio
 import time
@@ -21,7 +26,7 @@ MIN_SECONDS: Final = 2.0
 _REST: Final = 30
 """A result is reused for this many times the duration of its read, so a page keeps the server busy 3 % of the time."""
 _OBJECTS_PER_SECOND: Final = 500
-"""Limits that pause by the size of the cluster, because a slow read of a small cluster is due to the network."""
+"""Caps that pause at a second for this many objects, because a slow read of a small cluster is due to the network."""
 _INFO_SECONDS: Final = 60.0
 _MAX_RESULTS: Final = 32
 
@@ -58,7 +63,7 @@ class Source:
         self.warnings = [] if warnings is None else warnings
         self.clock = clock
         self.name = ""
-        """What the header calls the cluster. It is known after `info`."""
+        """What the page header calls the cluster. Empty until `info` has been called."""
         self.read_at = clock()
         """When a snapshot was read."""
         self._reloaded = AsyncExitStack()
@@ -83,6 +88,7 @@ class Source:
             earlier = len(self.warnings)
             with Progress(f"reading {self.session.cluster}") as progress:
                 self.client = await self.session.connect(stack, progress)
+            # Keep only the warnings that the new read has appended.
             del self.warnings[:earlier]
             self._reads.clear()
             self.read_at = self.clock()
@@ -113,14 +119,20 @@ class Source:
     async def read(
         self, key: Hashable, ask: Callable[[], Awaitable[T]], *, at_least: float = MIN_SECONDS, rest: int = _REST
     ) -> Reading[T]:
-        """Return the result of `ask`. Requests with the same key share one call, and its result until it expires."""
+        """Return the result of `ask`. Requests with the same key share one call, and its result until it expires.
+
+        `key` identifies the data, such as `("groups", namespace)`. The result is reused for `rest` times the duration
+        of the call, and for `at_least` seconds. A failure is not reused.
+        """
         task = self._reads.get(key)
         if task is None or (task.done() and (task.exception() or task.result().until <= self.clock())):
             task = self._reads[key] = asyncio.create_task(self._timed(ask, at_least, rest))
+            # Retrieve any exception, or asyncio would log it if every request has gone away meanwhile.
             task.add_done_callback(lambda done: done.cancelled() or done.exception())
         self._reads.move_to_end(key)
         if len(self._reads) > _MAX_RESULTS:
             self._reads.popitem(last=False)
+        # A request that is cancelled must not cancel the call that other requests share.
         return await asyncio.shield(task)
 
     def pause_after(self, seconds: float, rest: int = _REST) -> float:

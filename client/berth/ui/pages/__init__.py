@@ -1,1 +1,10 @@
-"""One module for each page. A page reads through `Source`, and returns the values for its template."""
+"""One module for each page. A page reads through `Source`, and returns the values for its template.
+
+- `page`: the result type and the helper that the pages share.
+- `cluster`: the map of Nodes or Runtime Pods.
+- `waiting`: what is Pending or not ready, by cause.
+- `item`: the explanation of one Pod or Run.
+- `groups`: the list of groups, and one tree of groups.
+- `what_if`: a simulation of pasted manifests.
+- `decisions`: the latest placement decisions.
+"""

@@ -25,7 +25,11 @@ _MAX_ITEMS: Final = 500
 
 
 async def show(source: Source, query: Query) -> Page:
-    """Show the map, one of its domains (`domain`), and the details of a candidate (`name`, `in` a namespace)."""
+    """Show the map, with the details of one candidate if the query names one.
+
+    The query may have `kind` (Pod or Run), `resource`, `by` (the grouping), `search`, `page`, and `domain` to show a
+    single domain. `name` selects a candidate, and `in` is the namespace of that candidate.
+    """
     kinds = _kinds(await source.info(), query.get("kind"))
     kind = query["kind"] if query.get("kind") in kinds else next(iter(kinds), "Pod")
     reading = await inventory_of(source, kind, query["namespace"])
@@ -34,7 +38,7 @@ async def show(source: Source, query: Query) -> Page:
     if "domain" in query:
         layout.domains = [domain for domain in layout.domains if (domain.value or "") == query["domain"]]
     pages = layout.pages()
-    number = next((index for index in range(len(pages)) if str(index + 1) == query.get("page")), 0)
+    page_index = next((index for index in range(len(pages)) if str(index + 1) == query.get("page")), 0)
     named = query.get("in", ""), query.get("name")
     chosen = next(
         (candidate for candidate in inventory.candidates if (candidate.namespace, candidate.candidate.name) == named),
@@ -45,7 +49,7 @@ async def show(source: Source, query: Query) -> Page:
         for reservation in inventory.reservations
         if chosen is not None and reservation.candidate.uid == chosen.candidate.uid
     ]
-    values = {"inventory": inventory, "map": layout, "kinds": kinds, "pages": pages, "number": number}
+    values = {"inventory": inventory, "map": layout, "kinds": kinds, "pages": pages, "number": page_index}
     values |= {"chosen": chosen, "reservations": reservations}
     if chosen is not None:
         placed = await source.read(("placed", kind, *named), lambda: _read_placed(source, kind, chosen))
@@ -54,7 +58,10 @@ async def show(source: Source, query: Query) -> Page:
 
 
 def _kinds(info: GetServerInfoResponse, asked: str | None) -> list[str]:
-    """Return the kinds of items whose candidates get a tab. Beside Nodes, an empty one for Runtime Pods is hidden."""
+    """Return the kinds of items whose candidates get a tab: `Pod` for Nodes, and `Run` for Runtime Pods.
+
+    If there is a tab for Nodes, an empty tab for Runtime Pods is hidden, unless the URL has `asked` for it.
+    """
     views = {view.kind: view for view in info.views if not view.absent}
     if "pods" not in info.counts:
         return ["Run"] if "Run" in views else []

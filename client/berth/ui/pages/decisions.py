@@ -17,7 +17,7 @@ _CELLS: Final = {column.head: column.cell for column in watch.COLUMNS}
 
 @dataclass(slots=True)
 class _Row:
-    """The latest of `count` decisions in a row that an item got with the same result."""
+    """The latest of `count` consecutive decisions with the same result about one item."""
 
     decision: pb.Decision
     count: int = 1
@@ -25,13 +25,18 @@ class _Row:
 
 @dataclass(slots=True)
 class _Feed:
+    """The decisions of one namespace.
+
+    `since` is the id from which the next read resumes. `has_gap` is true if the server has reported missed decisions.
+    """
+
     since: str = ""
     has_gap: bool = False
     rows: list[_Row] = field(default_factory=list)
     """Newest first."""
 
     def add(self, decision: pb.Decision) -> None:
-        """Add a decision. One that repeats the item's last replaces it, so that retries do not bury the others."""
+        """Add a decision. A repeat replaces the item's last row, so that retries do not bury other decisions."""
         row = _Row(decision)
         last = next((row for row in self.rows if row.decision.key == decision.key), None)
         if last is not None and _result(last.decision) == _result(decision):
@@ -41,6 +46,7 @@ class _Feed:
 
 
 def _result(decision: pb.Decision) -> tuple[str, ...]:
+    """Return what the page shows of a decision. Two decisions with equal results count as a repeat."""
     now = decision.decided_at.ToDatetime()
     return decision.kind, _CELLS["OUTCOME"](decision, now), _CELLS["DETAIL"](decision, now)
 
@@ -58,6 +64,7 @@ class Decisions:
         return Page("decisions.html", "Decisions", {"feed": reading.value, "cells": _CELLS}, reading)
 
     async def _read(self, source: Source, namespace: str) -> _Feed:
+        # Inserting the feed again moves it to the end, so the first feed is the least recently shown.
         feed = self._feeds[namespace] = self._feeds.pop(namespace, _Feed())
         if len(self._feeds) > _MAX_NAMESPACES:
             del self._feeds[next(iter(self._feeds))]
@@ -69,5 +76,6 @@ class Decisions:
             feed.since = event.resume_id
             for decision in event.decisions:
                 feed.add(decision)
+        # Once the page is full, the missed decisions are too old to be shown anyway.
         feed.has_gap &= len(feed.rows) < _SHOWN
         return feed

@@ -21,13 +21,18 @@ from berth.v1.inspection_service_pb2 import GroupSummary
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 
 _MAX_GROUPS: Final = 1000
+# How many topology domains of a group are listed, and how many the map draws.
 _MAX_DOMAINS: Final = 12
 _MAP_DOMAINS: Final = 4
 
 
 @dataclass(slots=True)
 class Tree:
-    """The plan of a tree, the preview of a preemption if one is relevant, and a map of the root's nearest domains."""
+    """What the page of a tree shows.
+
+    `preview` is the preview of a preemption, if one is relevant. `map` has the domains in which the root group fits or
+    comes closest to fitting. `notes` say what could not be read.
+    """
 
     plan: pb.PlanGroupResponse
     preview: PreviewPreemptionResponse | None = None
@@ -84,12 +89,12 @@ async def _read(source: Source, namespace: str, named: groups.Named) -> Tree:
     with optional(tree.notes, "the map"):
         inventory = await read_inventory(source, member.kind, namespace if member.kind == "Run" else "")
         tree.notes += inventory.notes
+        # The map shows the first resource that a member lacks, or else the default resource.
         lacking = [lack.resource for domain in root.domains for why in domain.diagnosis.reasons for lack in why.lacks]
         layout = map_of(inventory, next(iter(lacking), ""), root.topology_key)
         by_value = {domain.value: domain for domain in layout.domains}
-        layout.domains = [by_value[domain.value] for domain in _nearest(root) if domain.value in by_value][
-            :_MAP_DOMAINS
-        ]
+        nearest = [by_value[domain.value] for domain in _nearest(root) if domain.value in by_value]
+        layout.domains = nearest[:_MAP_DOMAINS]
         if tree.plan.outcome == pb.GROUP_OUTCOME_FITS:
             members = group_text.members_of(tree.plan)
             layout.mark(Counter(member.candidate.name for member in members if not member.scheduled))
@@ -108,7 +113,7 @@ def _nearest(group: pb.GroupResult) -> list[pb.DomainResult]:
 
 
 def _outcome(value: int) -> tuple[str, str]:
-    """Return an outcome as words, and its style."""
+    """Return an outcome as words, and the CSS class of its badge."""
     words = columns.word(pb.GroupOutcome, value).replace("_", " ").capitalize()
     if value in (pb.GROUP_OUTCOME_FITS, pb.GROUP_OUTCOME_SCHEDULED):
         return words, "good"

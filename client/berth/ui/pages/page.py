@@ -1,4 +1,4 @@
-"""What the pages share."""
+"""The `Page` that each page module returns to `berth.ui.server`, and a helper for long lists."""
 
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass

@@ -1,4 +1,9 @@
-"""The waiting page: everything that is Pending or not ready, grouped by cause."""
+"""The waiting page: everything that is Pending or not ready, grouped by cause.
+
+A cause is a set of items that wait for the same reason, such as all Pods for which no Node has `disktype=ssd`. The
+causes come from ExplainPending, as those of `berth why -A` do. The page adds the age and the queue position of each
+item.
+"""
 
 from dataclasses import dataclass
 from typing import Final, NamedTuple
@@ -20,7 +25,7 @@ _MAX_QUEUE: Final = 5000
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One item. `entry` is its queue entry or that of its group, if it is known."""
+    """One waiting item. `entry` is the queue entry of the item or of the item's group, or None if unknown."""
 
     namespace: str
     name: str
@@ -35,7 +40,7 @@ class Row:
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """A cause with its oldest items. `key` identifies it in links."""
+    """A cause with its oldest items. `key` identifies the cause in links, and `section` is the heading above it."""
 
     key: str
     cause: pb.PendingCause
@@ -67,17 +72,19 @@ async def read(source: Source, namespace: str, selector: str = "", cause: str = 
 
 
 async def _read(source: Source, namespace: str, selector: str, only: str) -> Waiting:
+    """Read the causes with their items. `only` is the key of the single cause to show, or empty for all causes."""
     client = source.client
     answer = await client.explain_pending(
         namespace=namespace, label_selector=selector, max_names=_MANY if only else _FEW
     )
     # Pods come first in each section, as in `berth why -A`.
     pending = sorted(answer.causes, key=lambda cause: (not cause.unschedulable, cause.kind != "Pod"))
-    every = (*pending, *answer.unready_causes, *answer.restarted_causes)
-    causes = [cause for cause in every if only in ("", _key(cause))]
+    all_causes = (*pending, *answer.unready_causes, *answer.restarted_causes)
+    causes = [cause for cause in all_causes if only in ("", _key(cause))]
     notes = list(answer.notes)
     ages = await _ages(source, namespace, causes)
     queue: dict[str, pb.PendingItem] = {}
+    # A direct read of Kubernetes has no server, and so no real queue.
     has_queue = source.session.kubernetes is None
     if has_queue:
         with optional(notes, "queue positions"):
@@ -118,6 +125,7 @@ async def _ages(source: Source, namespace: str, causes: list[pb.PendingCause]) -
 
 
 def _key(cause: pb.PendingCause) -> str:
+    """Return an id for links to a cause. The id ignores the items, so a link stays valid as they come and go."""
     pool = cause.example.plan.pool
     where = (pool.namespace, pool.runtime) if cause.unschedulable else ()
     return f"{crc32(repr((cause.kind, cause.summary, *cause.reasons, *where)).encode()):08x}"

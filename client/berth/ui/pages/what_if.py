@@ -1,4 +1,8 @@
-"""The what-if page: simulates pasted manifests and changes of Nodes, and shows the placement on the map."""
+"""The what-if page: simulates pasted manifests and changes of Nodes, and shows the placement on the map.
+
+The page stores nothing. A submitted form is redirected to a link that contains the whole form, with the manifest
+compressed in the parameter `m`, so that the result can be shared.
+"""
 
 import asyncio
 import os
@@ -32,6 +36,7 @@ if TYPE_CHECKING:
 MAX_MANIFEST_BYTES: Final = 2**20
 TOO_LARGE: Final = "The manifest is larger than 1 MiB. Use `berth simulate -f` for it."
 MAX_LINK_BYTES: Final = 32 * 2**10
+# The fields of the form besides the manifest. `add` is a number of new Nodes, and `like` is the Node to copy.
 _FIELDS: Final = ("namespace", "add", "like", "drain")
 _EXAMPLE: Final = """\
 apiVersion: apps/v1
@@ -74,6 +79,7 @@ async def show(source: Source, query: Query) -> Page:
 
 
 def _unpacked(packed: str) -> str:
+    """Decode the manifest in a link. The size is limited, because a short link can inflate to a huge text."""
     try:
         inflater = zlib.decompressobj()
         manifest = inflater.decompress(urlsafe_b64decode(packed), MAX_MANIFEST_BYTES + 1)
@@ -85,6 +91,7 @@ def _unpacked(packed: str) -> str:
 
 
 async def _simulated(source: Source, form: Query) -> dict[str, Any]:
+    """Run the simulation that the form describes, and return the values for the template."""
     session = source.session_in(form["namespace"] or source.session.settings.namespace)
     parsed = await asyncio.to_thread(_application, form["manifest"], session.settings.namespace)
     drain = [candidate_specs.candidate(f"node/{name}") for name in form["drain"].replace(",", " ").split()]
@@ -118,6 +125,7 @@ def _application(manifest: str, namespace: str) -> application.Application:
 
 
 def _added(form: Query) -> list[CandidateSpec]:
+    """Return the Nodes to add. A count of 0 in the result means `auto`: as many as are needed."""
     if form["add"] in ("", "0"):
         return []
     if not re.fullmatch(r"auto|[1-9][0-9]{0,3}", form["add"]):
@@ -135,6 +143,7 @@ async def _maps(source: Source, report: SimulationReport, drain: list[CandidateS
     maps = []
     for (kind, namespace), results in pools.items():
         inventory = (await inventory_of(source, kind, namespace)).value
+        # Show the first resource that is lacking, grouped by the first topology key of a group.
         lacking = (lack.resource for result in results for why in result.diagnosis.reasons for lack in why.lacks)
         keys = (result.group.root.topology_key for result in results if result.group.root.topology_key)
         layout = map_of(inventory, next(lacking, ""), next(keys, ""))
@@ -144,6 +153,7 @@ async def _maps(source: Source, report: SimulationReport, drain: list[CandidateS
         for result in results:
             placed.update({placement.candidate: placement.count for placement in result.placements})
         layout.mark(placed)
+        # The domains in which something changes come first.
         layout.domains.sort(key=lambda domain: not any(tile.placed or tile.change for tile in domain.tiles))
         maps.append(layout)
     return maps
