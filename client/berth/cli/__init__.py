@@ -2,6 +2,57 @@
 
 A verb's module is imported only when the verb runs, and gRPC only when a server is called. This keeps help, completion
 and the linter fast.
+
+The modules of the verbs, which parse the command line:
+
+- `why`, `explain`, `preempt`, `simulate`: explain a placement, or try one out. `reads` has `filter` and `score`.
+- `get`, `describe`, `top`, `watch`: list and follow objects and decisions.
+- `plan`: chooses candidates. `writes` has `reserve`, `bind` and `release`, and `groups` does the same for groups.
+- `doctor`, `workload`, `dumps`: check the connection, check manifests, and save or replay the server's state.
+- `ui`, `demo`, `completion`, `version`: the other verbs. `ui_extra` loads the web pages.
+
+From the command line to a connection:
+
+- `lazy`: finds and imports the verb.
+- `options`, `verbose`: the options that verbs share.
+- `settings`: reads the configuration file and the environment.
+- `target`: chooses between a server, files and the cluster of a kubeconfig.
+- `session`: opens the client, and runs the calls. `scope` says what must be listed without a server.
+- `failures`: the errors and their exit codes.
+
+From arguments to requests:
+
+- `subjects`, `candidate_specs`: parse the arguments of `why` and of `simulate`.
+- `inputs`: reads the files of -f. `helm_upgrade` reads a Helm release instead.
+- `manifests`: decides which call can answer for the manifests.
+- `lookup`: finds the kind of a bare name, and UIDs.
+
+Making the calls:
+
+- `one_item`: for `explain`, `filter` and `score`.
+- `explanation`: for `why`.
+- `previews`: for previews of preemption.
+- `scenario`: for simulations.
+- `verdicts`: reads from a response whether the subject would be placed.
+
+Wording the responses:
+
+- `item_text`, `group_text`: one Pod or Run, and one tree of groups.
+- `pending_text`, `all_clear`: everything that is Pending, and the case that nothing is.
+- `advice_text`, `report_text`: causes with their remedies, and quotations from other programs.
+- `preemption_text`: the victims of a preemption.
+- `simulation_text`, `simulation_report`: one result of a simulation, and the sum of all results.
+- `matrices`: the plugin results of `explain`.
+- `columns`, `changes`: the tables of `get`, and the rows of `get --watch`.
+- `dashboard`: the screen of `top`.
+- `findings`: the checks of `doctor`.
+
+Printing:
+
+- `lines`: lines with an indentation and a role, which the web pages use too.
+- `table`: aligned columns, and text that is safe to print.
+- `printing`: JSON, YAML and tables.
+- `terminal`: colours and the progress line.
 """
 
 from berth.extras import missing
@@ -15,6 +66,7 @@ except ModuleNotFoundError:
     # pip installs the `berth` script even without the `cli` extra.
     raise SystemExit(f"error: {missing('berth', 'cli')}") from None
 
+# For each heading of the help, the verbs with their `module:attribute` and their line of help.
 _SECTIONS = {
     "Find out why something waits": {
         "why": ("berth.cli.why:why", "Show why Pods, Runs or groups are pending, and what would help."),

@@ -1,4 +1,8 @@
-"""Formats a cause and its remedies, for every answer that has them. It must not call a server or print."""
+"""Formats a cause and its remedies, for every answer that has them. It must not call a server or print.
+
+A cause says why a Pod waits. A remedy is a change with which the server has found, by simulation, that the Pod would
+fit, such as a toleration or another Node.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
@@ -26,7 +30,15 @@ def remedies(
     names_workload: bool = False,
     verb: str = "fit",
 ) -> Iterator[str]:
-    """Yield a sentence for each remedy. Pods of `namespace` are named without it. `subject` replaces the count."""
+    """Yield a sentence for each remedy: "It would fit with ..." for the first, and "Or with ..." for the others.
+
+    Args:
+        proven: The server's remedies.
+        namespace: Pods of this namespace are named without the namespace.
+        subject: The subject of the first sentence, such as "The group". By default it counts the Pods: "Both Pods".
+        names_workload: Say whose Pods are counted, as in "The 3 Pods of deployment/web".
+        verb: What the Pods would do: "fit" or "start".
+    """
     for number, remedy in enumerate(proven):
         pods = subject or {1: "It", 2: "Both Pods"}.get(remedy.items, f"All {remedy.items} Pods")
         if names_workload and remedy.workload and remedy.items > 1:
@@ -34,7 +46,7 @@ def remedies(
             pods = f"The {remedy.items} Pods of {kind.lower()}/{name}"
         place = f" on {remedy.candidate}" if remedy.candidate not in ("", *remedy.nodes) else ""
         lead = f"Or{place}" if number else f"{pods} would {verb}{place}"
-        if remedy.awaited:  # the caller may see none of them, and then the message only counts them
+        if remedy.awaited:  # empty if the caller may list none of these Pods; the message then counts them
             yield Line(f"{lead} once {_awaited(remedy, namespace)} gone.", "remedy")
         elif remedy.snippet:
             yield Line(f"{lead} with {remedy.message}:", "remedy")
@@ -45,6 +57,7 @@ def remedies(
 
 
 def _awaited(remedy: "pb.Remedy", namespace: str) -> str:
+    """Name the Pods that must go first, with the verb: `pod/a, pod/b (in shop) are`."""
     names = [
         f"pod/{key.name}" + ("" if key.namespace == namespace else f" (in {key.namespace})") for key in remedy.awaited
     ]

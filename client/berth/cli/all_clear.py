@@ -1,4 +1,8 @@
-"""Words an overview in which nothing is Pending, so that it claims no more than the server has looked at."""
+"""Words an overview in which nothing is Pending, so that it claims no more than the server has looked at.
+
+For example, a server that watches only Runs says "No Run is Pending", and not "Nothing is Pending". `berth why` and the
+waiting page of `berth ui` share this line.
+"""
 
 from typing import TYPE_CHECKING
 

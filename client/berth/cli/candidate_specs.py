@@ -1,6 +1,9 @@
 """Parses the arguments of `berth simulate` that name a candidate, such as `node/n1=2:cpu=8`.
 
-A name without a kind is a Node, as in `kubectl drain`.
+An argument has up to three parts: which candidate, `=COUNT`, and `:CAPACITY`. With --add, the example means two more
+Nodes like n1, but with 8 cpu. `nodes` or `pods` in place of a name leaves the choice of the candidate to the server. A
+name without a kind is a Node, as in `kubectl drain`.
+
 Bad syntax raises BadParameter. The server validates the quantities.
 """
 
@@ -33,6 +36,7 @@ class CandidateSpec:
 
 
 def _parsed(value: str, syntax: str, *, needs: tuple[str, ...] = (), refuses: tuple[str, ...] = ()) -> CandidateSpec:
+    """Parse an argument. `needs` and `refuses` name groups of `_SPEC`, and `syntax` is the advice in the error."""
     match = _SPEC.fullmatch(value)
     if match is None or not all(map(match.group, needs)) or any(map(match.group, refuses)):
         raise click.BadParameter(f"{value!r}: write {syntax}")
@@ -64,7 +68,10 @@ def candidate(value: str) -> CandidateSpec:
 
 
 def removed(value: str) -> CandidateSpec | tuple[str, str]:
-    """Parse a value of --without. A bare name has ANY_KIND, because it may also be a Run."""
+    """Parse a value of --without into a candidate, or into the kind and name of an item or a group.
+
+    A bare name has ANY_KIND, because it may be a Node or a Run.
+    """
     if re.match(r"(node|candidate)s?/", value):
         return candidate(value)
     return options.group_name(value) or options.any_item(value)

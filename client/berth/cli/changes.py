@@ -29,6 +29,7 @@ class Changes:
         self._form = form
         self._namespaces = namespaces
         self._rolling = RollingTable(headers=headers)
+        # The previous list: for each namespace and name, the cells by column header, and the row itself.
         self._known: dict[tuple[str, str], tuple[dict[str, str], Any]] = {}
 
     def show(self, rows: Sequence[Any], now: datetime) -> None:
@@ -46,6 +47,7 @@ class Changes:
             print_lines(self._rolling.lines(Table(["EVENT".ljust(len("MODIFIED")), *table.head], cells)))
 
     def _compare(self, rows: Sequence[Any], now: datetime) -> list[tuple[str, Any]]:
+        """Return each changed row with its event (ADDED, MODIFIED or DELETED), and remember `rows`."""
         before = self._known
         self._known = {}
         events = []
@@ -55,6 +57,9 @@ class Changes:
             self._known[key] = cells, row
             if key not in before:
                 events.append(("ADDED", row))
-            elif before.pop(key)[0] != cells:
+                continue
+            earlier_cells, _ = before.pop(key)
+            if earlier_cells != cells:
                 events.append(("MODIFIED", row))
+        # What remains of the previous list is missing from the new list.
         return [*events, *(("DELETED", row) for _, row in before.values())]

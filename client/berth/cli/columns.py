@@ -53,7 +53,10 @@ def left(stamp: "Timestamp", now: datetime) -> str:
 
 
 def word(enum: Any, value: int) -> str:
-    """Return the name of an enum value without its type prefix, or the number if the value is unknown."""
+    """Return the name of an enum value without its type prefix, or the number if the value is unknown.
+
+    For example, PENDING_STATE_BACKOFF of the enum PendingState becomes `BACKOFF`.
+    """
     prefix = "".join(f"_{char}" if char.isupper() else char for char in enum.DESCRIPTOR.name).strip("_").upper()
     return enum.Name(value).removeprefix(f"{prefix}_") if value in enum.values() else str(value)
 
@@ -65,6 +68,7 @@ def _state(row: "inspection_pb.PendingItem", _now: datetime) -> str:
 
 
 def _wait(row: "inspection_pb.PendingItem", now: datetime) -> str:
+    """Format the rest of the backoff, or else the time until the wait ends. Empty if the entry has neither."""
     if row.HasField("not_before"):
         return span(row.backoff_left.seconds)
     return span(max(row.wait_until.seconds - int(now.timestamp()), 0)) if row.HasField("wait_until") else ""

@@ -16,7 +16,7 @@ Examples:
 @click.pass_context
 def completion(context: click.Context, shell: str) -> None:
     """Print a script that completes commands and options in bash, zsh or fish."""
-    kind = get_completion_class(shell)
-    assert kind is not None, "click knows the three"
+    completion_class = get_completion_class(shell)
+    assert completion_class is not None, "click knows the three"
     root = context.find_root()
-    click.echo(kind(root.command, {}, "berth", "_BERTH_COMPLETE").source())
+    click.echo(completion_class(root.command, {}, "berth", "_BERTH_COMPLETE").source())

@@ -1,4 +1,8 @@
-"""Lays out one screen of `berth top`. It calls no server and prints nothing."""
+"""Lays out one screen of `berth top`. It calls no server and prints nothing.
+
+A screen has a title, any notes, and three tables: the use of each pool, the waiting items by reason, and the latest
+decisions. `top` fetches the data.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
@@ -16,6 +20,7 @@ if TYPE_CHECKING:
     from berth.v1 import inspection_service_pb2 as pb
 
 _BAR: Final = 20
+"""The width of a load bar, in characters."""
 
 
 @dataclass(slots=True)
@@ -37,17 +42,19 @@ def lines_of(frame: Frame, height: int | None = None) -> list[str]:
     brake = [f"Placement is paused: {frame.info.brake}"] if frame.info.brake else []
     lines += [coloured(printable(note), "yellow") for note in (*brake, *frame.notes)]
     now = datetime.now(UTC)
-    every = (
+    all_tables = (
         Table(["POOL", "READY", "RESOURCE", "USED", "CAPACITY", "LOAD"], list(_pools(frame.candidates))),
         _waiting(frame.pending),
         columns.table_of(watch.COLUMNS, frame.decisions, now, wide=False, namespaces=not frame.namespace),
     )
-    tables = [list(table.lines()) for table in every if table.rows]
-    most = max(map(len, tables), default=0)
-    while height and most > 3 and len(lines) + sum(1 + min(len(table), most) for table in tables) > height:
-        most -= 1
+    tables = [list(table.lines()) for table in all_tables if table.rows]
+    # Lower the limit on the lines of a table until the screen fits. Each table also takes an empty line, and keeps at
+    # least its header, one row and "... and 5 more".
+    max_lines = max(map(len, tables), default=0)
+    while height and max_lines > 3 and len(lines) + sum(1 + min(len(table), max_lines) for table in tables) > height:
+        max_lines -= 1
     for head, *rows in tables:
-        shown = rows if len(rows) < most else [*rows[: most - 2], f"... and {len(rows) - most + 2} more"]
+        shown = rows if len(rows) < max_lines else [*rows[: max_lines - 2], f"... and {len(rows) - max_lines + 2} more"]
         lines += ["", coloured(head, "cyan"), *shown]
     return lines[:height]
 
@@ -67,10 +74,11 @@ def _pools(candidates: "Sequence[pb.CandidateSummary]") -> Iterator[list[str]]:
                 used[resource] += use.used
                 capacity[resource] += use.capacity
         pool = [name, f"{len(ready)}/{len(members)}"]
-        for resource, total in sorted((+capacity).items()):
+        offered = +capacity  # without the resources whose capacity is 0
+        for resource, total in sorted(offered.items()):
             amounts = [rounded(kind, resource, value) for value in (used[resource], total)]
             yield [*pool, resource, *amounts, _bar(used[resource] / total)]
-        if not +capacity:
+        if not offered:
             yield [*pool, "", "", "", ""]
 
 
@@ -79,6 +87,7 @@ def _bar(share: float) -> str:
 
 
 def _waiting(pending: "Sequence[pb.PendingItem]") -> Table:
+    """Build a table with a row for each reason: how many items wait for it, and the first of these items."""
     by_reason: defaultdict[str, list[str]] = defaultdict(list)
     for item in pending:
         by_reason[item.reasons[0] if item.reasons else "PendingEvaluation"].append(columns.NAMES["pending"](item))

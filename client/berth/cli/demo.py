@@ -1,4 +1,8 @@
-"""`berth demo`: serves the example cluster that is part of the package."""
+"""`berth demo`: serves the example cluster that is part of the package.
+
+The cluster is `demo.yaml`, beside this file. Without --ui, the server replaces this process. With --ui, the server is a
+child process, and this process serves the web pages.
+"""
 
 import json
 import os

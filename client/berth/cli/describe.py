@@ -1,4 +1,8 @@
-"""`berth describe`: prints the details of one object as text."""
+"""`berth describe`: prints the details of one object as text.
+
+As in `kubectl describe`, the output starts with the fields of the object. An item then gets the answer of `berth why`,
+a group its plan and its members, and a candidate its resources and the items on it.
+"""
 
 import asyncio
 from collections.abc import Iterator, Sequence
@@ -29,6 +33,7 @@ Examples:
   berth describe node worker-1
 """
 _KINDS: Final = ("run", "pod", "group", "candidate", "node")
+# What must be listed for each kind if there is no server; see `Scope.subjects`.
 _SUBJECTS: Final = {"run": ("Run",), "candidate": ("Run",), "pod": ("Pod",), "node": ("Pod",)}
 _ALIASES: Final = {f"{kind}{plural}": kind for kind in _SUBJECTS for plural in ("", "s")} | {"po": "pod", "no": "node"}
 
@@ -43,6 +48,7 @@ def describe(session: Session, what: Sequence[str]) -> None:
     named = [_parsed(name) for name in names]
 
     async def ask(client: "Client") -> list[str]:
+        # An empty line separates the objects.
         return [line for subject in named for line in ("", *await _described(client, session, subject))][1:]
 
     subjects = (subject for kind, _ in named for subject in _SUBJECTS.get(kind, ("groups", "members")))
@@ -125,15 +131,15 @@ async def _group(client: "Client", session: Session, named: tuple[str, str]) -> 
 async def _candidate(client: "Client", namespace: str, kind: str, name: str) -> list[str]:
     from berth import listing  # noqa: PLC0415 - used when a server is called
 
-    of = "Pod" if kind == "node" else "Run"
-    page = await client.list_candidates(namespace=namespace, kind=of, names=[name])
+    item_kind = "Pod" if kind == "node" else "Run"
+    page = await client.list_candidates(namespace=namespace, kind=item_kind, names=[name])
     summary = next((row for row in page.candidates if row.candidate.name == name), None)
     if summary is None:
         raise CliError(f"there is no {kind} {name}{f' in namespace {namespace}' if namespace else ''}")
-    every: Any = listing.pods(client) if kind == "node" else listing.runs(client, namespace=namespace)
+    all_items: Any = listing.pods(client) if kind == "node" else listing.runs(client, namespace=namespace)
     # A Pod records only the name of its Node, so no uid is compared for a Node.
-    here = (summary.candidate.name, summary.candidate.uid if kind == "candidate" else "")
-    items = [row async for row in every if (row.assigned.name, row.assigned.uid) == here]
+    name_and_uid = (summary.candidate.name, summary.candidate.uid if kind == "candidate" else "")
+    items = [row async for row in all_items if (row.assigned.name, row.assigned.uid) == name_and_uid]
     fields = [
         ("Name", summary.candidate.name),
         ("Namespace", summary.namespace),
@@ -147,8 +153,8 @@ async def _candidate(client: "Client", namespace: str, kind: str, name: str) -> 
     ]
     lines = [*_pairs(iter(fields)), "", *_resources(summary).lines()]
     if items:
-        rows = [[row.key.namespace, row.key.name, row.phase, listed(row.requests, of)] for row in items]
-        lines += ["", *Table(("NAMESPACE", of.upper(), "PHASE", "REQUESTS"), rows).lines()]
+        rows = [[row.key.namespace, row.key.name, row.phase, listed(row.requests, item_kind)] for row in items]
+        lines += ["", *Table(("NAMESPACE", item_kind.upper(), "PHASE", "REQUESTS"), rows).lines()]
     return lines
 
 
@@ -161,6 +167,7 @@ def _resources(row: "inspection_pb.CandidateSummary") -> Table:
 
 
 def _pairs(fields: Iterator[tuple[str, str]]) -> Iterator[str]:
+    """Yield aligned `Name:  value` lines. Fields without a value are left out."""
     shown = [(name, value) for name, value in fields if value]
     width = max(len(name) for name, _ in shown) + 1
     for name, value in shown:

@@ -82,7 +82,7 @@ def doctor(session: Session) -> None:
 
 
 async def _examine_snapshot(session: Session, client: "Client", gaps: Sequence[str]) -> AsyncIterator[Finding]:
-    """Check the data that --cluster has read.
+    """Check the data that --cluster has read. `gaps` are the warnings about what could not be listed.
 
     Version, clock, leader and rights are not checked, because they would describe only the in-process server.
     """
@@ -98,11 +98,12 @@ async def _examine_snapshot(session: Session, client: "Client", gaps: Sequence[s
             yield Finding("snapshot", State.WARNING, gap)
         if not gaps:
             yield Finding("snapshot", State.OK, "complete: you can list every resource that Berth reads")
-    for finding in _capacity(info):
+    for finding in _trouble_findings(info):
         yield finding
 
 
 async def _examine(session: Session, client: "Client") -> AsyncIterator[Finding]:
+    """Check a server: the connection, the health that the server reports, and the rights of the user."""
     from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
     settings = session.settings
@@ -128,7 +129,7 @@ async def _examine(session: Session, client: "Client") -> AsyncIterator[Finding]
 
 
 async def _leaders_brake(session: Session, client: "Client") -> str:
-    """Return why placement is paused. A standby does not know that, but passes this call on."""
+    """Return why the leader has paused placement, or an empty string. A standby forwards this call to the leader."""
     async with aclosing(session.in_time(client.watch_queue_stats())) as updates:
         async for stats in updates:
             return stats.brake
@@ -137,9 +138,9 @@ async def _leaders_brake(session: Session, client: "Client") -> str:
 
 def health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
     """Yield findings about the version and health that a server reports."""
-    ours = version_of("berth-scheduler")
-    versions = f"client {ours}, server {info.version}"
-    if ours.split(".")[:2] == info.version.split(".")[:2]:
+    client_version = version_of("berth-scheduler")
+    versions = f"client {client_version}, server {info.version}"
+    if client_version.split(".")[:2] == info.version.split(".")[:2]:
         yield Finding("version", State.OK, versions)
     else:
         yield Finding("version", State.WARNING, versions, f"install version {info.version} of the client")
@@ -153,20 +154,20 @@ def health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
     for view in info.views:
         if view.limitation:
             cannot = "cannot" if view.absent == "Unavailable" else "may not"
-            says = f"the server {cannot} list {view.kind} objects, so {view.limitation}"
-            yield Finding("view", State.WARNING, says, _SERVER_DOCTOR)
+            message = f"the server {cannot} list {view.kind} objects, so {view.limitation}"
+            yield Finding("view", State.WARNING, message, _SERVER_DOCTOR)
     if undecodable := sum(view.undecodable for view in info.views):
         yield Finding(
             "objects", State.WARNING, f"{undecodable} objects cannot be decoded", "the server's log names them"
         )
-    yield from _capacity(info)
+    yield from _trouble_findings(info)
     peak = info.counts.get("memory_peak_bytes", 0)
     yield from memory_warnings("the server has used", peak, info.counts.get("memory_limit_bytes", 0))
     if info.brake:
         yield Finding("placement", State.FAILED, f"paused: {info.brake}", _SERVER_DOCTOR)
 
 
-def _capacity(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
+def _trouble_findings(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
     for count, check, what, remedy in _TROUBLES:
         if info.counts.get(count):
             yield Finding(check, State.WARNING, f"{what}: {info.counts[count]}", remedy)
@@ -203,9 +204,9 @@ async def _probe(session: Session, client: "Client", kind: str) -> AsyncIterator
                 return
             denied.append(right)
     if denied:
-        says = f"in namespace {namespace} you cannot {', '.join(denied)}"
+        message = f"in namespace {namespace} you cannot {', '.join(denied)}"
         yield Finding(
-            "rights", State.WARNING, says, "ask for a Role with these rights in the API group placement.berth.dev"
+            "rights", State.WARNING, message, "ask for a Role with these rights in the API group placement.berth.dev"
         )
     else:
         yield Finding("leader", State.OK, "reachable")
@@ -213,10 +214,12 @@ async def _probe(session: Session, client: "Client", kind: str) -> AsyncIterator
 
 
 async def _clock(client: "Client", kind: str, namespace: str) -> Finding:
+    """Compare the clocks with a Filter call, whose response has the time of its evaluation."""
     sent = time.time()
     answer = await client.filter({"kind": kind, "metadata": {"namespace": namespace}}, any_replica=True)
-    theirs = answer.snapshot.evaluated_at.ToMicroseconds() / 1e6
-    skew = max(sent - theirs, theirs - time.time())
+    server_time = answer.snapshot.evaluated_at.ToMicroseconds() / 1e6
+    # With equal clocks, that time lies between sending and receiving. The skew is how far outside it lies.
+    skew = max(sent - server_time, server_time - time.time())
     if skew <= MAX_SKEW_SECONDS:
         return Finding("clock", State.OK, f"within {MAX_SKEW_SECONDS:.0f}s of the server's")
     return Finding(

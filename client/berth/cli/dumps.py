@@ -34,6 +34,7 @@ Examples:
   berth replay dump.json
   berth replay dump.json --config new.yaml    compare with another configuration
 """
+# The words for the results of a replay that are neither identical nor different.
 _PARTIAL: Final = {"feasible": "checked by the filters only", "skipped": "skipped (their state cannot be restored)"}
 
 
@@ -65,6 +66,7 @@ def _output(path: str) -> Iterator[IO[bytes]]:
         yield sys.stdout.buffer
         return
     try:
+        # A pipe or a device, such as /dev/stdout, must be written to and not replaced.
         if Path(path).exists() and not Path(path).is_file():
             with Path(path).open("wb") as device:
                 yield device
@@ -112,6 +114,7 @@ def replay(path: str, config: str, form: str) -> None:
 
 
 def _report(rows: Sequence[dict[str, Any]]) -> Iterator[str]:
+    """Yield the recorded and the replayed result of each decision that differs, and then the totals."""
     for row in rows:
         if row["comparison"] == "different":
             yield printable(f"{row['id']} {row['kind']} {row['namespace']}/{row['name']}")

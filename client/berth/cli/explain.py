@@ -62,6 +62,7 @@ def explain(
     if html and form != "table":
         raise click.UsageError("--html cannot be used with -o")
     asked = OneItem.of(session, item, files, kinds)
+    # The HTML report needs optional libraries, so its modules are loaded only for --html.
     report, reader = (ui_extra.load("report"), ui_extra.load("item_answer")) if html else (None, None)
     page = ""
 

@@ -1,4 +1,12 @@
-"""Makes the calls behind `berth why`. For a Run or Pod in a group, the answer is the plan of the whole group.
+"""Makes the calls behind `berth why`, and joins the responses into one `Explanation`.
+
+- `explained` is for one Pod, Run or group. A member of a group is placed only with its group, so the answer for a
+  member is the plan of the whole group.
+- `explained_name` is for a bare name, whose kind must be found first.
+- `explained_pending` is for a workload, or for everything that is Pending.
+
+If the subject does not fit, a further call previews whether preemption would help. A group is given either by its kind
+and name, as a tuple, or by manifests, as a PlanGroupRequest.
 
 This module imports gRPC, so verbs import it only when they are about to call a server.
 """
@@ -33,7 +41,7 @@ _WORKLOADS: Final = ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob",
 _MEMBER_OF_GROUP: Final = "MemberOfGroup"
 _REPORTS: Final = ("reports", "notes")
 _ADVICE: Final = ("cause", "remedies", "remediesIncomplete", *_REPORTS)
-"""The JSON fields that the answer for a group takes from that for a member."""
+"""The JSON fields that the answer for a group takes from the answer for one of its members."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,21 +70,22 @@ async def explained(
     if not isinstance(what, pb.Item):
         return await _of_group(client, session, what, profile)
     answer = await client.explain(what, profile=profile, matrix_rows=matrix_rows)
-    blocked = answer.plan.HasField("unschedulable")
-    alone = answer.plan.unschedulable if blocked else answer.plan.fits
-    # A Pod is rejected without being judged only if the Nodes are not known. Neither its group nor a preview adds more.
-    is_final = answer.verdict.code in (pb.VERDICT_CODE_REFUSED, *([pb.VERDICT_CODE_NOT_JUDGED] if blocked else []))
-    is_member = answer.verdict.code == pb.VERDICT_CODE_WITH_GROUP or (alone.group and not is_final)
-    if is_member and not alone.HasField("reservation"):
+    is_rejected = answer.plan.HasField("unschedulable")
+    own_result = answer.plan.unschedulable if is_rejected else answer.plan.fits
+    # In two cases neither the group nor a preview adds anything: the API server would refuse the manifest, or the Nodes
+    # are not known. The second is the only case in which a rejected Pod has the verdict NOT_JUDGED.
+    is_final = answer.verdict.code in (pb.VERDICT_CODE_REFUSED, *([pb.VERDICT_CODE_NOT_JUDGED] if is_rejected else []))
+    is_member = answer.verdict.code == pb.VERDICT_CODE_WITH_GROUP or (own_result.group and not is_final)
+    if is_member and not own_result.HasField("reservation"):
         try:
             return await _of_member(client, session, what, answer, profile)
         except BerthError as error:
             if error.reason != "INVALID_FIELD":  # the server does not watch groups, or the member cannot join one
                 raise
-    preview = await previews.summary(client, session, what, profile) if blocked and not is_final else None
-    lines = item_text.paragraph(answer, _summary(preview, answer), _name(what), _namespace(what))
+    preview = await previews.summary(client, session, what, profile) if is_rejected and not is_final else None
+    lines = item_text.paragraph(answer, _preview_lines(preview, answer), _name(what), _namespace(what))
     return Explanation(
-        list(map(as_line, lines)), fields_of(answer) | _data(preview), verdict_of(answer), answer, preview
+        list(map(as_line, lines)), fields_of(answer) | _preview_data(preview), verdict_of(answer), answer, preview
     )
 
 
@@ -88,7 +97,7 @@ def _namespace(item: pb.Item) -> str:
     return item.pod.namespace or (fields_of(item.manifest).get("metadata") or {}).get("namespace") or ""
 
 
-def _summary(preview: PreviewPreemptionResponse | None, answer: ExplainResponse | None = None) -> list[str]:
+def _preview_lines(preview: PreviewPreemptionResponse | None, answer: ExplainResponse | None = None) -> list[str]:
     """Return the lines about a preview, and drop the caveat of `answer` that says that preemption is ignored."""
     if preview is None:
         return []
@@ -97,7 +106,7 @@ def _summary(preview: PreviewPreemptionResponse | None, answer: ExplainResponse 
     return list(preemption_text.summary(preview))
 
 
-def _data(preview: PreviewPreemptionResponse | None) -> dict[str, Any]:
+def _preview_data(preview: PreviewPreemptionResponse | None) -> dict[str, Any]:
     return {} if preview is None else {"preemption": fields_of(preview)}
 
 
@@ -124,22 +133,24 @@ async def explained_pending(
     if workload and not (answer.selected or answer.stalled or answer.workload.exists):
         doubt = as_line(" ".join(answer.notes))
         raise ServerError("UNKNOWN_ITEM", pending_text.not_found(answer, workload, namespace), doubt)
-    cause_previews = [await _of_cause(client, session, cause, profile) for cause in answer.causes]
-    summaries = [_summary(preview, cause.example) for preview, cause in zip(cause_previews, answer.causes, strict=True)]
+    cause_previews = [await _preview_of_cause(client, session, cause, profile) for cause in answer.causes]
+    summaries = [
+        _preview_lines(preview, cause.example) for preview, cause in zip(cause_previews, answer.causes, strict=True)
+    ]
     if workload:
         lines = list(pending_text.of_workload(answer, summaries, workload, namespaces=not namespace))
     else:
         lines = list(pending_text.overview(answer, summaries, namespace, selector))
     data = fields_of(answer)
     for cause, preview in zip(data.get("causes", ()), cause_previews, strict=True):
-        cause["example"] |= _data(preview)
+        cause["example"] |= _preview_data(preview)
     return Explanation(lines, data, verdict_of(answer))
 
 
-async def _of_cause(
+async def _preview_of_cause(
     client: Client, session: Session, cause: PendingCause, profile: str
 ) -> PreviewPreemptionResponse | None:
-    """Preview the preemption for a cause's example, if its caveat or its group says that one may be possible."""
+    """Preview the preemption for a cause's example, if the example is in a group or has the caveat about preemption."""
     plan = cause.example.plan
     is_member = bool(plan.unschedulable.group or plan.fits.group)
     if not cause.unschedulable or not (is_member or preemption_text.CAVEAT in plan.diagnosis.caveats):
@@ -151,6 +162,7 @@ async def _of_cause(
 async def _of_member(
     client: Client, session: Session, item: pb.Item, answer: ExplainResponse, profile: str
 ) -> Explanation:
+    """Explain a member by the plan of its group. `answer` is the response of Explain for the member alone."""
     manifest = fields_of(item.manifest)
     tree = as_member(item)
     plan = await client.plan_group(tree, profile=profile)
@@ -160,7 +172,7 @@ async def _of_member(
     name = _name(item)
     # A member that is only in the request has no UID. The Pod of a template also has another name.
     members = (member for member in group_text.members_of(plan) if member.kind == kind)
-    member = next((other for other in members if other.item.name == name or not other.item.uid), None)
+    member = next((planned for planned in members if planned.item.name == name or not planned.item.uid), None)
     if member is not None and not blocked:
         is_placed = member.HasField("candidate")
         fate = f"would go to {member.candidate.name}" if is_placed else f"would be left out: {member.message}"
@@ -169,15 +181,18 @@ async def _of_member(
     advice: dict[str, Any] = {}
     if isinstance(tree, PlanGroupRequest):
         lines, advice = await _with_simulated_advice(client, tree, plan, lines, profile)
-    lines = _framed(lines, _summary(preview, answer), answer, item)
+    lines = _framed(lines, _preview_lines(preview, answer), answer, item)
     verdict = verdict_of(plan)
-    data = fields_of(answer) | {"group": fields_of(plan), "verdict": fields_of(verdict)} | _data(preview) | advice
+    data = (
+        fields_of(answer) | {"group": fields_of(plan), "verdict": fields_of(verdict)} | _preview_data(preview) | advice
+    )
     return Explanation(lines, data, verdict, answer, preview)
 
 
 async def _of_group(
     client: Client, session: Session, what: groups.Named | PlanGroupRequest, profile: str
 ) -> Explanation:
+    """Explain a group, and any workload that has yet to create members of the group."""
     try:
         plan = await groups.planned(client, session, what, profile)
     except (BerthError, ServerError) as error:
@@ -192,7 +207,8 @@ async def _of_group(
             raise ServerError("UNKNOWN_ITEM", f"{missing}{unseen}") from None
         raise
     explanation = await _of_plan(client, session, what, plan, profile)
-    if not isinstance(what, tuple) or not (uncreated := await _uncreated_members(client, session, what[1])):
+    uncreated = await _uncreated_members(client, session, what[1]) if isinstance(what, tuple) else None
+    if not uncreated:
         return explanation
     lines = [*(line for line in uncreated.lines if line not in explanation.lines), *explanation.lines]
     return replace(explanation, lines=lines, data=explanation.data | {"stalled": uncreated.data["stalled"]})
@@ -217,18 +233,23 @@ async def _reports_of_member(client: Client, session: Session, group: str) -> tu
         if page.pods:
             name = page.pods[0].key.name
             member = await client.explain(session.item("Pod", name))
-            said = [*item_text.cause(member, name), *item_text.reports(member, name)] if member.reports else []
+            quoted = [*item_text.cause(member, name), *item_text.reports(member, name)] if member.reports else []
             data = {field: value for field, value in fields_of(member).items() if field in _REPORTS}
-            return [*said, *map(as_line, member.notes)], data
+            return [*quoted, *map(as_line, member.notes)], data
     return [], {}
 
 
 async def _of_plan(
     client: Client, session: Session, what: groups.Named | PlanGroupRequest, plan: PlanGroupResponse, profile: str
 ) -> Explanation:
+    """Word the plan of a group, and add advice.
+
+    The advice for a group in the cluster comes from explaining a member that waits. A group without such a member gets
+    what other programs report about a Pending member. The advice for manifests comes from a simulation.
+    """
     preview = await previews.summary(client, session, what, profile) if _lacks_capacity(plan) else None
     lines = list(group_text.paragraph(plan))
-    data = fields_of(plan) | _data(preview)
+    data = fields_of(plan) | _preview_data(preview)
     waiting = [member for member in group_text.members_of(plan) if not member.scheduled]
     # A member that a filter rejects has the most exact cause.
     first = next((member for member in waiting if member.HasField("diagnosis")), next(iter(waiting), None))
@@ -240,13 +261,15 @@ async def _of_plan(
         if member.cause.reason == _MEMBER_OF_GROUP:
             lines += indented(member.cause.facts)
             member.ClearField("cause")  # the group's own lines start with its message
-        return Explanation(_framed(lines, _summary(preview), member, item), data, verdict_of(plan), preview=preview)
+        return Explanation(
+            _framed(lines, _preview_lines(preview), member, item), data, verdict_of(plan), preview=preview
+        )
     if isinstance(what, tuple):
         reports, advice = await _reports_of_member(client, session, what[1])
         lines += reports
     else:
         lines, advice = await _with_simulated_advice(client, what, plan, lines, profile)
-    return Explanation([*lines, *_summary(preview)], data | advice, verdict_of(plan), preview=preview)
+    return Explanation([*lines, *_preview_lines(preview)], data | advice, verdict_of(plan), preview=preview)
 
 
 async def _with_simulated_advice(

@@ -27,7 +27,7 @@ _NO_CONNECTION: Final = (
         "it closed the connection: a server with TLS needs BERTH_CA_FILE, and may need a client certificate",
     ),
 )
-"""Plain words for those of gRPC and OpenSSL. gRPC has one code for all these failures, so only the text differs."""
+"""Patterns in the errors of gRPC and OpenSSL, each with a plain explanation. gRPC has one code for all of them."""
 
 
 class CliError(click.ClickException):
@@ -61,7 +61,10 @@ class ServerError(CliError):
 
 
 def failure_of(error: "BerthError", server: str, *, embedded: bool = False) -> CliError:
-    """Convert an SDK error to a CLI error. Connection errors get a hint about the flags that may help."""
+    """Convert an SDK error to a CLI error. Connection errors get a hint about the flags that may help.
+
+    `server` names the server in the message. `embedded` is true if that server runs in this process, for --cluster.
+    """
     message = " ".join(error.message.split())
     if error.reason:
         return ServerError(error.reason, message)
@@ -79,7 +82,10 @@ def failure_of(error: "BerthError", server: str, *, embedded: bool = False) -> C
 
 @contextmanager
 def optional(notes: list[str], what: str) -> Iterator[None]:
-    """Skip a part of a screen that lacks a permission or a leader, and add a note about it."""
+    """Skip the rest of the `with` block if a call lacks a permission or a leader.
+
+    `notes` then gets a line such as "Not shown: the queue (NO_LEADER).", where `what` is "the queue".
+    """
     from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
     try:

@@ -39,7 +39,10 @@ class Finding:
 
 
 def memory_warnings(what: str, used: int, limit: int) -> Iterator[Finding]:
-    """Warn if `used` bytes are near a limit, which is 0 if there is none. `what` is such as "the server has used"."""
+    """Yield a warning if `used` bytes are near the memory limit. A `limit` of 0 means that there is none.
+
+    `what` starts the message, as in "the server has used".
+    """
     if limit and used > _MEMORY_SHARE * limit:
         says = f"{what} {used >> 20:,} MiB, and its memory limit is {limit >> 20:,} MiB"
         remedy = "raise the chart's resources.limits.memory to twice that use: at the limit, every replica is killed"

@@ -27,7 +27,7 @@ Examples:
 
 
 @dataclass(frozen=True, slots=True)
-class _Thing:
+class _Listable:
     """A resource that `berth get` can list.
 
     Attributes:
@@ -45,16 +45,20 @@ class _Thing:
     fixed: Mapping[str, object] | None = None
 
 
-_THINGS: Final = {
-    "runs": _Thing(columns.RUNS, "runs", "runs"),
-    "pods": _Thing(columns.PODS, "pods", "pods"),
-    "groups": _Thing(columns.GROUPS, "groups", "groups"),
-    "candidates": _Thing(columns.CANDIDATES, "candidates", "candidates"),
-    "nodes": _Thing(columns.NODES, "candidates", "candidates", ("names", "label_selector"), {"kind": "Pod"}),
-    "reservations": _Thing(columns.RESERVATIONS, "reservations", "reservations", ("namespace", "label_selector")),
-    "pending": _Thing(columns.PENDING, "items", "pending", ("namespace", "label_selector"), {"include_unqueued": True}),
+_LISTABLES: Final = {
+    "runs": _Listable(columns.RUNS, "runs", "runs"),
+    "pods": _Listable(columns.PODS, "pods", "pods"),
+    "groups": _Listable(columns.GROUPS, "groups", "groups"),
+    "candidates": _Listable(columns.CANDIDATES, "candidates", "candidates"),
+    "nodes": _Listable(columns.NODES, "candidates", "candidates", ("names", "label_selector"), {"kind": "Pod"}),
+    "reservations": _Listable(columns.RESERVATIONS, "reservations", "reservations", ("namespace", "label_selector")),
+    "pending": _Listable(
+        columns.PENDING, "items", "pending", ("namespace", "label_selector"), {"include_unqueued": True}
+    ),
 }
+# What each list needs from the cluster if there is no server; see `Scope.subjects`.
 _SUBJECTS: Final = {"runs": ["runs"], "pods": ["pods"], "groups": ["groups"], "candidates": ["Run"], "nodes": ["Pod"]}
+# What each list lacks if there is no server.
 _SERVER_ONLY: Final = {"reservations": "reservations", "pending": "attempts, backoff and the real order of the queue"}
 _ALIASES: Final = {
     "run": "runs",
@@ -69,7 +73,7 @@ _ALIASES: Final = {
 
 
 @click.command(epilog=_EXAMPLES)
-@click.argument("what", type=click.Choice([*_THINGS, *_ALIASES]), metavar="|".join(_THINGS))
+@click.argument("what", type=click.Choice([*_LISTABLES, *_ALIASES]), metavar="|".join(_LISTABLES))
 @click.argument("names", nargs=-1, metavar="[NAME]...")
 @options.namespaced
 @options.all_namespaces
@@ -95,7 +99,7 @@ def get(
     schedulers.
     """
     what = _ALIASES.get(what, what)
-    thing = _THINGS[what]
+    listable = _LISTABLES[what]
     _check_selection(what, names, selector)
     if watch or what == "reservations":
         session = session.without_fallback()
@@ -105,14 +109,16 @@ def get(
     namespace = "" if everywhere else session.settings.namespace
     selection = {"namespace": namespace, "names": names, "label_selector": selector}
     if watch:
-        shown = changes.Changes(thing.columns, columns.NAMES[what], form, namespaces=everywhere, headers=not no_headers)
-        session.follow(lambda client: _watch(client, thing, selection, shown))
+        shown = changes.Changes(
+            listable.columns, columns.NAMES[what], form, namespaces=everywhere, headers=not no_headers
+        )
+        session.follow(lambda client: _watch(client, listable, selection, shown))
         return
 
     async def ask(client: "Client") -> tuple[list[Any], datetime]:
         if what == "pending" and "Pod" not in listed_kinds(await client.server_info()):
             click.echo("note: Pods are left out, because this server does not watch them", err=True)
-        return await _ask(client, thing, selection)
+        return await _ask(client, listable, selection)
 
     rows, moment = session.call(ask)
     if what in _SERVER_ONLY:
@@ -121,7 +127,7 @@ def get(
 
 
 def _check_selection(what: str, names: Sequence[str], selector: str) -> None:
-    if names and "names" not in _THINGS[what].takes:
+    if names and "names" not in _LISTABLES[what].takes:
         raise click.UsageError(f"{what} cannot be selected by name; leave out {' '.join(names)}")
     if selector and names:
         raise click.UsageError("-l cannot be used with names")
@@ -131,36 +137,39 @@ def _print_rows(
     what: str, rows: list[Any], names: Sequence[str], moment: datetime, form: str, namespace: str, *, headers: bool
 ) -> None:
     """Print the rows, and then raise CliError if a name has no row. An empty `namespace` means all namespaces."""
-    thing = _THINGS[what]
+    listable = _LISTABLES[what]
     in_namespace = f" in namespace {namespace}" if namespace else ""
     if names:  # an older server ignores `names` and returns all rows
         rows = [row for row in rows if columns.NAMES[what](row).partition("/")[2] in names]
     listed_names = {columns.NAMES[what](row).partition("/")[2] for row in rows}
     if form in ("json", "yaml"):
-        print_data({thing.field: [fields_of(row) for row in rows]}, form)
+        print_data({listable.field: [fields_of(row) for row in rows]}, form)
     elif form == "name":
         print_lines(columns.NAMES[what](row) for row in rows)
     elif rows or not names:
-        where = in_namespace if "namespace" in thing.takes else ""
-        table = columns.table_of(thing.columns, rows, moment, wide=form == "wide", namespaces=not namespace)
+        where = in_namespace if "namespace" in listable.takes else ""
+        table = columns.table_of(listable.columns, rows, moment, wide=form == "wide", namespaces=not namespace)
         print_table(table, f"No {what} found{where}.", headers=headers)
     missing = [name for name in names if name not in listed_names]
     if missing:
         raise CliError(f"there are no {what} named {', '.join(missing)}{in_namespace}")
 
 
-async def _ask(client: "Client", thing: _Thing, selection: Mapping[str, object]) -> tuple[list[Any], datetime]:
+async def _ask(client: "Client", listable: _Listable, selection: Mapping[str, object]) -> tuple[list[Any], datetime]:
+    """Return the rows of all pages, and the time from which their ages are computed."""
     from berth import listing  # noqa: PLC0415 - used when a server is called
 
     async def all_rows() -> list[Any]:
-        arguments = {name: selection[name] for name in thing.takes}
-        return [row async for row in getattr(listing, thing.listing)(client, **arguments, **thing.fixed or {})]
+        arguments = {name: selection[name] for name in listable.takes}
+        return [row async for row in getattr(listing, listable.listing)(client, **arguments, **listable.fixed or {})]
 
     rows, moment = await asyncio.gather(all_rows(), now(client))
     return rows, moment
 
 
-async def _watch(client: "Client", thing: _Thing, selection: Mapping[str, object], shown: changes.Changes) -> None:
+async def _watch(
+    client: "Client", listable: _Listable, selection: Mapping[str, object], shown: changes.Changes
+) -> None:
     while True:
-        shown.show(*await _ask(client, thing, selection))
+        shown.show(*await _ask(client, listable, selection))
         await asyncio.sleep(changes.INTERVAL_SECONDS)

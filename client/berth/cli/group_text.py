@@ -110,10 +110,12 @@ def members_table(plan: pb.PlanGroupResponse) -> Table:
 
 
 def _misses(root: pb.GroupResult, most: int | None) -> Iterator[str]:
+    """Yield what the tree lacks in up to `most` domains (None for all), and any hint about what would help."""
     nearest = root.nearest_miss
     level = _level(root)
     if root.domains:
         yield f"No {level} fits: {len(root.domains)} considered"
+        # The domains that lack the fewest members come first, and those without such a count last.
         ranked = sorted(root.domains, key=lambda domain: (not domain.nearest_miss.members, domain.nearest_miss.members))
         yield from indented(
             domain.nearest_miss.message or f"{_domain(root, domain.value)}: {domain.message}"
@@ -145,7 +147,10 @@ def _claims_at_fault(root: pb.GroupResult) -> Iterator[str]:
 
 
 def _other_obstacle(root: pb.GroupResult) -> str:
-    """Describe the first member that does not fit, if no candidate in any domain rejected a member for capacity."""
+    """Describe the first member that does not fit, if the obstacle is something other than capacity, such as a taint.
+
+    Return an empty string if any candidate, in any domain, rejected a member for lack of a resource.
+    """
     refused = [member for member in root.members if member.HasField("diagnosis")]
     diagnoses = [member.diagnosis for member in refused] + [domain.diagnosis for domain in root.domains]
     reasons = [reason for diagnosis in diagnoses for reason in diagnosis.reasons]
@@ -161,8 +166,8 @@ def _obstacle(plan: pb.PlanGroupResponse) -> Iterator[str]:
             yield f"no candidate that {group.name} may use has the label {group.topology_key}"
             return
         # Ineligible members are listed last, and count as neither scheduled nor pending.
-        aside = group.members[group.scheduled + group.pending :]
-        first = next((member for member in group.members if member.HasField("diagnosis")), next(iter(aside), None))
+        ineligible = group.members[group.scheduled + group.pending :]
+        first = next((member for member in group.members if member.HasField("diagnosis")), next(iter(ineligible), None))
         if first is not None:
             yield f"{first.kind.lower()}/{first.item.name}: {first.message}"
             return
@@ -174,4 +179,5 @@ def _domain(group: pb.GroupResult, value: str) -> str:
 
 
 def _level(group: pb.GroupResult) -> str:
+    """Return the last part of the topology key: `zone` for `topology.kubernetes.io/zone`."""
     return group.topology_key.rpartition("/")[2]

@@ -73,7 +73,7 @@ def show_plan(plan: pb.PlanGroupResponse, what: Named | pb.PlanGroupRequest, for
 def reserve(
     session: Session, named: Named, *, hold: float | None, owner_token: str, profile: str, form: str, must_fit: bool
 ) -> Verdict:
-    """Reserve capacity for the tree, and return the verdict. With `must_fit`, raise CliError if it does not."""
+    """Reserve capacity for the tree, and return the verdict. With `must_fit`, raise CliError if it does not fit."""
 
     async def ask(client: Client) -> pb.ReserveGroupResponse:
         group = await listed(client, session, named)
@@ -81,24 +81,24 @@ def reserve(
 
     answer = session.call(ask)
     blocked = group_text.is_blocked(answer.plan)
-    said = group_text.verdict(answer.plan)
+    outcome = group_text.verdict(answer.plan)
     if blocked and must_fit:
-        raise CliError(f"{_title(named)}: {said}")
+        raise CliError(f"{_title(named)}: {outcome}")
     if answer.held:
         verb = "renewed the hold" if answer.renewed else "reserved capacity"
-        said = f"{verb} for {group_text.counted(answer.held)}{group_text.where(answer.plan.root)}"
+        outcome = f"{verb} for {group_text.counted(answer.held)}{group_text.where(answer.plan.root)}"
         if form == "name":
             click.echo(_title(named))
-    _print(answer, [f"{_title(named)}: {said}"], form)
+    _print(answer, [f"{_title(named)}: {outcome}"], form)
     return verdict_of(answer.plan)
 
 
 def bind(session: Session, named: Named, *, owner_token: str, form: str) -> None:
     """Bind the tree, reserving it first if necessary. Raises CliError unless every reserved member is bound."""
     answer = session.call(lambda client: _bound(client, session, named, owner_token))
-    again = all(member.bound.outcome == placement_pb.BIND_OUTCOME_ALREADY_BOUND for member in answer.members)
+    was_bound = all(member.bound.outcome == placement_pb.BIND_OUTCOME_ALREADY_BOUND for member in answer.members)
     count = group_text.counted(len(answer.members) - answer.failed)
-    _print(answer, [f"{_title(named)}: {count} {'already bound' if again else 'bound'}"], form)
+    _print(answer, [f"{_title(named)}: {count} {'already bound' if was_bound else 'bound'}"], form)
     if answer.failed:
         first = next(member.failure for member in answer.members if member.HasField("failure"))
         failed = f"{answer.failed} of {group_text.counted(len(answer.members))} not bound"
@@ -118,6 +118,7 @@ def release(session: Session, named: Named, *, owner_token: str) -> None:
 
 
 async def _bound(client: Client, session: Session, named: Named, owner_token: str) -> pb.BindGroupResponse:
+    """Reserve the tree, and bind it. If an earlier bind is still in progress, go straight to BindGroup."""
     group = await listed(client, session, named)
     try:
         plan = (await client.reserve_group(group, owner_token=owner_token)).plan
@@ -138,10 +139,12 @@ def _print(answer: Message, lines: Sequence[str], form: str) -> None:
 
 
 def _kinds(named: Named) -> list[str]:
+    """Return the kinds of group that a name can mean, in the order in which they are tried."""
     return [kind for kind in _REQUESTS if named[0] in (kind, ANY_GROUP)]
 
 
 def _title(named: Named) -> str:
+    """Format `kind/name`, or only the kind if the name is empty."""
     return f"{named[0].lower()}/{named[1]}".rstrip("/")
 
 

@@ -1,4 +1,8 @@
-"""The input of `berth simulate --helm`: a release as the API server would store it."""
+"""Reads the input of `berth simulate --helm`: a release as the API server would store it.
+
+The file is the output of a dry run of Helm. Each of its objects is then tried in a dry run on the real API server,
+which shows what would be stored and what would be refused. This module prints the notes from these dry runs.
+"""
 
 import asyncio
 import os
@@ -21,7 +25,14 @@ from berth.v1.simulation_pb2 import SimulationResult
 
 @dataclass(frozen=True, slots=True)
 class TriedUpgrade:
-    """What there is to simulate, and what the dry runs add to the answer. See `Scenario`."""
+    """What there is to simulate, and what the dry runs add to the answer.
+
+    Attributes:
+        application: The objects of the release.
+        refused: A result for each object that the API server has refused.
+        dropped: The titles of the workloads and limits that the upgrade deletes.
+        cluster: Where the dry runs were made, such as "context staging".
+    """
 
     application: Application
     refused: list[SimulationResult]
@@ -34,7 +45,7 @@ def read(session: Session, files: Sequence[str], kinds: str, *, force: bool) -> 
     cluster = session.kubernetes
     if cluster is None or len(files) != 1:
         raise click.UsageError(f"--helm needs one -f, and --cluster {KUBERNETES}")
-    names: list[str] = []
+    cluster_names: list[str] = []
     try:
         release = helm.read_release(files[0], getattr(sys.stdin, "buffer", None))
         tried = asyncio.run(
@@ -45,26 +56,26 @@ def read(session: Session, files: Sequence[str], kinds: str, *, force: bool) -> 
                 as_user=cluster.as_user,
                 as_groups=cluster.as_groups,
                 force=force,
-                connected=names.append,
+                connected=cluster_names.append,
             )
         )
         application = helm.of_upgrade(tried, release.namespace, kinds or inputs.default_kinds(os.environ))
     except (InputError, EmbeddedError) as error:
         raise CliError(printable(str(error))) from None
-    # Helm's output does not show this flag. Server-side apply excludes it.
+    # Helm's output does not show whether --force-replace was given. With server-side apply, the flag is not allowed.
     if release.version > 1 and not release.is_server_side:
         click.echo("note: the answer is for an upgrade without --force-replace (--force in Helm 3)", err=True)
-    for note in dict.fromkeys(one.note for one in tried if one.note):
-        titles = ", ".join(one.title for one in tried if one.note == note)
+    for note in dict.fromkeys(resource.note for resource in tried if resource.note):
+        titles = ", ".join(resource.title for resource in tried if resource.note == note)
         click.echo(printable(f"note: could not validate {titles}: {note}"), err=True)
-    for one in tried:
-        for remark in one.remarks:
-            click.echo(printable(f"note: {one.title}: the API server warns: {remark}"), err=True)
-    for note in dict.fromkeys(note for one in tried for note in one.notes):
-        titles = ", ".join(one.title for one in tried if note in one.notes)
+    for resource in tried:
+        for remark in resource.remarks:
+            click.echo(printable(f"note: {resource.title}: the API server warns: {remark}"), err=True)
+    for note in dict.fromkeys(note for resource in tried for note in resource.notes):
+        titles = ", ".join(resource.title for resource in tried if note in resource.notes)
         click.echo(printable(f"note: {titles}: {note}"), err=True)
-    refused = [_refused(one) for one in tried if one.refusal]
-    return TriedUpgrade(inputs.announced(application), refused, helm.dropped_obstacles(tried), "".join(names))
+    refused = [_refused(resource) for resource in tried if resource.refusal]
+    return TriedUpgrade(inputs.announced(application), refused, helm.dropped_obstacles(tried), "".join(cluster_names))
 
 
 def _refused(tried: helm.TriedObject) -> SimulationResult:

@@ -1,4 +1,8 @@
-"""The options with which every verb reads manifests, and the exit code of its answer."""
+"""Reads the manifests of -f for every verb that takes them, and sets the exit code of the answer.
+
+The manifests become an `Application`, which remembers the file and line of each object. So an error or a warning of the
+server can point at the user's own file.
+"""
 
 import os
 import sys
@@ -44,7 +48,10 @@ def workload_options(command: F) -> F:
 
 
 def application_of(session: Session, files: Sequence[str], kinds: str, *, required: bool = True) -> "Application":
-    """Read the files, and print the warnings and the count of skipped objects. Raises CliError."""
+    """Read the files, and print the warnings and the count of skipped objects. Raises CliError.
+
+    `kinds` is the path of --kinds, or empty. With `required`, files that contain nothing to place are an error.
+    """
     from berth import application  # noqa: PLC0415 - imports protobuf and yaml
 
     if not files:
@@ -62,7 +69,7 @@ def application_of(session: Session, files: Sequence[str], kinds: str, *, requir
 
 
 def announced(parsed: "Application") -> "Application":
-    """Print the warnings and the count of skipped objects. Return the application as the options want it."""
+    """Print the warnings and the count of skipped objects. Apply --tolerate-extended-resources, if it was given."""
     for warning in parsed.warnings:
         click.echo(f"warning: {warning}", err=True)
     if total := parsed.skipped.total():
@@ -79,7 +86,10 @@ def default_kinds(environment: Mapping[str, str]) -> str:
 
 
 def located(application: "Application", error: "BerthError", first_step: int = 0) -> CliError:
-    """Convert an error about the request into one that names the file, the line and the object."""
+    """Convert an error about the request into one that names the file, the line and the object.
+
+    `first_step` is the number of steps in the request that precede those of the manifests.
+    """
     if error.violations:
         first = error.violations[0]
         others = len(error.violations) - 1
@@ -105,7 +115,10 @@ def warn_of_refusal(name: str, verdict: "Verdict") -> None:
 
 
 def finish(verdict: "Verdict", data: Any, application: "Application", *, exit_code: bool, strict: bool) -> None:
-    """Exit with the code that the flags ask for. `data` is the answer as JSON."""
+    """Exit with 3 for --exit-code if the subject would not be placed, or with 4 for --strict if anything is in doubt.
+
+    Otherwise return. `data` is the answer as JSON, which is searched for caveats.
+    """
     from berth.cli.verdicts import is_negative  # noqa: PLC0415 - imports gRPC
 
     if exit_code and is_negative(verdict):
@@ -116,6 +129,7 @@ def finish(verdict: "Verdict", data: Any, application: "Application", *, exit_co
 
 
 def _has_caveats(data: Any) -> bool:
+    """Whether any object in the JSON, at any depth, has caveats or invalid fields, or is marked as incomplete."""
     if isinstance(data, dict):
         is_partial = (
             isinstance(data.get("caveats") or data.get("invalidFields"), list) or data.get("incomplete") is True

@@ -1,4 +1,9 @@
-"""Formats the Explain response for one item as text. It must not call a server or print."""
+"""Formats the Explain response for one item as text. It must not call a server or print.
+
+`paragraph` puts the parts in order: why the item waits, what other programs report, what would help, and the item's
+place in the queue. A response with a `cause` has the server's own wording and remedies. Any other response is described
+by its rejections, counted by reason. The *nearest* candidate is the one that came closest to fitting.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
@@ -15,10 +20,11 @@ if TYPE_CHECKING:
 CAVEAT_PREFIX: Final = "not_judged: "
 OTHER_SCHEDULER: Final = "OtherScheduler"
 _WITHOUT_CANDIDATE: Final = (OTHER_SCHEDULER, "SchedulingGated", "SchedulerSilent")
-"""The reasons of an item that fits whose message does not say where."""
+"""Reasons for which an item waits although it fits. Their messages do not name the candidate, so a line is added."""
 _INCOMPLETE: Final = "The search for remedies reached its limit."
 _CANDIDATE: Final = {"Pod": "node"}
 _EXPLAINED: Final = ("", "Unschedulable", "NotJudged", "NotEligible", "ReservedForOther", "RetryDelay")
+"""The queue's reasons for a wait that the rest of the answer already covers."""
 _CONTESTED: Final = "PreemptionContested"
 _STALE_SECONDS: Final = 60
 """An idle watch is renewed about every 30 s, so a younger view is healthy."""
@@ -27,7 +33,10 @@ _STALE_SECONDS: Final = 60
 def paragraph(
     answer: "inspection_pb.ExplainResponse", preemption: Sequence[str] = (), name: str = "", namespace: str = ""
 ) -> Iterator[str]:
-    """Yield the lines of `berth why`: the cause, the remedies, `preemption`, and the status of the named item."""
+    """Yield the lines of `berth why`: the cause, the remedies, `preemption`, and the status of the named item.
+
+    `preemption` has the lines about a preview of preemption, if there is one.
+    """
     from berth import outcomes  # noqa: PLC0415 - imports protobuf
 
     diagnosis = answer.plan.diagnosis
@@ -44,7 +53,7 @@ def paragraph(
         yield f"Reservation: {held.id}"
     elif isinstance(outcome, outcomes.Fits):
         yield from _where_it_would_fit(answer, outcome.candidate.name)
-    # A caller who may not list Nodes gets no nearest one and no facts, so the counts are all that there is to show.
+    # A caller who may not list Nodes gets no nearest Node and no facts, so only the counts can be shown.
     if rejected and not (has_cause and answer.HasField("nearest")):
         yield from _rejections(answer)
     yield from advice(answer, namespace) if has_cause else remedies(answer.would_fit_if)
@@ -90,19 +99,19 @@ def cause(answer: "inspection_pb.ExplainResponse", name: str) -> Iterator[str]:
 
 
 def reports(answer: "inspection_pb.ExplainResponse", name: str) -> Iterator[str]:
-    """Yield what other programs say about the Pod with this name, unless its cause quotes that."""
+    """Yield what other programs report about the Pod with this name, except a report that the cause quotes."""
     return report_text.lines(answer.reports, f"pod/{name}", answer.cause.message)
 
 
 def advice(answer: "inspection_pb.ExplainResponse", namespace: str, subject: str = "") -> Iterator[str]:
-    """Yield the remedies of a Pod, and say so if there may be others."""
+    """Yield the remedies of a Pod, or a note if the search reached its limit before it found any."""
     yield from advice_text.remedies(answer.remedies, namespace, subject, verb=remedy_verb(answer))
     if answer.remedies_incomplete and not answer.remedies:
         yield _INCOMPLETE
 
 
 def remedy_verb(answer: "inspection_pb.ExplainResponse") -> str:
-    """Return what a remedy would let the Pod do. One that has a Node fits already."""
+    """Return what a remedy would let the Pod do: "start" if the Pod has a Node already, or else "fit"."""
     return "start" if answer.reason == "Assigned" else "fit"
 
 
@@ -128,7 +137,7 @@ def _is_repeated(answer: "inspection_pb.ExplainResponse") -> bool:
 
 
 def headline(answer: "inspection_pb.ExplainResponse") -> str:
-    """Format `Reason: message`. That a Pod has another scheduler is no problem, and needs no reason."""
+    """Format `Reason: message`. A Pod of another scheduler gets only the message, because nothing is wrong."""
     return answer.message if answer.reason == OTHER_SCHEDULER else f"{answer.reason}: {answer.message}"
 
 
@@ -165,7 +174,7 @@ def _wait(answer: "inspection_pb.ExplainResponse", preemption: Sequence[str]) ->
     now = answer.now.seconds
     if item.wait_reason in (*_EXPLAINED, answer.reason) or item.message in answer.message:
         return
-    # A 0.2.0 server has only the whole message. That of a preemptor repeats the rejections, but loses nothing.
+    # A 0.2.0 server has only the whole message. For a preemptor, that message also repeats the rejections.
     detail = (answer.queue.wait_detail or item.message).removesuffix(".")
     again = f" Next check within {span(max(item.wait_until.seconds - now, 1))}." if item.HasField("wait_until") else ""
     # A preview of preemption says the same as the queue about a place that another scheduler contests.
@@ -174,6 +183,7 @@ def _wait(answer: "inspection_pb.ExplainResponse", preemption: Sequence[str]) ->
 
 
 def _queued(queue: "inspection_pb.QueuePlace", pool: "pb.Pool") -> Iterator[str]:
+    """Yield the parts of the status line that come from the queue, such as `attempt 3` and `in backoff`."""
     from berth.v1 import inspection_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
     item = queue.item
@@ -199,9 +209,9 @@ def _queued(queue: "inspection_pb.QueuePlace", pool: "pb.Pool") -> Iterator[str]
 
 def reasons_of(diagnosis: "pb.Diagnosis") -> Iterator[str]:
     """Yield a line for each rejection reason, with its number of candidates and the one that came closest."""
-    counts = max((len(str(reason.count)) for reason in diagnosis.reasons), default=0)
-    words = max((len(reason.reason) for reason in diagnosis.reasons), default=0)
+    count_width = max((len(str(reason.count)) for reason in diagnosis.reasons), default=0)
+    reason_width = max((len(reason.reason) for reason in diagnosis.reasons), default=0)
     for reason in diagnosis.reasons:
         miss = printable(reason.nearest_miss + (f" ({reason.nearest.name})" if reason.nearest.name else ""))
-        row = f"{reason.count:>{counts}}  {reason.reason:<{words}}  {miss}".rstrip()
+        row = f"{reason.count:>{count_width}}  {reason.reason:<{reason_width}}  {miss}".rstrip()
         yield from indented([Line(row, counted=Count(reason.count, reason.reason, miss.strip()))])

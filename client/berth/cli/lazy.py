@@ -15,6 +15,7 @@ from berth.cli.failures import CommandLineError
 from berth.cli.verbose import FLAGS as VERBOSE_FLAGS
 
 C = TypeVar("C", bound=click.Command)
+# The options that may also precede the verb, as in `berth -n shop why`. Each takes a value.
 _GLOBAL: Final = (
     "-n",
     "--namespace",
@@ -30,7 +31,7 @@ _GLOBAL: Final = (
     "--as-group",
 )
 PLUGIN: Final = "kubectl berth"
-_YOUNG: Final = 200_000
+_GC_THRESHOLD: Final = 200_000
 """The allocation threshold of the garbage collector. It is high enough that imports trigger no collection."""
 
 
@@ -59,7 +60,7 @@ class LazyGroup(click.Group):
         os.environ.setdefault("GRPC_VERBOSITY", "NONE")
         # numpy would start a thread for each core, which spins for a while. Berth does no linear algebra.
         os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
-        gc.set_threshold(_YOUNG)
+        gc.set_threshold(_GC_THRESHOLD)
         try:
             return super().__call__(*arguments, **named)
         finally:
@@ -67,19 +68,19 @@ class LazyGroup(click.Group):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Move the connection options that precede the verb behind it, where they are declared."""
-        own: list[str] = []
+        before_verb: list[str] = []
         moved: list[str] = []
         rest = list(args)
         while rest:
             if rest[0] in VERBOSE_FLAGS:
-                own.append(rest.pop(0))
+                before_verb.append(rest.pop(0))
             elif rest[0].partition("=")[0] in _GLOBAL:
                 length = 1 if "=" in rest[0] else 2
                 moved += rest[:length]
                 del rest[:length]
             else:
                 break
-        return super().parse_args(ctx, [*own, *rest[:1], *moved, *rest[1:]])
+        return super().parse_args(ctx, [*before_verb, *rest[:1], *moved, *rest[1:]])
 
     @override
     def list_commands(self, ctx: click.Context) -> list[str]:

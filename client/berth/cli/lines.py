@@ -1,4 +1,8 @@
-"""The lines of an answer, with the structure that the terminal shows by indentation and the page by markup."""
+"""The lines of an answer, with a structure that the terminal shows by indentation, and `berth ui` by markup.
+
+The modules that word an answer yield strings. A `Line` is a string that can be printed as it is, and that also knows
+its depth and role. From those, `berth.ui.outline` builds headings and lists without parsing any text.
+"""
 
 from collections.abc import Iterable
 from typing import Literal, NamedTuple, Self
@@ -52,6 +56,7 @@ def indented(lines: Iterable[str]) -> list[Line]:
     """Return the lines one level deeper."""
     deeper = []
     for line in map(as_line, lines):
+        # This bypasses `Line.__new__`, which would make the indentation part of `text`.
         moved = str.__new__(Line, f"  {line}")
         vars(moved).update(vars(line), depth=line.depth + 1)
         deeper.append(moved)

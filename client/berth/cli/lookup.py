@@ -24,7 +24,13 @@ async def first_kind(
     ask: Callable[[str], Awaitable[T]],
     workloads: Sequence[str] = (),
 ) -> T:
-    """Answer about the first of `kinds` or `workloads` with an object of this name. Raises ServerError UNKNOWN_ITEM."""
+    """Call `ask` with each of `kinds` and then of `workloads`, and return the first answer that finds an object.
+
+    For example, `berth why web` tries the Run, the Pod, the group and then the Deployment named web.
+
+    Raises:
+        ServerError: UNKNOWN_ITEM, if no kind has the name. The message lists the kinds that the server could look for.
+    """
     from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
     doubt = ""
@@ -40,6 +46,7 @@ async def first_kind(
             if isinstance(error, ServerError):
                 doubt = doubt or error.doubt
     listed = listed_kinds(await client.server_info())
+    # Name only the kinds that the server watches: "there is no Pod or workload web".
     nouns = [kind for kind in kinds if ("PodGroup" if kind == ANY_GROUP else kind) in listed] or list(kinds)
     if workloads and "Pod" in listed:
         nouns.append("workload")

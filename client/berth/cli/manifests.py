@@ -1,4 +1,8 @@
-"""Turns a command's arguments into items: existing objects by name, or manifests from a file."""
+"""Decides which call can answer a question about the manifests of -f, and turns the manifests into its request.
+
+Calls such as Explain and Plan take one Pod or Run, and PlanGroup takes one tree of groups. Anything more needs
+Simulate. For example, a Deployment of 3 replicas may not fit although its first Pod does.
+"""
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
@@ -14,7 +18,11 @@ _ITEMS: Final = ("Run", "Pod")
 
 
 def single_items(application: "Application") -> "list[pb.Item] | None":
-    """Return the manifests as items, or None if calls other than Simulate would miss part of the input."""
+    """Return the manifests as items, or None if calls other than Simulate would miss part of the input.
+
+    That is the case for objects that must be applied first, such as claims, for a workload that was translated to other
+    manifests, and for a group beside another workload.
+    """
     from berth.items import manifest  # noqa: PLC0415 - imports protobuf
 
     if application.applied or any(entry.origin.translated for entry in application.entries):
@@ -45,6 +53,7 @@ def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[
 
     subjects = []
     for subject in asked:
+        # A tuple is a kind and a name, and a Mapping is a manifest. What is no Item either is a PlanGroupRequest.
         if isinstance(subject, tuple):
             subjects += [subject[0]] if subject[0] in _ITEMS else ["groups", "members"]
         elif isinstance(subject, Mapping) and _defines_group(subject):
@@ -92,5 +101,5 @@ def name_of(item: "pb.Item", number: int = 1) -> str:
     content = item.manifest.fields
     metadata = content["metadata"].struct_value.fields if "metadata" in content else {}
     name = metadata["name"].string_value if "name" in metadata else ""
-    of = content["kind"].string_value.lower() if "kind" in content else "object"
-    return f"{of}/{name or f'#{number}'}"
+    manifest_kind = content["kind"].string_value.lower() if "kind" in content else "object"
+    return f"{manifest_kind}/{name or f'#{number}'}"

@@ -53,28 +53,30 @@ def matrices(matrix: "inspection_pb.Matrix", kind: str, *, wide: bool) -> Iterat
 
     Plugins without effect are hidden unless `wide`.
     """
-    built = partial(_matrix, wide=wide)
+    build = partial(_matrix, wide=wide)
     if matrix.rows:
         verdicts = {plugin: [_filter_cell(row, plugin, kind) for row in matrix.rows] for plugin in matrix.filters}
-        yield built("Filters", matrix.rows, verdicts, PASSES)
+        yield build("Filters", matrix.rows, verdicts, PASSES)
     feasible = [row for row in matrix.rows if not row.rejections]
     if not feasible:
         return
     scores = {plugin: [row.scores[number] for row in feasible] for number, plugin in enumerate(matrix.scores)}
     # Raw scores have no common unit or direction, so the bar shows the normalized score.
     raw = {
-        plugin: [Cell(str(score.raw), share=score.normalized / 100) for score in of] for plugin, of in scores.items()
+        plugin: [Cell(str(score.raw), share=score.normalized / 100) for score in plugin_scores]
+        for plugin, plugin_scores in scores.items()
     }
-    yield built("Raw scores", feasible, raw, "0")
+    yield build("Raw scores", feasible, raw, "0")
     best = max(row.total for row in feasible) or 1
     weighted = {
         plugin: [
-            Cell(str(score.weighted), f"{score.normalized} x {score.weight}", score.weighted / best) for score in of
+            Cell(str(score.weighted), f"{score.normalized} x {score.weight}", score.weighted / best)
+            for score in plugin_scores
         ]
-        for plugin, of in scores.items()
+        for plugin, plugin_scores in scores.items()
     }
     weighted[TOTAL] = [Cell(str(row.total), share=row.total / best) for row in feasible]
-    yield built("Weighted scores", feasible, weighted, "0")
+    yield build("Weighted scores", feasible, weighted, "0")
 
 
 def _matrix(
@@ -94,7 +96,7 @@ def left_out(matrix: "inspection_pb.Matrix") -> str:
 
 
 def _filter_cell(row: "inspection_pb.MatrixRow", plugin: str, kind: str) -> Cell:
-    rejection = next((one for one in row.rejections if one.plugin == plugin), None)
+    rejection = next((entry for entry in row.rejections if entry.plugin == plugin), None)
     if rejection is None:
         return Cell(PASSES)
     shortages = (shortage(kind, lack.resource, lack.needs, lack.free) for lack in rejection.lacks)

@@ -1,4 +1,7 @@
-"""What `explain`, `filter` and `score` share: they answer about one Pod or Run, given by name or as a manifest."""
+"""What `explain`, `filter` and `score` share: they answer about one Pod or Run, given by name or as a manifest.
+
+A verb builds a `OneItem` from its arguments, and passes its own call and its own printing to `ask`.
+"""
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
@@ -57,7 +60,11 @@ class OneItem:
         exit_code: bool,
         strict: bool,
     ) -> None:
-        """Make the call, show its answer, and exit with the code of its verdict."""
+        """Make the call, show its answer, and exit with the code of its verdict.
+
+        `call` must read `self.item` each time, because for a bare name it runs once for the Run and, if there is none,
+        again for the Pod.
+        """
         from berth.cli.verdicts import verdict_of, verdict_of_item  # noqa: PLC0415 - imports gRPC
         from berth.errors import InvalidArgumentError  # noqa: PLC0415 - imports gRPC
 
@@ -93,7 +100,7 @@ def _only_item(application: "Application", files: str) -> "Item":
     if len(application.entries) > 1:
         raise CliError(f"{files}: has {len(application.entries)} objects to place; give one, {instead}")
     if application.applied:
-        # An answer without them would be wrong, and only Simulate applies them.
+        # An answer that ignored these objects, such as claims, would be wrong. Only Simulate applies them.
         kinds = some(sorted({entry.manifest["kind"] for entry in application.applied}), 100)
         raise CliError(f"{files}: has objects that affect the placement ({kinds}); create them first, {instead}")
     return manifest(application.entries[0].manifest)

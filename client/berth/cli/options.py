@@ -1,4 +1,8 @@
-"""The options and argument parsers that several verbs share."""
+"""The options and argument parsers that several verbs share.
+
+Most verbs end their decorators with `reads` or `connected`, which turn the connection options into a `Session`. The
+parsers turn an argument such as `pod/web-1` into a kind and a name: `("Pod", "web-1")`.
+"""
 
 import os
 from collections.abc import Callable, Sequence
@@ -15,6 +19,7 @@ from berth.cli.verbose import verbose_option
 from berth.durations import seconds_of
 
 F = TypeVar("F", bound=Callable[..., Any])
+# The kind for each word that may precede the name of an item.
 KINDS: Final = {
     **dict.fromkeys(("run", "runs"), "Run"),
     **dict.fromkeys(("pod", "pods", "po"), "Pod"),
@@ -22,8 +27,9 @@ KINDS: Final = {
 _CONTEXT: Final = "Context in Berth's configuration file."
 _CONTEXT_OF_READS: Final = "Context in Berth's configuration file (with --cluster kubernetes: in the kubeconfig)."
 ANY_KIND: Final = ""
-"""The kind of a bare name."""
+"""The kind of a bare name, such as `web-1`. The command must look up what has that name."""
 ANY_GROUP: Final = "group"
+"""The kind of `group/NAME`, which may be a PodGroup or a CompositePodGroup."""
 GROUP_KINDS: Final = {
     prefix: kind
     for kind in (ANY_GROUP, "PodGroup", "CompositePodGroup")
@@ -74,7 +80,10 @@ def one_subject(metavar: str, *, groups: bool = False) -> Callable[[F], F]:
         names = qualified(words, lambda word: is_item_kind(word) or (groups and word.lower() in GROUP_KINDS))
         if len(names) > 1:
             raise click.UsageError(f"name one item, not {len(names)}")
-        return ((groups and group_name(names[0])) or any_item(names[0])) if names else None
+        if not names:
+            return None
+        group = group_name(names[0]) if groups else None
+        return group or any_item(names[0])
 
     return click.argument("item", nargs=-1, callback=parse, metavar=metavar)
 
@@ -149,8 +158,8 @@ def _with_session(command: F, *, is_read: bool) -> F:
         if not is_read and any(reading_flags.values()):
             flag = next(flag for flag, value in reading_flags.items() if value)
             raise click.UsageError(f"{invoked.info_name} needs a Berth server, and {flag} only reads: use --server")
-        # `dump` has no namespace. It is about a server's own state, so it never falls back to reading the cluster.
         is_version = invoked.info_name == "version"
+        # `dump` has no namespace. It is about a server's own state, so it never falls back to reading the cluster.
         may_fall_back = is_read and ("namespace" in kwargs or is_version)
         namespace = kwargs.pop("namespace", None)
         everywhere = kwargs.get("everywhere", False)

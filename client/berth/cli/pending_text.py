@@ -1,4 +1,12 @@
-"""Formats the ExplainPending response as text. It must not call a server or print."""
+"""Formats the ExplainPending response as text. It must not call a server or print.
+
+The response groups items by *cause*, such as "no Node has disktype=ssd". Each cause has an *example*: the full
+explanation of its oldest item. A *stalled* entry is a workload that lacks Pods, or a running Pod that waits for a
+resize. `overview` is the output of `berth why` without a name, and `of_workload` that of `berth why deployment/web`.
+
+In this module, `preemptions` has the lines about preemption for each of `answer.causes`, and `namespaces` is true if
+the answer covers all namespaces, so that names need their namespace.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
@@ -45,6 +53,7 @@ def _all_causes(answer: "pb.ExplainPendingResponse") -> list["pb.PendingCause"]:
 
 
 def _counts(answer: "pb.ExplainPendingResponse") -> str:
+    """Format the workload's own summary, and how many of its Pods are Pending, unready or restarted."""
     counts = [answer.workload.summary]
     if answer.HasField("workload") and not answer.workload.exists:
         counts = ["not found"]
@@ -60,7 +69,11 @@ def _counts(answer: "pb.ExplainPendingResponse") -> str:
 
 
 def not_found(answer: "pb.ExplainPendingResponse", title: str, namespace: str) -> str:
-    """Word the error for a workload of which nothing was found. Only one that was looked up is known not to exist."""
+    """Word the error for a workload of which nothing was found.
+
+    The error says that the workload does not exist only if the server has looked it up. Otherwise it says that the
+    workload has no Pods.
+    """
     where = f" in namespace {namespace}" if namespace else ""
     notes = map(printable, answer.notes)
     if answer.HasField("workload"):
@@ -95,7 +108,7 @@ def overview(
 def _paragraphs(
     found: Sequence["pb.PendingCause"], preemptions: Sequence[Sequence[str]], *, namespaces: bool
 ) -> Iterator[str]:
-    """Yield each cause, those of Pods first, with its lines in `preemptions`. `namespaces` qualifies each name."""
+    """Yield a paragraph for each cause, with the causes of Pods before those of Runs."""
     causes = [(cause, preemption or ()) for cause, preemption in zip_longest(found, preemptions)]
     of_pods = [(cause, preemption) for cause, preemption in causes if cause.kind == "Pod"]
     of_runs = [(cause, preemption) for cause, preemption in causes if cause.kind != "Pod"]
@@ -137,6 +150,7 @@ def total(answer: "pb.ExplainPendingResponse") -> str:
     kinds = Counter[str]()
     for cause in answer.causes:
         kinds[cause.kind] += cause.count
+    # The response leaves out some causes, so only the sum is known.
     if kinds.total() < answer.pending:
         return f"{answer.pending} {' and '.join(f'{kind}s' for kind in sorted(kinds))}"
     return " and ".join(counted(count, kind) for kind, count in sorted(kinds.items()))
@@ -167,18 +181,21 @@ def _names(cause: "pb.PendingCause", *, namespaces: bool) -> Iterator[str]:
 
 
 def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
-    """Return the facts and the remedies of the cause's example, and name it unless its name is the only one listed."""
+    """Return the facts and the remedies of the cause's example, with the lines of `preemption`.
+
+    A heading names the example, unless the cause has a single item, which the list above has named already.
+    """
     example = cause.example
     lines = list(preemption)
     if example.HasField("cause"):
         lines = [*_of_pod(cause), *preemption]
         lines += map(caveat, example.plan.diagnosis.caveats if cause.unschedulable else ())
     elif cause.unschedulable and example.plan.HasField("unschedulable"):
-        is_new = any(reason.nearest_miss and reason.nearest.name for reason in example.nearest.reasons)
+        shows_nearest = any(reason.nearest_miss and reason.nearest.name for reason in example.nearest.reasons)
         advised = list(remedies(example.would_fit_if))
         if group := example.plan.unschedulable.group:
             advised = [f"It is placed with its group: see `berth why group/{group} -n {cause.items[0].namespace}`."]
-        lines = [*(nearest(example) if is_new else ()), *advised, *preemption]
+        lines = [*(nearest(example) if shows_nearest else ()), *advised, *preemption]
         lines += map(caveat, example.plan.diagnosis.caveats)
     if not lines or (cause.count == 1 and all(workload.kind == cause.kind for workload in cause.workloads)):
         return lines
@@ -187,6 +204,7 @@ def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
 
 
 def _of_pod(cause: "pb.PendingCause") -> Iterator[str]:
+    """Yield the facts, the reports and the remedies for a Pod whose cause the server has worded."""
     example = cause.example
     key = cause.items[0]
     # The summary of bound Pods names neither their Nodes nor their containers.
@@ -195,7 +213,8 @@ def _of_pod(cause: "pb.PendingCause") -> Iterator[str]:
     yield from example.cause.facts
     yield from report_text.lines(example.reports, f"pod/{key.name}", cause.summary)
     is_member = example.plan.unschedulable.group or example.plan.fits.group
-    # The heading counts the Pods of the cause, and a remedy those of one workload.
+    # The heading counts all Pods of the cause, but a remedy counts the Pods of one workload. If the two may differ, the
+    # remedy names its workload.
     differs = len(cause.workloads) > 1 or any(remedy.items != cause.count for remedy in example.remedies[:1])
     subject = "Its group" if is_member else ""
     verb = remedy_verb(example)

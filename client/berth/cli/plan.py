@@ -1,6 +1,12 @@
 """`berth plan`: chooses a Node or Runtime Pod for each Pod or Run, and reserves capacity on it.
 
 With --dry-run, the command reserves nothing and also accepts manifests.
+
+The input decides which call is made:
+
+- Simulate, for --strict and for manifests that the other calls cannot answer in full, such as several replicas.
+- ReserveGroup for a group, or PlanGroup for its dry run.
+- PlanBatch, for single Pods and Runs.
 """
 
 from functools import partial
@@ -67,14 +73,14 @@ def plan(
     _check_input(items, files, dry_run=dry_run, strict=strict)
     if not dry_run:
         session = _with_server(session)
-    asked = [session.item(*item) for item in items]
+    requested = [session.item(*item) for item in items]
     application = inputs.application_of(session, files, kinds)
     if files:
-        asked = single_items(application) or []
+        requested = single_items(application) or []
     group = _named_group(items)
     data: dict[str, Any] = {}
     if files and (strict or needs_simulation(application)):
-        data, verdict = _simulated(session, application, asked, profile, form)
+        data, verdict = _simulated(session, application, requested, profile, form)
     elif group is not None and not dry_run:
         from berth.cli import groups  # noqa: PLC0415 - imports gRPC
 
@@ -82,12 +88,12 @@ def plan(
         verdict = groups.reserve(
             session, group, hold=hold, owner_token=owner_token, profile=profile, form=form, must_fit=False
         )
-    elif tree := group or tree_of(asked):
-        verdict = _dry_run_of_tree(session.about(*subjects_of(*(items or asked))), tree, application, profile, form)
+    elif tree := group or tree_of(requested):
+        verdict = _dry_run_of_tree(session.about(*subjects_of(*(items or requested))), tree, application, profile, form)
     else:
         request = partial(_request, dry_run=dry_run, hold=hold, owner_token=owner_token, profile=profile)
-        session = session.about(*subjects_of(*asked))
-        verdict = _planned(session, [request(item) for item in asked], application, form, exit_code=exit_code)
+        session = session.about(*subjects_of(*requested))
+        verdict = _planned(session, [request(item) for item in requested], application, form, exit_code=exit_code)
     inputs.finish(verdict, data, application, exit_code=exit_code, strict=strict)
 
 
@@ -202,6 +208,7 @@ def _show(session: Session, names: list[str], results: "list[placement_pb.PlanBa
 
 
 def _reservation(answer: "placement_pb.PlanResponse") -> str:
+    """Return the id of the reservation in a response, or an empty string if nothing is reserved."""
     kind = answer.WhichOneof("result") or ""
     return str(getattr(answer, kind).id) if kind in ("reserved", "already_reserved") else ""
 

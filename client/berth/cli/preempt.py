@@ -1,4 +1,7 @@
-"""`berth preempt --dry-run`: shows which Pods would be evicted so that a Pod, Run or group fits."""
+"""`berth preempt --dry-run`: shows which Pods would be evicted so that a Pod, Run or group fits.
+
+This module parses the command line. `previews` makes the calls, and `preemption_text` words the answer.
+"""
 
 from typing import TYPE_CHECKING
 
@@ -66,6 +69,7 @@ def preempt(
 
 
 def _of_name(session: Session, kind: str, name: str, profile: str) -> "Preview":
+    """Preview the preemption for an object of the cluster. A bare name means the Run, or else the Pod."""
     from berth.cli.previews import previewed  # noqa: PLC0415 - imports gRPC
 
     if kind != options.ANY_KIND:

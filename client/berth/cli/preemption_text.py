@@ -1,4 +1,9 @@
-"""Formats the preview of a preemption as text. It must not call a server or print."""
+"""Formats the preview of a preemption as text. It must not call a server or print.
+
+A preview has the *victims* that would be evicted, the *awaited* items that are already terminating, the
+PodDisruptionBudgets that would be broken, and the placement. Each list comes with a count, which is larger than the
+list if the list was cut or the user may not see some entries.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
@@ -13,6 +18,7 @@ CAVEAT: Final = "not_judged: DefaultPreemption (see berth preempt --dry-run)"
 """The caveat of an answer that ignores preemption. A preview replaces it."""
 _NAMES_WIDTH: Final = 88
 _MAX_LISTED: Final = 5000
+"""The length at which the server cuts a list. A shorter list is incomplete only for lack of rights."""
 
 
 def lines(answer: pb.PreviewPreemptionResponse) -> list[str]:
@@ -33,7 +39,11 @@ def lines(answer: pb.PreviewPreemptionResponse) -> list[str]:
 
 
 def is_relevant(answer: pb.PreviewPreemptionResponse) -> bool:
-    """Whether a preview is worth a line in an explanation. It is not if nothing has a lower priority."""
+    """Whether a preview is worth a line in an explanation.
+
+    That is so if items would go, or if preemption cannot help for a reason other than that nothing has a lower
+    priority.
+    """
     if answer.victim_count or answer.awaited_count:
         return True
     return answer.outcome == pb.PREEMPTION_OUTCOME_UNSCHEDULABLE and answer.reason != "NoLowerPriority"
@@ -85,13 +95,14 @@ def merged(answers: Iterable[pb.PreviewPreemptionResponse]) -> pb.PreviewPreempt
 
 
 def _table(title: str, items: Sequence[pb.Victim], count: int) -> list[str]:
+    """Return a titled table of `items`, of which there are `count` in all. Empty columns are left out."""
     if not count:
         return []
     where = "NODE" if all(item.kind == "Pod" for item in items) else "ON"
     head = ["NAMESPACE", "NAME", where, "PRIORITY", "OWNER", "EVICTED-WITH"]
     rows = [[item.namespace, item.name, item.candidate, str(item.priority), item.owner, item.unit] for item in items]
-    kept = [at for at in range(len(head)) if any(row[at] for row in rows)]
-    table = Table([head[at] for at in kept], [[row[at] for at in kept] for row in rows])
+    filled = [column for column in range(len(head)) if any(row[column] for row in rows)]
+    table = Table([head[column] for column in filled], [[row[column] for column in filled] for row in rows])
     lines = list(table.lines()) if rows else []
     lines += _left_out(len(items), count)
     return [f"{title}:", *(f"  {line}" for line in lines)]
@@ -108,6 +119,7 @@ def _budgets(answer: pb.PreviewPreemptionResponse) -> Iterator[str]:
 
 
 def _left_out(shown: int, count: int) -> list[str]:
+    """Return a line that counts the entries which a list leaves out, or no line if the list is complete."""
     if shown >= count:
         return []
     why = "" if shown >= _MAX_LISTED else " in namespaces that you may not list"

@@ -29,7 +29,7 @@ _LISTS: Final = ("victims", "brokenBudgets", "placements")
 
 @dataclass(frozen=True, slots=True)
 class Preview:
-    """The answer as text and as JSON. `verdict` is that once the victims are gone."""
+    """The answer as text and as JSON. `verdict` says whether the preemptor fits once the victims are gone."""
 
     lines: Sequence[str]
     data: dict[str, Any]
@@ -58,10 +58,13 @@ def simulated(report: "SimulationReport") -> Preview:
 
 
 def add_previews(plain: "SimulationReport", preempting: "SimulationReport") -> None:
-    """Give the steps that do not fit the evictions that they cause in the same simulation with preemption."""
-    for result, other in zip(plain.answer.results, preempting.answer.results, strict=False):
-        if not result.fits and preemption_text.is_relevant(other.preemption):
-            result.preemption.CopyFrom(other.preemption)
+    """Copy the preview of preemption to each step of `plain` that does not fit.
+
+    Both reports are about the same input. `preempting` was simulated with preemption, and `plain` without.
+    """
+    for result, with_preemption in zip(plain.answer.results, preempting.answer.results, strict=False):
+        if not result.fits and preemption_text.is_relevant(with_preemption.preemption):
+            result.preemption.CopyFrom(with_preemption.preemption)
             drop_caveat(result.diagnosis)
 
 

@@ -1,4 +1,8 @@
-"""`berth filter` shows the candidates that a Pod or Run fits on; `berth score` ranks them."""
+"""`berth filter` shows the candidates that a Pod or Run fits on; `berth score` ranks them.
+
+The two verbs show the two phases of a scheduling cycle, and reserve nothing. `OneItem` finds the item and sets the exit
+code for both.
+"""
 
 from collections.abc import Iterator
 from functools import partial
@@ -88,6 +92,7 @@ async def _all_verdicts(
 
 
 def _verdicts(row: "placement_pb.FilterRow") -> Iterator[tuple[str, str, str, str]]:
+    """Yield the table rows of one candidate: `fits`, or a row for each rejection."""
     if row.feasible:
         yield row.candidate.name, "fits", "", ""
     for rejection in row.rejections:
@@ -170,6 +175,7 @@ def ranking(rows: Any, *, raw: bool = False) -> Table:
         for row in rows
     ]
     head = ["CANDIDATE", "TOTAL", *plugins]
+    # The VERDICT column is shown only if some candidate is rejected or used last.
     if not any(line[-1] for line in lines):
         return Table(head, [line[:-1] for line in lines])
     return Table([*head, "VERDICT"], lines)
@@ -184,6 +190,6 @@ def _print(table: Table, diagnosis: "pb.Diagnosis") -> None:
 
 
 def _print_caveats(diagnosis: "pb.Diagnosis") -> None:
-    """Print them to stderr, so that stdout stays easy to parse."""
+    """Print the caveats on standard error, so that standard output stays easy to parse."""
     for text in diagnosis.caveats:
         click.echo(caveat(text), err=True)

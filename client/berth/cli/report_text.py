@@ -1,4 +1,7 @@
-"""Formats what other programs have reported. It must not call a server or print."""
+"""Formats what other programs have reported about an object. It must not call a server or print.
+
+A report quotes an Event or a condition, such as the kubelet's FailedMount, or an autoscaler's decision to add a Node.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
@@ -10,10 +13,14 @@ if TYPE_CHECKING:
     from berth.v1.inspection_service_pb2 import Report
 
 
-def lines(reports: Sequence["Report"], subject: str, said: str = "") -> Iterator[str]:
-    """Yield each report that `said` does not quote. `subject` is the `kind/name` that needs no mention."""
+def lines(reports: Sequence["Report"], subject: str, quoted: str = "") -> Iterator[str]:
+    """Yield a heading for each report, with the program's own message below.
+
+    A report is skipped if `quoted`, a text that was printed above, ends with its message. `subject` is the `kind/name`
+    that the answer is about, so the heading names only other objects.
+    """
     for report in reports:
-        if report.message and said.endswith(report.message):
+        if report.message and quoted.endswith(report.message):
             continue
         about = f"{report.kind.lower()}/{report.name}"
         details = [report.reason, "" if about == subject else about]

@@ -1,4 +1,13 @@
-"""Builds the requests of a simulation from parsed arguments, and searches for the number of candidates to add."""
+"""Builds the requests of a simulation from parsed arguments, and searches for the number of candidates to add.
+
+`berth simulate` uses a `Scenario`, as do the other verbs for larger manifests, and the what-if page. Usually a scenario
+takes one Simulate call. There are further calls in these cases:
+
+- `--add nodes=auto` tries several numbers of Nodes; see `_fewest`.
+- If the server does not watch PodGroups, gangs that were translated from other kinds are simulated as single Pods.
+- If something does not fit, one call finds out whether tolerating the taints of GPU Nodes would help. Other calls find
+  which Pod sets of a gang fail. A Pod set is the Pods of one template, such as the workers of a RayCluster.
+"""
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
@@ -32,7 +41,12 @@ TAINT_CAVEAT: Final = f"ExtendedResourceToleration, with which it fits; if the c
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """What to place, and how to change the cluster first."""
+    """What to place, and how to change the cluster first.
+
+    `application` has the manifests, and `names` the existing objects to place before them. The fields from `count` to
+    `preempt`, and `update`, are the options of `berth simulate` with the same names. `remedies` asks the server for
+    changes with which everything would fit.
+    """
 
     session: Session
     application: Application
@@ -60,6 +74,8 @@ class Scenario:
         """Ask the server. Raises UsageError and CliError."""
         workloads = self.application.workloads
         self._check_counts()
+        # A translated workload, such as a JobSet, is simulated as other manifests. A count of each of these would not
+        # be a count of the workload, so the whole input is copied instead.
         if self.count and (title := next((workload.title for workload in workloads if workload.translated), "")):
             if self.names or len(workloads) > 1:
                 raise click.UsageError(f"--count cannot copy {title} separately; use --copies for the whole input")
@@ -116,12 +132,14 @@ class Scenario:
             if all(addition.count for addition in self.add):
                 report = await self._once(client, profile, 0)
             else:
-                room = _MAX_ADDED - sum(addition.count for addition in self.add)
-                report = await _fewest(lambda added: self._once(client, profile, added), room, int(self.copies or 1))
+                max_added = _MAX_ADDED - sum(addition.count for addition in self.add)
+                report = await _fewest(
+                    lambda added: self._once(client, profile, added), max_added, int(self.copies or 1)
+                )
         except InvalidArgumentError as error:
-            loose = application.without_gangs() if is_not_watched(error) else application
-            if len(loose.entries) < len(application.entries):
-                return await replace(self, application=loose).ask(client, profile)
+            ungrouped = application.without_gangs() if is_not_watched(error) else application
+            if len(ungrouped.entries) < len(application.entries):
+                return await replace(self, application=ungrouped).ask(client, profile)
             raise located(application, error, len(self.names)) from None
         if self.warns and not report.answer.fits:
             results = report.results()[len(self.names) :]
@@ -135,15 +153,22 @@ class Scenario:
     async def _without_gangs(
         self, client: Client, profile: str, report: SimulationReport
     ) -> dict[str, SimulationReport]:
-        """Place the Pod sets of each failing gang one by one, because a gang's search stops at the first that fails."""
+        """Return a report on the Pod sets of each failing gang, placed without the gang, by the workload's title.
+
+        The search for a gang stops at the first Pod set that fails, so the gang's own result would hide the others.
+        """
         reports: dict[str, SimulationReport] = {}
         if self.update or self.copies or not all(change.count for change in self.add):
             return reports
         for workload, result in zip(self.application.workloads, report.results()[len(self.names) :], strict=False):
             if workload.has_mixed_gang and result.verdict.code == VERDICT_CODE_UNSCHEDULABLE:
-                own = replace(self.application, entries=[entry for part in workload.parts for entry in part])
+                of_workload = replace(self.application, entries=[entry for part in workload.parts for entry in part])
                 alone = replace(
-                    self, application=own.without_gangs(with_caveat=False), names=(), remedies=False, warns=False
+                    self,
+                    application=of_workload.without_gangs(with_caveat=False),
+                    names=(),
+                    remedies=False,
+                    warns=False,
                 )
                 reports[workload.title] = await alone._once(client, profile, 0)  # noqa: SLF001
         return reports
@@ -161,6 +186,7 @@ class Scenario:
         return [result.fits for result in report.results()[len(self.names) :]]
 
     async def _once(self, client: Client, profile: str, automatic: int) -> SimulationReport:
+        """Make one Simulate call. `automatic` is the number of candidates to add for `auto`."""
         application = self.application
         # If no existing object is named, `--add pods=2` adds Runtime Pods to the namespace of the first manifest.
         first = application.entries[0].origin if application.entries and not self.names else self.session.settings
@@ -189,6 +215,8 @@ class Scenario:
         )
 
     async def _changes(self, client: Client, pool_namespace: str, automatic: int) -> list[pb.ClusterChange]:
+        """Return the changes to the cluster. `pool_namespace` is the namespace of Runtime Pods that have no name."""
+
         def key(spec: CandidateSpec) -> pb.CandidateKey:
             namespace = self.session.settings.namespace if spec.name else pool_namespace
             return whatif.node(spec.name) if spec.is_node else whatif.runtime_pod(spec.name, namespace=namespace)
@@ -207,6 +235,7 @@ class Scenario:
         return changes
 
     async def _removed(self, client: Client, named: Named) -> pb.CandidateKey | Item | PlanGroupRequest:
+        """Resolve a name of --without. A bare name means a Node only if no Run has that name."""
         kind, name = named
         if kind == ANY_KIND and await means_node(client, self.session, name):
             return whatif.node(name)
@@ -221,13 +250,19 @@ class Scenario:
         return self.session.item(kind, name)
 
 
-async def _fewest(attempt: Callable[[int], Awaitable[SimulationReport]], room: int, copies: int) -> SimulationReport:
-    """Find the fewest added candidates with which everything fits, by doubling and then by bisection."""
+async def _fewest(
+    attempt: Callable[[int], Awaitable[SimulationReport]], max_added: int, copies: int
+) -> SimulationReport:
+    """Find the fewest added candidates with which everything fits, by doubling and then by bisection.
+
+    `attempt` simulates with a given number of added candidates. If 5 are needed, it is called with 0, 1, 2, 4, 8, 6 and
+    5.
+    """
     best = await attempt(0)
     if best.answer.fits:
         return replace(best, conclusion="nothing needs to be added")
     # More than one candidate for each Pod or Run cannot help.
-    most = max(min(room, copies * sum(result.items_requested for result in best.results())), 1)
+    most = max(min(max_added, copies * sum(result.items_requested for result in best.results())), 1)
     low = high = 0
     while not best.answer.fits:
         if any(result.reason == LIMIT_REACHED for result in best.results()):
@@ -237,6 +272,7 @@ async def _fewest(attempt: Callable[[int], Awaitable[SimulationReport]], room: i
         low = high
         high = min(high * 2 or 1, most)
         best = await attempt(high)
+    # From here on, `low` candidates are too few and `high` are enough.
     while high - low > 1:
         middle = (low + high) // 2
         if (tried := await attempt(middle)).answer.fits:

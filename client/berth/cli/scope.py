@@ -1,4 +1,8 @@
-"""What a command asks about. That decides what is listed without a server, and which rights the user needs."""
+"""What a command asks about. That decides what is listed without a server, and which rights the user needs.
+
+With `--cluster kubernetes`, the command itself lists the cluster, with the user's credentials. A verb narrows that with
+`Session.about`. For example, `berth get runs` says that it needs only the list of Runs.
+"""
 
 from typing import Final, NamedTuple
 

@@ -1,5 +1,9 @@
 """The connection of one command: opens the client, runs the calls, and converts errors to CliError.
 
+A verb passes an async function to `Session.call`, and that function gets a client. The client talks to a Berth server,
+or to a server that runs inside this process for --cluster, on files or on a snapshot of a real cluster. `target`
+chooses which.
+
 gRPC is imported inside functions, so a command that fails before its first call does not pay for the import.
 """
 
@@ -108,7 +112,7 @@ class Session:
         return replace(self, cluster="", kubernetes=None)
 
     def failure(self, error: CliError) -> CliError:
-        """Return the error as the user should see it. Without a server, none is "from server"."""
+        """Return the error as the user should see it. With --cluster, the prefix "Error from server" is dropped."""
         return CliError(error.message) if self.cluster and isinstance(error, ServerError) else error
 
     def source(self, info: "GetServerInfoResponse") -> str:
@@ -226,6 +230,7 @@ class Session:
         )
 
     async def _snapshot(self, source: Kubernetes, stack: AsyncExitStack, progress: Progress) -> str:
+        """List the real cluster, serve the snapshot in this process, and return the address of that server."""
         opened = snapshot(
             source.kubeconfig,
             source.context,
@@ -251,7 +256,7 @@ class Session:
 
 
 def _is_first_call() -> bool:
-    """Whether the running command has not asked this before."""
+    """Return True only the first time in a command, so that the source of the answers is named once."""
     context = click.get_current_context(silent=True)
     if context is None or context.meta.get(__name__):
         return False

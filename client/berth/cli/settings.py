@@ -48,7 +48,7 @@ class Settings:
 @dataclass(frozen=True, slots=True)
 class _SettingsFile:
     contexts: Any = None
-    """Only the selected context is validated, so that a mistake in one does not lock the user out of the others."""
+    """Only the selected context is validated, so that a mistake in one context does not block the others."""
     current_context: Any = None
 
 
@@ -101,6 +101,7 @@ def config_path(environment: Mapping[str, str]) -> Path:
 
 
 def _of_file(path: Path, context: str | None, *, required: bool) -> Settings:
+    """Return the settings of `context`, or else of the current context. Unless `required`, the file may be missing."""
     if not required and not path.is_file():
         if context:
             raise CliError(f"context {context}: the configuration file {path} does not exist")
@@ -113,8 +114,8 @@ def _of_file(path: Path, context: str | None, *, required: bool) -> Settings:
     if name is None:
         return Settings()
     if name not in contexts:
-        there = ", ".join(sorted(map(str, contexts))) or "none"
-        raise CliError(f"{path}: there is no context {name}; known contexts: {there}")
+        known = ", ".join(sorted(map(str, contexts))) or "none"
+        raise CliError(f"{path}: there is no context {name}; known contexts: {known}")
     settings = _converted(contexts[name], Settings, path, f"contexts.{name}")
     for key, value in (contexts[name] or {}).items():
         if not value:  # in Settings, that would mean unset

@@ -100,6 +100,7 @@ def simulate(
         raise click.UsageError("--force-conflicts needs --helm")
     else:
         application = inputs.application_of(session, files, kinds, required=not (given["names"] or given["drain"]))
+    # `given` has the remaining arguments and options, whose names are those of the fields of Scenario.
     report = Scenario(session, application, **given).run(profile)
     data = report.data()
     if form in ("json", "yaml"):

@@ -1,4 +1,12 @@
-"""Sums up a simulation by workload, as text and as JSON. It must not call a server or print."""
+"""Sums up a simulation by workload, as text and as JSON. It must not call a server or print.
+
+The server answers by *step*, but the user thinks in workloads. One workload may take several steps, such as a JobSet
+with a leader and workers. Each such role is a *Pod set*. This module adds up the steps of each workload, and names the
+Pod sets that do not fit.
+
+The results are always in this order: the objects that were named on the command line, the workloads of the manifests,
+and the owners of the items that a drain evicts.
+"""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,6 +26,7 @@ from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 from berth.v1.resources_pb2 import Verdict
 
 _EXPLANATION: Final = ("diagnosis", "group", "reason", "would_fit_if", "cause")
+"""The fields of a result that say why it does not fit."""
 _OUTCOMES: Final = {
     pb.FORECAST_OUTCOME_COMPLETES: "completes",
     pb.FORECAST_OUTCOME_DEPENDS: "depends",
@@ -27,12 +36,17 @@ _OUTCOMES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class SimulationReport:
-    """The response to a simulation of an application, after any objects that were named.
+    """The response to a simulation, with what is needed to word it.
 
-    `counting` is true for `--count max`. `copies` is true if the whole input was repeated. `conclusion` is the result
-    of a search for the number of Nodes to add. `preempts` is true if the placements rely on evictions. `adds` is
-    true if a workload that exists is placed beside its running Pods, although nobody asked for more copies.
-    `updates` is true if it replaces them.
+    Attributes:
+        application: The manifests that were simulated.
+        answer: The server's response.
+        counting: True for `--count max`.
+        copies: True if the whole input was repeated.
+        conclusion: The end of the last line, such as the result of a search for the number of Nodes to add.
+        preempts: True if the placements rely on evictions.
+        adds: True if a workload that exists is placed beside its running Pods, although nobody asked for more copies.
+        updates: True if a workload that exists replaces its running Pods.
     """
 
     application: Application
@@ -58,11 +72,11 @@ class SimulationReport:
     def _with_failing_sets(self) -> Iterator[tuple[pb.SimulationResult, list[pb.SimulationResult]]]:
         """Yield each of `results`, with a result for each of its Pod sets that does not fit."""
         workloads = self.application.workloads
-        left = iter(self.answer.results)
-        named = islice(left, len(self.answer.results) - sum(len(workload.parts) for workload in workloads))
+        remaining = iter(self.answer.results)
+        named = islice(remaining, len(self.answer.results) - sum(len(workload.parts) for workload in workloads))
         yield from ((result, []) for result in named)
         for workload in workloads:
-            steps = list(islice(left, len(workload.parts)))
+            steps = list(islice(remaining, len(workload.parts)))
             failing = list(_failing_sets(workload, steps))
             if alone := self.without_gang.get(workload.title):
                 failing = list(_failing_sets(alone.application.workloads[0], alone.answer.results)) or failing
@@ -87,7 +101,7 @@ class SimulationReport:
             yield lines
 
     def _changes(self, results: Sequence[pb.SimulationResult]) -> list[str]:
-        """Return what the forecast of each result is about."""
+        """Return for each result what its forecast is about: "rollout" or "drain"."""
         drained = len(self.answer.evicted)
         return ["rollout"] * (len(results) - drained) + ["drain"] * drained
 
@@ -97,7 +111,9 @@ class SimulationReport:
             return set()
         end = len(results) - len(self.answer.evicted)
         workloads = enumerate(self.application.workloads, end - len(self.application.workloads))
-        return {at for at, workload in workloads if _is_new(results[at]) and not _runs_at_times(workload)}
+        return {
+            position for position, workload in workloads if _is_new(results[position]) and not _runs_at_times(workload)
+        }
 
     def data(self) -> dict[str, Any]:
         """Return the response as JSON, with the totals of each workload and the last line of the text.
@@ -113,7 +129,10 @@ class SimulationReport:
         return {**fields_of(self.answer), "workloads": workloads, **left_out, "verdict": self._last_line(results)}
 
     def refer_to_warnings(self, first: int) -> None:
-        """From that step on, replace each message about an invalid field. Its warning also has the file and line."""
+        """Replace each message about an invalid field with a pointer to its warning, which also has the file and line.
+
+        `first` is the index of the first step that comes from a manifest.
+        """
         for result in self.answer.results[first:]:
             if result.verdict.invalid_fields:
                 result.message = f"see the warning about {result.verdict.invalid_fields[0].field}"
@@ -124,22 +143,22 @@ class SimulationReport:
         An upgrade or a drain has many workloads, so those that simply complete share one line, unless it is `wide`.
         """
         results = self.results()
-        heading = ["The last copy that was tried:"] if self.copies else []
-        heading += [f"{refusal.title}: {refusal.message}" for refusal in self.answer.refused]
+        output = ["The last copy that was tried:"] if self.copies else []
+        output += [f"{refusal.title}: {refusal.message}" for refusal in self.answer.refused]
         is_brief = bool(self.updates or self.answer.evicted) and len(results) > 1 and not wide
-        heading += self._workload_lines(results, is_brief=is_brief, wide=wide, remedies=remedies)
-        heading += [
+        output += self._workload_lines(results, is_brief=is_brief, wide=wide, remedies=remedies)
+        output += [
             "{} {}/{}: left out, and may create Pods".format(*skipped.name) for skipped in self.application.left_out
         ]
         evicted = self.answer.evicted
-        if {each.forecast.outcome for each in evicted} == {pb.FORECAST_OUTCOME_COMPLETES}:
-            heading += [] if any(map(_caveats, evicted)) else ["The drain completes"]
-        heading += self.remedies()
+        if {result.forecast.outcome for result in evicted} == {pb.FORECAST_OUTCOME_COMPLETES}:
+            output += [] if any(map(_caveats, evicted)) else ["The drain completes"]
+        output += self.remedies()
         if not self.counting:
             if len(results) > 1 and not is_brief:
-                heading += ["", *_table(results, self._changes(results)), ""]
-            heading.append(self._last_line(results))
-        return list(map(printable, heading))
+                output += ["", *_table(results, self._changes(results)), ""]
+            output.append(self._last_line(results))
+        return list(map(printable, output))
 
     def _workload_lines(
         self, results: Sequence[pb.SimulationResult], *, is_brief: bool, wide: bool, remedies: bool
@@ -168,6 +187,7 @@ class SimulationReport:
         return self._last_line(self.results())
 
     def _setbacks(self, results: Sequence[pb.SimulationResult]) -> Iterator[str]:
+        """Yield a clause for the rollouts and for the drain that would or may get stuck."""
         evicted = self.answer.evicted
         for verb, applies in (("would", simulation_text.is_stuck), ("may", simulation_text.may_get_stuck)):
             if count := sum(map(applies, results[: len(results) - len(evicted)])):
@@ -191,12 +211,14 @@ class SimulationReport:
         return line if self.counting else f"{line} ({placed} of {wanted} {noun})"
 
     def _last_line(self, results: Sequence[pb.SimulationResult]) -> str:
+        """Return the totals, followed by whatever qualifies them: evictions, stuck rollouts, caveats and refusals."""
         line = self._totals(results)
         victims = sum(result.preemption.victim_count for result in results)
         if victims and (self.preempts or self.updates or self.answer.evicted):
             line += f", after {group_text.counted(victims, 'eviction')}"
         if setbacks := " and ".join(self._setbacks(results)):
             line += f", but {setbacks}"
+        # What a forecast depends on is also among the caveats, but "may get stuck" has covered that.
         if uncertain := sum(bool(set(_caveats(result)) - {result.forecast.depends_on}) for result in results):
             line += f", {uncertain} with caveats"
         if refused := len(self.answer.refused):
@@ -225,6 +247,7 @@ def _merged(workload: Workload, results: Sequence[pb.SimulationResult]) -> pb.Si
         merged.title = workload.title
         merged.kind, merged.namespace, merged.name = workload.name
     if len(results) > 1:
+        # The fields are 32-bit integers.
         merged.requested = merged.items_requested = min(sum(result.items_requested for result in results), 2**31 - 1)
         merged.existing = sum(result.existing for result in results)
         merged.placed = merged.items_placed = sum(result.items_placed for result in results)
@@ -281,17 +304,19 @@ def is_runs(result: pb.SimulationResult) -> bool:
 
 
 def _is_new(result: pb.SimulationResult) -> bool:
+    """Whether the result asks for Pods, and the workload has no running Pods yet."""
     return bool(result.items_requested) and not (result.existing or is_runs(result))
 
 
 def _runs_at_times(workload: Workload) -> bool:
-    """Whether it is a hook or a CronJob, which usually have no Pods."""
+    """Whether the workload is a CronJob, or a hook of Helm or Argo CD. These usually have no Pods."""
     source = workload.parts[0][0].origin.source
     annotations = mapping(source.body, "metadata", "annotations")
     return source.kind == "CronJob" or "helm.sh/hook" in annotations or "argocd.argoproj.io/hook" in annotations
 
 
 def _is_uneventful(result: pb.SimulationResult) -> bool:
+    """Whether a rollout or a drain completes without an obstacle, a preemption or a caveat."""
     completes = result.forecast.outcome == pb.FORECAST_OUTCOME_COMPLETES or not result.items_requested
     has_obstacle = not result.fits or simulation_text.is_stuck(result) or result.preemption.victim_count
     return completes and not has_obstacle and not _caveats(result)

@@ -1,4 +1,9 @@
-"""Formats the result of simulating one Run, Pod or group as text. It must not call a server or print."""
+"""Formats the result of simulating one Run, Pod or group as text. It must not call a server or print.
+
+A result counts *copies* of its subject, such as the replicas of a Deployment. With --update or --drain it also has a
+*forecast*. `fits` is about the end state, and the forecast says whether the rollout or the drain gets there.
+`simulation_report` joins the lines of all results.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -24,7 +29,7 @@ def lines(result: pb.SimulationResult, *, wide: bool, remedies: bool = False, ch
     if preemption_text.is_relevant(result.preemption):
         yield from indented(preemption_text.summary(result.preemption, wide=wide))
     yield from indented(caveat(text) for text in result.caveats if text != result.forecast.depends_on)
-    if remedies and result.would_fit_if and not result.HasField("cause"):  # those of Pods follow the last step
+    if remedies and result.would_fit_if and not result.HasField("cause"):  # Pods' remedies follow the last step
         yield from indented([Line("It would fit with:", "remedy"), *bullets(result.would_fit_if)])
 
 
@@ -45,6 +50,7 @@ def _outcome(result: pb.SimulationResult) -> int:
 
 
 def _forecast(result: pb.SimulationResult, change: str) -> Iterator[str]:
+    """Yield whether the `change` ("rollout" or "drain") completes, what blocks it, and the fix."""
     rollout = result.rollout
     forecast = result.forecast
     limits = ""
@@ -68,6 +74,7 @@ def _forecast(result: pb.SimulationResult, change: str) -> Iterator[str]:
 
 
 def _verdict(result: pb.SimulationResult) -> str:
+    """Format how many copies fit: `fits`, `2 of 3 fit`, or for `--count max`, which requests none, `5 more fit`."""
     least = "at least " if result.reason == LIMIT_REACHED else ""
     if result.per_node:
         return f"fits on {least}{result.placed} of {group_text.counted(result.requested, 'Node')}"

@@ -1,4 +1,9 @@
-"""Parses the arguments of `berth why`, which may also be workloads."""
+"""Parses the arguments of `berth why` into kinds and names.
+
+Besides items and groups, `why` takes any kind that owns Pods, in kubectl's spellings: `deploy/web`, `deployment web`
+and `deployments.apps/web` all become `("Deployment", "web")`. An unknown kind is passed on, because it may be a custom
+resource.
+"""
 
 from collections.abc import Sequence
 from typing import Final, NamedTuple
@@ -17,7 +22,7 @@ _FURTHER_KINDS: Final = (
     *("RayJob", "RayService", "TrainJob", "SparkApplication", "XGBoostJob", "PaddleJob", "JAXJob"),
     *("AppWrapper", "InferenceService"),
 )
-"""Like the workloads, these may be written as a word of their own. Any other kind needs the form KIND/NAME."""
+"""Like `_WORKLOADS`, these kinds may be written as `KIND NAME`. Any other kind needs the form KIND/NAME."""
 _WITHOUT_PODS: Final = {
     *("node", "no", "namespace", "ns", "service", "svc", "ingress", "ing", "configmap", "cm", "secret"),
     *("persistentvolumeclaim", "pvc", "persistentvolume", "pv", "storageclass", "sc", "resourceclaim"),
@@ -58,13 +63,17 @@ def parse(_context: object, _argument: object, words: Sequence[str]) -> list[tup
     subjects: list[tuple[str, str]] = []
     for value in options.qualified(words, _is_kind):
         subject = _subject(value)
+        # A value that is not in `words` was written as `KIND NAME`, so its first part cannot be a namespace.
         is_tentative = value in words and is_workload(subject) and not _is_surely_a_kind(value.partition("/")[0])
         subjects.append(Tentative(*subject) if is_tentative else subject)
     return subjects
 
 
 def _is_surely_a_kind(prefix: str) -> bool:
-    """The name of a namespace has neither a capital letter at its start nor a dot."""
+    """Whether the part before the slash is a kind, and not a namespace by mistake.
+
+    The name of a namespace has neither a capital letter at its start nor a dot.
+    """
     return prefix[:1].isupper() or "." in prefix or _KINDS.get(prefix.lower()) in _WORKLOADS
 
 

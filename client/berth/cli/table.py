@@ -1,4 +1,4 @@
-"""Lays out rows of text in aligned columns, as kubectl does."""
+"""Lays out rows of text in aligned columns, as kubectl does, and makes text short and safe enough to print."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -1,4 +1,13 @@
-"""Chooses what a command talks to: a server, files, or the cluster of a kubeconfig."""
+"""Chooses what a command talks to: a server, files, or the cluster of a kubeconfig.
+
+The first of these rules that applies decides:
+
+1. `--cluster kubernetes`, --kubeconfig, --as and --as-group read the cluster of a kubeconfig directly.
+2. `kubectl berth`, with no server or files chosen, means the cluster of the kubeconfig. A server at the default address
+   is used unless it follows another cluster, as `berth demo` does. Without a usable server, most read-only commands
+   read the cluster directly.
+3. Otherwise the command reads the files of --cluster, or calls the server that `settings` resolves.
+"""
 
 import asyncio
 import os
@@ -118,6 +127,7 @@ def _other_cluster(environment: Mapping[str, str], timeout: float) -> str:
 
 
 def _context_namespace(source: Kubernetes) -> str:
+    """Return the namespace of the kubeconfig's context. Raises CliError if the kubeconfig cannot be read."""
     try:
         with Progress("reading the kubeconfig"):
             return embedded.context_namespace(source.kubeconfig, source.context)

@@ -60,7 +60,10 @@ class Progress:
         self.text = printable(text)
 
     def note(self, line: str) -> None:
-        """Print a note on standard error, above the progress line."""
+        """Print a note on standard error, above the progress line.
+
+        A FileWarning is printed as a warning instead, and only once in a command.
+        """
         if isinstance(line, FileWarning) and (context := click.get_current_context(silent=True)):
             if not context.meta.get(HAS_WARNED):  # two checks may find the same quantity
                 self.warn(printable(line))

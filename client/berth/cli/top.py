@@ -95,12 +95,14 @@ class _Sampler:
 
 
 async def _live(session: Session, client: "Client", sampler: _Sampler, interval: float) -> None:
+    """Redraw the screen until q is pressed. If a fetch fails, the last screen stays, with a note."""
     from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
     frame = await sampler.frame(client)
     with _screen() as has_quit:
         while True:
             lines = lines_of(frame, shutil.get_terminal_size().lines)
+            # Move the cursor to the top, erase the rest of each line, and erase all below the last line.
             click.echo("\x1b[H" + "\x1b[K\n".join(lines) + "\x1b[J", nl=False)
             with suppress(TimeoutError):
                 await asyncio.wait_for(has_quit.wait(), interval)
@@ -128,6 +130,7 @@ def _screen() -> Iterator[asyncio.Event]:
 
 @contextmanager
 def _keys(has_quit: asyncio.Event) -> Iterator[None]:
+    """Read keys without waiting for Enter, and set `has_quit` on q or at the end of the input."""
     import termios  # noqa: PLC0415 - POSIX only
     import tty  # noqa: PLC0415 - POSIX only
 

@@ -6,6 +6,7 @@ from typing import Any, Final
 from berth.cli.failures import CliError
 from berth.extras import missing
 
+# For each optional library, the package's extra that installs it.
 _EXTRAS: Final = {"aiohttp": "ui", "jinja2": "cli", "markupsafe": "cli"}
 
 

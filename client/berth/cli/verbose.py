@@ -1,4 +1,4 @@
-"""The option -v, which prints `berth.io_log` on standard error until the command ends."""
+"""The option -v. Until the command ends, it prints each file, request and call of `berth.io_log` on standard error."""
 
 import logging
 from typing import Final
@@ -20,7 +20,7 @@ class _Printer(logging.Handler):
 
 
 _PRINTER: Final = _Printer()
-"""There is only one, so that a second -v adds no second handler."""
+"""A single instance, so that a second -v does not print each line twice."""
 
 
 def _enable(context: click.Context, _option: click.Parameter, is_given: object) -> None:

@@ -1,5 +1,8 @@
 """Reads the verdict of a response, from which every `--exit-code` comes.
 
+A verdict is the server's one-word answer to whether the subject would be placed, such as FITS, UNSCHEDULABLE or
+REFUSED. For an older server, the verdict is derived from the other fields of the response.
+
 This module imports gRPC, so verbs import it only when they are about to call a server.
 """
 
@@ -22,7 +25,7 @@ def is_negative(verdict: pb.Verdict) -> bool:
 
 
 def first_negative(verdicts: Iterable[pb.Verdict]) -> pb.Verdict:
-    """Return the verdict on several subjects together."""
+    """Return the verdict on several subjects together: the first negative verdict, or else FITS."""
     return next(filter(is_negative, verdicts), pb.Verdict(code=pb.VERDICT_CODE_FITS))
 
 
@@ -43,7 +46,7 @@ async def verdict_of_item(client: Client, item: pb.Item, response: Any, profile:
 
 
 def as_member(item: pb.Item) -> pb.Item | PlanGroupRequest:
-    """Return what asks PlanGroup about the item."""
+    """Return the argument with which PlanGroup plans the item's group. A manifest is sent as an inline group."""
     return inline_group(fields_of(item.manifest)) if item.HasField("manifest") else item
 
 

@@ -1,4 +1,4 @@
-"""`berth version`."""
+"""`berth version`: prints the client's version, and the server's version or the reason why there is no server."""
 
 from importlib.metadata import version as version_of
 

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 RECONNECT_SECONDS: Final = 1.0
 _HEARTBEAT_SECONDS: Final = 15.0
+"""How often the server sends a message on an idle stream. A longer silence means that the connection is lost."""
 _EXAMPLES = """\b
 Examples:
   berth watch decisions -n team-a
@@ -34,6 +35,7 @@ def _outcome(row: "pb.Decision", _now: object) -> str:
 
 
 def _detail(row: "pb.Decision", _now: object) -> str:
+    """Format where the items went and whom they evict, or else why they did not fit."""
     placements = row.placements or row.nominations
     if not placements:
         return row.diagnosis.message
@@ -107,6 +109,10 @@ def watch(session: Session, since: str, form: str, *, everywhere: bool, once: bo
 async def _events(
     session: Session, client: "Client", since: str, namespace: str, *, once: bool
 ) -> "AsyncIterator[pb.WatchDecisionsResponse]":
+    """Yield the events of WatchDecisions. After a transient error, reconnect and resume after the last event.
+
+    An error before the first event is raised, so that a wrong address is not retried forever.
+    """
     from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
     has_answered = is_connected = False

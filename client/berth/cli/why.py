@@ -1,4 +1,9 @@
-"""`berth why`: prints the server's explanation of a pending item or group, or of everything that is pending."""
+"""`berth why`: prints the server's explanation of a pending item or group, or of everything that is pending.
+
+This module decides what is asked. `_Question` handles objects of the cluster, and `_of_files` handles the manifests of
+-f. `explanation` makes the calls. An argument is a pair of kind and name, such as `("Pod", "web-1")`, and the kind of a
+bare name is ANY_KIND.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -87,10 +92,15 @@ class _Question:
     selector: str
     profile: str
     needs_verdict: bool
-    """With --exit-code, a user who may not see the Nodes gets an error, because 0 would say that it fits."""
+    """With --exit-code, a user who may not see the Nodes gets an error, because 0 would say that the Pod fits."""
 
     def answer(self, named: Sequence[tuple[str, str]]) -> "tuple[Explanation, list[CliError]]":
-        """Explain what is named, or else all that is Pending. Of several names, each unknown one gives an error."""
+        """Explain what is named, or else all that is Pending.
+
+        Return the explanation and a list of errors. If there are several names, an unknown name goes to that list, and
+        the other names are still explained.
+        """
+        # The next lines limit what is listed if there is no server; see `Scope`.
         asked = dict.fromkeys(chain.from_iterable(map(self._subjects, named)))
         needs_nodes = self.needs_verdict or any(map(options.is_group, named))
         names = [(kind or ANY, name) for kind, name in named] or [(ANY, ANY)]
@@ -102,6 +112,7 @@ class _Question:
         return session.call(lambda client: self._one(client, named[0] if named else None)), []
 
     def _subjects(self, named: tuple[str, str]) -> Sequence[str]:
+        """Return the `Scope.subjects` for one argument. A bare name may be of any kind, so it adds none."""
         if named[0] == options.ANY_KIND:
             return ()
         if subjects.is_workload(named):
@@ -119,6 +130,7 @@ class _Question:
         return await explained(client, self.session, asked, self.profile)
 
     async def _pending(self, client: "Client", named: tuple[str, str] | None) -> "Explanation":
+        """Explain the Pods of a workload by cause, or all Pending items if `named` is None."""
         from berth.cli.explanation import explained_pending  # noqa: PLC0415 - imports gRPC
 
         workload = "/".join(named or ())
@@ -181,6 +193,7 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Ex
                 return first
         report = await Scenario(session, application, remedies=True).ask(client, profile)
         if not report.answer.fits:
+            # Simulate again with preemption, to show which evictions would help.
             add_previews(report, await Scenario(session, application, preempt=True, warns=False).ask(client, profile))
         if first is None and single is not None:
             first = await explained(client, session, single, profile)
@@ -193,6 +206,7 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Ex
 
 
 def _fields_of_first_pod(first: "Explanation", report: "SimulationReport") -> dict[str, Any]:
+    """Return the JSON fields of the first Pod, with the advice of the simulation in place of its own remedies."""
     if "cause" not in first.data:
         return first.data
     # The remedies of the first Pod would not help the others.

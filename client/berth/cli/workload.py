@@ -1,4 +1,7 @@
-"""`berth workload`: checks group manifests in files, without a cluster or a server."""
+"""`berth workload`: checks group manifests in files, without a cluster or a server.
+
+This module has the options and the printing of `berth workload lint`. The checks are in `berth.lint`.
+"""
 
 import os
 import sys
@@ -121,8 +124,8 @@ def lint(
 def _unread(sources: Iterable[str]) -> Iterator[Finding]:
     """Warn about subdirectories that were skipped without -R. Unlike kubectl, a linter must not skip them silently."""
     for source in dict.fromkeys(sources):
-        _, below, _ = next(os.walk(source), (source, [], []))
-        if any(not name.startswith(".") for name in below):
+        _, subdirectories, _ = next(os.walk(source), (source, [], []))
+        if any(not name.startswith(".") for name in subdirectories):
             yield Finding(shown(source), 0, "", "", "subdirectories were not read; use -R", severity="warning")
 
 
@@ -131,6 +134,7 @@ def _show(findings: Iterable[Finding], summary: Summary, output: Format) -> int:
     code = 0
 
     def noted() -> Iterator[Finding]:
+        """Yield the findings, and raise the exit code for each error among them."""
         nonlocal code
         for finding in findings:
             if finding.severity == "error":
@@ -161,11 +165,12 @@ def _rules(name: str, skip: Iterable[str], release: Release) -> Rules:
 
 
 def _gates(names: str | None, release: Release) -> frozenset[Gate] | None:
+    """Parse --gates. None means all gates. Graduated gates are left out, because naming them is an error."""
     if names is None:
         return None
-    said = frozenset(name for name in names.replace(" ", "").split(",") if name not in ("", "none"))
+    given = frozenset(name for name in names.replace(" ", "").split(",") if name not in ("", "none"))
     try:
-        return open_gates(said, release) - release.graduated
+        return open_gates(given, release) - release.graduated
     except ValueError as error:
         raise click.UsageError(f"--gates: {error}; known gates: {', '.join(sorted(release.gates))}") from None
 

@@ -1,4 +1,8 @@
-"""`berth reserve`, `berth release` and `berth bind`. They take names, and look up the UIDs."""
+"""`berth reserve`, `berth release` and `berth bind`. They take names, and look up the UIDs.
+
+The API takes an item and a candidate together with their UIDs, which `lookup` finds from the names. For `group/NAME`,
+each verb hands over to `groups`.
+"""
 
 from typing import TYPE_CHECKING, Final
 
@@ -69,13 +73,13 @@ def reserve(
         return await client.reserve(named, where, hold=hold, owner_token=owner_token, profile=profile)
 
     answer = session.call(ask)
-    taken = answer.reservation
+    reservation = answer.reservation
     if form in ("json", "yaml"):
         print_data(fields_of(answer), form)
     elif form == "name":
-        click.echo(f"reservation/{taken.id}")
+        click.echo(f"reservation/{reservation.id}")
     else:
-        click.echo(f"{'/'.join(item).lower()}: reserved on {taken.candidate.name}, id {taken.id}")
+        click.echo(f"{'/'.join(item).lower()}: reserved on {reservation.candidate.name}, id {reservation.id}")
 
 
 @click.command(epilog=_RELEASE_EXAMPLES)
@@ -90,9 +94,9 @@ def release(session: Session, reservation: str, owner_token: str) -> None:
 
         groups.release(session, named, owner_token=owner_token)
         return
-    identity = reservation.removeprefix("reservation/")
-    released = session.call(lambda client: client.release(identity, owner_token=owner_token))
-    click.echo(f"reservation/{identity}: {'released' if released else 'there was nothing to release'}")
+    reservation_id = reservation.removeprefix("reservation/")
+    released = session.call(lambda client: client.release(reservation_id, owner_token=owner_token))
+    click.echo(f"reservation/{reservation_id}: {'released' if released else 'there was nothing to release'}")
 
 
 @click.command(epilog=_BIND_EXAMPLES)
@@ -125,6 +129,7 @@ def bind(
 
         groups.bind(session, item, owner_token=owner_token, form=form)
         return
+    # Exactly one of an item and --reservation must be given, and a candidate goes with the item.
     if (reservation is None) == (item is None) or (item is None) != (candidate is None):
         raise click.UsageError("name an item and a candidate, or a --reservation")
 
