@@ -2,6 +2,7 @@
 
 import difflib
 import gc
+import importlib
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -24,6 +25,13 @@ class RandomMutant:
         before = self.original.splitlines(keepends=True)
         after = self.mutated.splitlines(keepends=True)
         return "".join(difflib.unified_diff(before, after, f"a/{self.path}", f"b/{self.path}", n=1))
+
+    def import_module(self) -> None:
+        """Import the file under its usual name, such as `berth.cli.explanation`."""
+        path = self.path.resolve()
+        root = next(folder for folder in path.parents if not (folder / "__init__.py").exists())
+        name = ".".join(path.relative_to(root).with_suffix("").parts)
+        importlib.import_module(name.removesuffix(".__init__"))
 
     def plant(self, functions: Iterable[FunctionType]) -> None:
         """Give the functions of this file their mutated code. Whoever has imported one then calls the mutant."""

@@ -25,7 +25,7 @@ class MutantVerdict(NamedTuple):
 
 
 class MutantTrials:
-    """Create this after the tests are collected, when the code that they test is imported."""
+    """Create this after the tests are collected, when most of the code that they test is imported."""
 
     def __init__(self, usual: Mapping[pytest.Item, TestRun], cpu_seconds: float) -> None:
         """`usual` has the run of each test without a mutant. A mutant survives once it has passed `cpu_seconds`."""
@@ -66,7 +66,13 @@ class MutantTrials:
 
     @contextmanager
     def _planted(self, mutant: RandomMutant) -> Iterator[None]:
-        mutant.plant(self._functions[str(mutant.path.resolve())])
+        filename = str(mutant.path.resolve())
+        functions = self._functions[filename]
+        if not functions:
+            # The command line imports many modules only when a verb runs. A later import would read the original file.
+            mutant.import_module()
+            functions = functions_by_file()[filename]
+        mutant.plant(functions)
         yield
 
     def _likeliest_first(self, mutant: RandomMutant, tests: Collection[pytest.Item]) -> list[pytest.Item]:

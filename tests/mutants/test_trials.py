@@ -16,7 +16,7 @@ PROJECT = {
     "test_prices.py": """
         from pathlib import Path
 
-        from prices import total
+        IMPORT_AT_COLLECTION
 
         def test_flaky():
             runs = Path(__file__).with_name("runs")
@@ -24,6 +24,8 @@ PROJECT = {
             assert runs.read_text() != ".."
 
         def test_total():
+            from prices import total
+
             assert total(1) == 2
     """,
     "conftest.py": """
@@ -48,9 +50,10 @@ PROJECT = {
 
 
 @pytest.mark.slow
-def test_a_wrong_result_and_an_endless_loop_are_kills_but_a_flaky_test_is_none(tmp_path):
+@pytest.mark.parametrize("first_import", ["import prices", ""], ids=["imported at collection", "imported by the test"])
+def test_a_wrong_result_and_an_endless_loop_are_kills_but_a_flaky_test_is_none(tmp_path, first_import):
     for name, text in PROJECT.items():
-        (tmp_path / name).write_text(textwrap.dedent(text))
+        (tmp_path / name).write_text(textwrap.dedent(text).replace("IMPORT_AT_COLLECTION", first_import))
     ran = run_module("pytest", "-qq", "-p", "no:cacheprovider", f"--rootdir={tmp_path}", str(tmp_path))
     verdicts = [line.removeprefix("verdict: ") for line in ran.stdout.splitlines() if line.startswith("verdict: ")]
     assert verdicts == ["None", "('test_total', False)", "('test_total', True)"], ran.stdout + ran.stderr
