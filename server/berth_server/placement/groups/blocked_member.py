@@ -21,15 +21,17 @@ async def with_blocked_member(reader: Reader, tree: Tree, profile: str, wait: Wa
     """Return the wait of a rejected tree, with the reason MEMBER_BLOCKED if more capacity would not help."""
     members = [item for leaf in leaves(tree) for item in leaf.pending]
     refused = await blocking_refusals(reader, tree, profile, pause)
-    # If every member is refused, an autoscaler finds by itself that no Node would help.
-    if len(refused) in (0, len(members)):
+    if not refused:
         return wait
+    if len(refused) == len(members):
+        return wait  # an autoscaler finds by itself that no Node would help any member
     first = next(item for item in members if item.uid in refused)
     message = wait.message
     if refused[first.uid].message not in message:  # the evaluation may have failed before it reached this member
         message = f"{first.title} fits no Node: {refused[first.uid].message}; {message}"
     # The members' own reasons select the events that wake the tree, such as the creation of the claim.
     reasons = dict.fromkeys((*wait.reasons, *(refusal.reason for refusal in refused.values()), MEMBER_BLOCKED))
+    # The message may name a member, so the queue must not share this wait with equal trees.
     return replace(wait, message=message, reasons=tuple(reasons), shared=False)
 
 
@@ -51,7 +53,9 @@ def _refusal(reader: Reader, item: Item, profile: str) -> Refusal | None:
         return None
     view = reader.state.view(item)
     try:
-        return next(filter(None, (guarded(name, plugin.refusal, item, view) for name, plugin in filters.items())), None)
+        # `guarded` calls the plugin, and turns its exception into a PluginError.
+        answers = (guarded(name, plugin.refusal, item, view) for name, plugin in filters.items())
+        return next(filter(None, answers), None)
     except PluginError:
         return None  # an evaluation that reaches this member reports it
 
@@ -60,5 +64,6 @@ def _can_start_without(tree: Tree, uids: Container[str]) -> bool:
     """Whether the tree has enough members to reach its minimum without those with these UIDs."""
     if isinstance(tree, Leaf):
         others = [item for item in tree.pending if item.uid not in uids]
+        # `required` has the members that the gang cannot do without, such as the one master among many workers.
         return len(others) >= tree.needed and not any(uid in uids for uid in tree.required)
     return sum(_can_start_without(child, uids) for child in tree.children) >= tree.minimum

@@ -65,11 +65,13 @@ class GroupCommitter:
         """Add a decision to the history, and return its id."""
         request = decision.request
         ready = decision.ready
+        # The basis tells a replay whether the evaluation saw one state, or was interleaved with changes.
         basis = Basis.INTERLEAVED if self._reader.state.journal.changed_since(decision.generation) else Basis.SNAPSHOT
         root = ready.objects[ready.tree.uid]
         result = decision_results.of_group(self._reader.state, decision.outcome)
         members = (item for leaf in leaves(ready.tree) for item in leaf.pending)
         profiles = {self._reader.profile_of(item, request.read.profile).name for item in members}
+        # A record has one profile. If the members use several, it gets the one that the request names.
         profile = profiles.pop() if len(profiles) == 1 else request.read.profile
         return self._decisions.record(root, result, request.owner, profile, basis, decision.began)
 
@@ -89,7 +91,8 @@ class GroupCommitter:
             # A replay needs the state from before the reservations, so record the decision now. If the state has
             # changed since the evaluation started, a replay cannot repeat the decision, so record it after a successful
             # commit.
-            decision_id = "" if self._reader.state.journal.changed_since(decision.generation) else self.record(decision)
+            has_changed = self._reader.state.journal.changed_since(decision.generation)
+            decision_id = "" if has_changed else self.record(decision)
             try:
                 if await self._take(decision, held):
                     decision_id = decision_id or self.record(decision)
@@ -97,6 +100,7 @@ class GroupCommitter:
                         reservation.decision_id = decision_id
                     return held
                 pause = ShortSteps(self._reader.clock)
+                # A check has failed, so release the chunks that were reserved before it.
                 for chunk in chunks(held):
                     self._reservations.drop_all(chunk, End.REJECTED)
                     await pause()
@@ -117,12 +121,12 @@ class GroupCommitter:
         pause = ShortSteps(self._reader.clock)
         profile = request.read.profile
         terms = Terms(
-            ready.tree.uid,
-            request.owner,
-            self._reader.clock.monotonic() + request.hold,
-            self._reader.clock.wall(),
-            profile,
-            term=0.0 if request.attempt_id else request.hold,
+            group=ready.tree.uid,
+            owner=request.owner,
+            held_until=self._reader.clock.monotonic() + request.hold,
+            wall=self._reader.clock.wall(),
+            profile=profile,
+            term=0.0 if request.attempt_id else request.hold,  # a driver reserves for one bind, and never renews
         )
         # Keep the order of the decision, in which a member follows its affinity target even across PodGroups.
         regions = {member.item.uid: leaf.region for leaf in placed_leaves(outcome) for member in leaf.placed}
@@ -130,6 +134,7 @@ class GroupCommitter:
 
         def has_changed() -> bool:
             """Whether the state has changed since the evaluation started, apart from these reservations."""
+            # Each reservation raises the generation by one.
             return state.generation != decision.generation + len(held)
 
         while True:
@@ -145,11 +150,12 @@ class GroupCommitter:
             await pause()
         # The last chunk completes the hold. An earlier reservation may have ended during a pause, or a group may have
         # changed.
-        if has_changed() and not (
-            all(self._reservations.get(reservation.id) for reservation in held)
-            and tree_holds(state, ready.objects, outcome)
-        ):
-            return False
+        if has_changed():
+            if not all(self._reservations.get(reservation.id) for reservation in held):
+                return False
+            if not tree_holds(state, ready.objects, outcome):
+                return False
+        # `hold_all` returns the earlier reservations too. Assign in place, because the list is the caller's.
         held[:] = self._reservations.hold_all(self._assignments(chunk, request.attempt_id), terms, held)
         return True
 
@@ -157,7 +163,9 @@ class GroupCommitter:
         """Check the members in order until the time of `step` is up. Return how many passed, or 0 if one failed."""
         for _, member in members:
             current = self._reader.state.items.get(member.item.uid)
-            if current is None or current.uid in self._reader.state.reserved or not is_same(current, member.item):
+            if current is None or current.uid in self._reader.state.reserved:
+                return 0  # deleted, or reserved by somebody else, since the evaluation
+            if not is_same(current, member.item):
                 return 0
             if self._reader.member_ineligibility(current):
                 return 0
@@ -174,5 +182,6 @@ class GroupCommitter:
             part_id = "" if attempt is None else self._attempts.part(attempt, member.item.uid).id
             item = self._reader.state.items[member.item.uid]
             candidate = self._reader.state.candidates[member.candidate]
+            # `assumed` has the volumes and devices that the evaluation chose for the member.
             assignments.append(MemberAssignment(item, candidate, part_id, member.assumed))
         return assignments

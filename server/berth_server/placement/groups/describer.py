@@ -51,8 +51,10 @@ _WOULD_FIT: Final = "it would fit, but not its whole group"
 
 def outcome_of(outcome: Outcome) -> tuple[GroupOutcome, str]:
     """Return the API's outcome and message for one group. A group without pending members is SCHEDULED."""
-    if outcome.message == NOBODY and not any(leaf.pending for leaf in leaves(outcome.group)):
+    has_placed_nobody = outcome.message == NOBODY
+    if has_placed_nobody and not any(leaf.pending for leaf in leaves(outcome.group)):
         return GroupOutcome.SCHEDULED, ""
+    # After a failed greedy pass, `search` says in words how the search for another placement ended.
     return _OUTCOME[outcome.verdict], "; ".join(filter(None, (outcome.message, outcome.search.value)))
 
 
@@ -122,6 +124,7 @@ class GroupDescriber:
         """Describe the members: first the scheduled ones, then pending ones in evaluation order, then the rest."""
         group = self._state.groups.get(leaf.uid)
         uids = [] if group is None else self._state.groups.members(group)
+        # The members that were set aside took no part in the evaluation. `_why_aside` has the reasons.
         aside = {item.uid: item for item in self._ready.aside}
         # A member that was scheduled during the evaluation is still reported with its evaluated placement.
         pending = {item.uid for item in leaf.pending}
@@ -134,6 +137,7 @@ class GroupDescriber:
         """Describe each pending member: its candidate, or why it has none."""
         placed = {} if outcome is None else {member.item.uid: member.candidate for member in outcome.placed}
         refused = {} if outcome is None else {refused.item.uid: refused.why for refused in outcome.refused}
+        # The members are tried in order, and each either has found a place or was refused.
         tried = 0 if outcome is None else outcome.found + len(outcome.refused)
         fits = outcome is not None and outcome.fits
         views: dict[PoolKey, View] = {}
@@ -167,26 +171,29 @@ class GroupDescriber:
         why = self._reader.member_ineligibility(item)
         if why is not None:
             return not_eligible(item, why).message
+        # Nothing rules the member out now. Only the members of a workload, which have owners, can be in another run.
         return "it belongs to another run of its workload" if item.owners else "its retry delay has just ended"
 
     def _scheduled(self, uid: str) -> MemberResult | None:
         """Describe a member that is assigned or reserved and counts toward the minimum. Return None for any other."""
         item = self._reader.state.items.get(uid)
-        candidate_uid = None if item is None else counted_seat(self._reader.state, item)
-        return (
-            None
-            if item is None or candidate_uid is None
-            else _member(item, candidate=self._candidate(candidate_uid), scheduled=True)
-        )
+        if item is None:
+            return None
+        candidate_uid = counted_seat(self._reader.state, item)
+        if candidate_uid is None:
+            return None
+        return _member(item, candidate=self._candidate(candidate_uid), scheduled=True)
 
     def _candidate(self, uid: str) -> CandidateRef:
         candidate = self._reader.state.candidates.get(uid)
-        return CandidateRef("", uid) if candidate is None else candidate.ref
+        return CandidateRef("", uid) if candidate is None else candidate.ref  # a deleted candidate has no name
 
 
 def _domain(tried: Tried, miss: NearestMiss | None) -> DomainResult:
+    # A region has one (topology key, value) for each level of the tree. The last is that of this group.
+    _key, value = tried.region[-1]
     return DomainResult(
-        value=tried.region[-1][1],
+        value=value,
         outcome=_OUTCOME[tried.verdict],
         placed=tried.placed,
         message=tried.message,

@@ -55,9 +55,7 @@ class GroupHolds:
         Unlike `Reservations.of_group`, this also finds the reservations of a hold that BindGroup has committed.
         """
         reserved = filter(None, map(self._reservations.of_item, members_below(self._reader.state, root)))
-        return [
-            held for held in reserved if held.state.is_unsent or (held.outlasts_bind and held.state is not State.BOUND)
-        ]
+        return [held for held in reserved if held.state.is_unsent or _may_be_sent_again(held)]
 
     def own(self, root: Group, owner: str | None, member: Item | None = None) -> list[Reservation]:
         """Return the tree's hold, or an empty list, after checking that the caller may use it.
@@ -75,6 +73,7 @@ class GroupHolds:
         if self.is_of_other_run(unbound, member):
             raise taken_by_other_run(root)
         unsent = next((reservation for reservation in unbound if reservation.state.is_unsent), None)
+        # Binding has begun if BindGroup has committed the hold, which empties `hold`, or waits for the member's claims.
         if unsent is not None and (not hold or unsent.state is State.PRE_BINDING):
             message = f"{root.title} is being bound: call BindGroup to wait for the result."
             raise PlacementError(Reason.BIND_IN_PROGRESS, message, metadata=about(root))
@@ -103,7 +102,7 @@ class GroupHolds:
         conflict in the metric for `stage`, and raise PlacementError RESERVATION_CONFLICT.
         """
         if held[0].checked_generation == self._reader.state.generation:
-            return
+            return  # nothing has changed since the hold was last known to be valid
         pause = ShortSteps(self._reader.clock)
         try:
             for reservation in held:
@@ -132,7 +131,8 @@ class GroupHolds:
             raise _OutdatedError(ready.message)
         context = self._trees.context(held[0].profile)
         names = {reservation.item.group or "" for reservation in held}
-        if self._check_groups(context, ready, ready.tree, names) < len(names):
+        found = self._check_groups(context, ready, ready.tree, names)
+        if found < len(names):
             raise _OutdatedError("one of its PodGroups is gone")
 
     def _check_groups(self, context: PlacementContext, ready: ReadyTree, tree: Tree, names: AbstractSet[str]) -> int:
@@ -150,6 +150,7 @@ class GroupHolds:
         if not headcount(self._reader.state, group).may_bind:
             raise _OutdatedError(f"{group.title} would stay below its minimum of {group.minimum}")
         try:
+            # This lists the group's domains, and raises an error if its placed members are in more than one.
             context.placements(tree, ())
         except PinnedError:
             raise _OutdatedError(f"{group.title} is no longer within one domain of {group.key}", End.REJECTED) from None
@@ -161,6 +162,11 @@ class GroupHolds:
         One remaining reservation is enough, because a member that was bound late leaves the hold without ending it.
         """
         return not set(held).isdisjoint(self._reservations.of_group(held[0].group))
+
+
+def _may_be_sent_again(held: Reservation) -> bool:
+    """Whether the bind has not succeeded yet, and the reservation would stay for a retry, as a caller's does."""
+    return held.outlasts_bind and held.state is not State.BOUND
 
 
 def _why_invalid(held: Reservation, end: End, error: PlacementError) -> str:

@@ -159,13 +159,15 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
     state.groups = _groups(reader.state.groups, inline.namespace, drafted.groups, list(drafted.fields))
     state.items = _items(reader.state, state.groups, drafted.members)
     for item in state.items.values():
-        state.groups.follow(None, item)
+        state.groups.follow(None, item)  # registers the item as a new member of its group
+    # Only an item from a manifest has the result of a simulated admission.
     new_members = [item for item in state.items.values() if item.admitted is not None]
     return Draft(state, _root(state, inline.namespace, drafted.fields), drafted.new_groups, new_members)
 
 
 async def check_size(context: PlacementContext, root: Tree, field: str) -> None:
     """Raise PlacementError INVALID_FIELD if an inline tree has more than MAX_TRIES (group, domain) pairs."""
+    # Each entry is a group, with the regions (sets of domains) that its parent is tried in. `()` is the whole pool.
     to_visit: list[tuple[Tree, list[Region]]] = [(root, [()])]
     tries = 0
     while to_visit:
@@ -202,7 +204,7 @@ def _group(reader: Reader, given: InlineObject) -> tuple[Group, list[Admitted]]:
     admissions = []
     for item_kind in reader.kinds:
         admissions.append(reader.admit(item_kind, replace(given.what, manifest=manifest), given.field))
-        manifest = admissions[-1].manifest
+        manifest = admissions[-1].manifest  # admission may have changed it, for example by filling in the priority
     resource = reader.decode(replace(given.what, manifest=manifest), given.field)
     assert isinstance(resource, GroupResource)
     return group_of(resource), admissions
@@ -241,7 +243,8 @@ def _member(reader: Reader, given: InlineObject) -> Item:
     if not item.group:
         link = "spec.schedulingGroup.podGroupName of a Pod, or the annotation berth.dev/pod-group-name of a Run"
         raise invalid_field(given.field, f"{item.title} names no PodGroup: set {link}")
-    # `item` only asks for the candidate that its manifest names, but no scheduler would count it toward its group.
+    # Admission turns a manifest's `nodeName` into `pinned_to`, a mere wish for that Node. But a real Pod with a
+    # `nodeName` would pass no scheduler, so refuse it too.
     if name := item.assigned_name or (item.admitted and item.admitted.pinned_to):
         raise invalid_field(given.field, f"{item.title} is assigned to {name}: remove the assignment")
     return item
@@ -249,10 +252,14 @@ def _member(reader: Reader, given: InlineObject) -> Item:
 
 def _in_its_job(item: Item, pods: Sequence[Item]) -> Item:
     """Give the Pod template of an existing Job the group and owners of that Job's `pods`, so it joins their run."""
-    for pod in pods[:1]:
-        if item.group == (pod.declaration.name if pod.declaration else pod.group):
-            return replace(item, group=pod.group, owners=pod.owners, owner_uid=pod.owner_uid)
-    return item
+    if not pods:
+        return item
+    pod = pods[0]
+    # A template has the name that declares its gang. The real Pod's group may have the name of one run of that gang.
+    declared_name = pod.declaration.name if pod.declaration else pod.group
+    if item.group != declared_name:
+        return item
+    return replace(item, group=pod.group, owners=pod.owners, owner_uid=pod.owner_uid)
 
 
 def _with_retained_claims(reader: Reader, given: InlineObject, index: int) -> Item | None:
@@ -260,6 +267,7 @@ def _with_retained_claims(reader: Reader, given: InlineObject, index: int) -> It
 
     That replica would use those claims again. Otherwise return None: the replica is then a plain copy, with new claims.
     """
+    # `numbered` is set only if the copies differ, as the Pods of a StatefulSet do. It returns one Pod and its claims.
     if given.what.numbered is None or not given.what.has_claims:
         return None
     state = reader.state
@@ -304,7 +312,8 @@ def _groups(real: Groups, namespace: str, given: Mapping[_Name, Group], names: l
     # that the priorities match.
     from_manifests = [group for group in groups if (group.kind, group.name) in given]
     for group in from_manifests:
-        if not (group.priority or group.source):
+        is_derived = bool(group.source)  # from its members, so it has no manifest that could omit the priority
+        if not group.priority and not is_derived:
             groups.put(replace(group, priority=priority))
     return groups
 

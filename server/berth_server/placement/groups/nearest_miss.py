@@ -45,6 +45,7 @@ def refusal_of(kind: Kind, cycle: Cycle, rows: Rows, codes: Codes, *, first: boo
     if not shortages:
         return MemberRefusal(diagnosis, {})
     # Count only candidates that were too full. The group cannot use free capacity on cordoned or tainted ones.
+    # The code of a rejection is 1 + the index of its reason in the profile, because 0 means feasible.
     shortage_codes = [cycle.profile.reasons.index((reason.plugin, reason.reason)) + 1 for reason in shortages]
     full = rows[np.isin(codes, shortage_codes)]
     view = cycle.view
@@ -65,17 +66,18 @@ class NearestMisses:
         self._sums: dict[tuple[str, str], list[int]] = {}
         """The cache of `_total_request`, by (PodGroup UID, resource). Entry n is the total of the first n members."""
         self._alike_from: dict[str, int] = {}
-        """The cache of `_last_shape`, by PodGroup UID."""
+        """The cache of `_start_of_alike`, by PodGroup UID."""
 
     def of_group(self, outcome: Outcome) -> NearestMiss | None:
         """Return the miss of the domain that lacks the fewest members, or None if capacity is not the problem."""
-        if outcome.verdict is not OutcomeCode.UNSCHEDULABLE or any(
-            domain.verdict is OutcomeCode.FITS for domain in outcome.tried
-        ):
+        if outcome.verdict is not OutcomeCode.UNSCHEDULABLE:
             return None
+        if any(domain.verdict is OutcomeCode.FITS for domain in outcome.tried):
+            return None  # one domain had the capacity
         if outcome.tried and isinstance(outcome.group, Leaf):
-            fullest_first = sorted(outcome.tried, key=lambda domain: -domain.placed)
-            return next(filter(None, (self.of_domain(outcome.group, domain) for domain in fullest_first)), None)
+            most_placed_first = sorted(outcome.tried, key=lambda domain: -domain.placed)
+            misses = (self.of_domain(outcome.group, domain) for domain in most_placed_first)
+            return next(filter(None, misses), None)
         if outcome.tried:
             return _nearest([self.of_domain(outcome.group, domain) for domain in outcome.tried])
         # The group has no topology key, so no domains were tried.
@@ -87,7 +89,7 @@ class NearestMisses:
         """Return what the group lacks in one domain, or None if capacity is not the problem."""
         if tried.verdict is not OutcomeCode.UNSCHEDULABLE:
             return None
-        key, value = tried.region[-1]
+        key, value = tried.region[-1]  # the earlier pairs are the domains of the group's ancestors
         # The key "example.com/rack" and the value "r7" give "rack r7". The value "rack-7" stands alone.
         level = key.rpartition("/")[2]
         where = value if value.startswith(level) else f"{level} {value}"
@@ -113,13 +115,14 @@ class NearestMisses:
             return None
         refusal: MemberRefusal = first.why
         kind = self._kinds.of(first.item)
-        # All members before the first refusal were placed. Add their requests back to get what was free initially.
+        # `before` is the position of the first refused member. All members before it were placed, so add their requests
+        # back to get what was free initially.
         before = next(number for number in range(placed, -1, -1) if leaf.pending[number].uid == first.item.uid)
         amounts = [
             Lack(
                 name,
-                self._total_request(leaf, name, needed),
-                min(left + self._total_request(leaf, name, before), MAX_UNITS),
+                needs=self._total_request(leaf, name, needed),
+                free=min(left + self._total_request(leaf, name, before), MAX_UNITS),
             )
             for name, left in sorted(refusal.left.items())
         ]
@@ -129,7 +132,8 @@ class NearestMisses:
         missing_members = needed - placed
         # The evaluation stops once the minimum is unreachable. Untried members with a different spec might have fitted,
         # and the count is then only an upper bound.
-        message = group_miss_text(kind, missing_members, totals, other_reasons, exact=before >= self._last_shape(leaf))
+        is_exact = before >= self._start_of_alike(leaf)
+        message = group_miss_text(kind, missing_members, totals, other_reasons, exact=is_exact)
         return NearestMiss(
             leaf.name, missing_members, message, lacks=[lack for lack in amounts if lack.free < lack.needs]
         )
@@ -141,7 +145,7 @@ class NearestMisses:
             sums.append(min(sums[-1] + dict(item.requests).get(resource, 0), MAX_UNITS))
         return sums[count]
 
-    def _last_shape(self, leaf: Leaf) -> int:
+    def _start_of_alike(self, leaf: Leaf) -> int:
         """Return the index from which all remaining pending members have the same spec."""
         if leaf.uid not in self._alike_from:
             last = leaf.pending[-1].spec

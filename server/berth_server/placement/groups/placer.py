@@ -112,12 +112,14 @@ class GroupPlacer:
         self._attempts.of(request.attempt_id)
         top = await self._trees.find(request.what, request.read)
         root = self._trees.root(top)
+        # Incomplete and invalid trees have no root, and share the lock "".
         async with self._locks.setdefault("" if root is None else root.uid, asyncio.Lock()):
             with self._tracer.span("group_cycle"):
-                size = 0
+                size = 0  # the number of pending members in the last try
                 for _ in range(TRIES):
                     result = await self._cycle(top, request, self._run_asked_for(root, request))
                     wait = result.outcome
+                    # CONFLICT means that the cluster changed before the decision was reserved. Only that is retried.
                     if not isinstance(wait, Wait) or wait.reason is not WaitReason.CONFLICT:
                         break
                     size = wait.size
@@ -125,6 +127,7 @@ class GroupPlacer:
                     result = _kept_changing(top, size, is_from_driver=bool(request.attempt_id))
                 if request.attempt_id and isinstance(top, Group):
                     self._report(top.uid, *_why_not_evaluated(result.outcome))
+                # `unwrap` returns the response, or raises the result's error.
                 return self._attempts.record(request.attempt_id, result).unwrap()
 
     def _run_asked_for(self, root: Group | None, request: ReserveGroupRequest) -> str:
@@ -134,6 +137,7 @@ class GroupPlacer:
         which a caller waits in line, if there is one.
         """
         if not request.attempt_id:
+            # If the named member was deleted, another member of its Job selects the run.
             return self._trees.member_uid(request.what) or self._trees.live_member(self._trees.member(request.what))
         return "" if root is None else self._run_waited_for(root)
 
@@ -163,8 +167,11 @@ class GroupPlacer:
         ready = await self._trees.assembled_in_steps(root, pause, member)
         if isinstance(ready, ReadyTree) and not member:
             ready = await self._planner.next_run(ready, "", pause)
-        if not isinstance(ready, ReadyTree) or foreign_member(self._reader, _pending(ready)) or self._left_alone(ready):
+        if not isinstance(ready, ReadyTree):
             return False
+        if foreign_member(self._reader, _pending(ready)) or self._left_alone(ready):
+            return False  # another scheduler or a caller must place the tree
+        # `skip` leaves out the domains that cannot win. The profile "" means each member's own.
         outcome = await evaluate(self._trees.context("", pause), ready.tree, skip=True)
         return outcome.fits and not await if_unjudged(self._reader, outcome.placed, "", pause)
 
@@ -190,7 +197,7 @@ class GroupPlacer:
             plan = self._planner.not_evaluated(ready)
             wait = Wait(WaitReason.NOT_ELIGIBLE, plan.message, reasons=(plan.reason,))
             return CycleResult(wait, ReserveGroupResult(plan))
-        if ready.runs and not member:
+        if ready.runs and not member:  # several runs overlap, and the request has selected none
             return await try_each_run(ready.runs, partial(self._cycle, top, request))
         if not_ours := self._not_ours_to_place(ready, attempt):
             return not_ours
@@ -202,6 +209,7 @@ class GroupPlacer:
         await context.warm_up(members, indexes_only=True)
         if postponed := self._postponed_for_warm_up(members, attempt):
             return postponed
+        # Unless the caller wants each domain explained, the evaluation may skip the domains that cannot win.
         rejections = Rejections(reader.kinds, self._planner.explain if request.explained else None)
         outcome = await evaluate(context, ready.tree, rejections, skip=not request.explained)
         if refused := await self._unsupported(ready, members, outcome, rejections, profile, pause, attempt):
@@ -338,6 +346,7 @@ class GroupPlacer:
         try:
             held = self._holds.own(root, request.owner, None if attempt else self._trees.member(request.what))
         except PlacementError as error:
+            # An attempt has `parts`, one for each member, once it has reserved.
             if attempt and attempt.parts:
                 return CycleResult(Done.NOTHING, error)  # the attempt is binding its own hold, and keeps its result
             until = self._reader.clock.monotonic() + RESERVED_RETRY_SECONDS
@@ -419,6 +428,7 @@ def _why_not_evaluated(outcome: Done | Wait) -> tuple[str, str]:
         case Wait(reason=WaitReason.NOT_ELIGIBLE | WaitReason.NOT_JUDGED) if not is_left_to_caller(outcome):
             return outcome.reasons[0], outcome.message
         case Wait(reasons=reasons) if PARTLY_BOUND in reasons:
+            # The message of a tree that is left to a caller is a predicate without a subject.
             return reasons[0], f"it {outcome.message}"
         case _:
             return "", ""

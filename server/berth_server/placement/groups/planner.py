@@ -49,6 +49,7 @@ class GroupPlanner:
         if not isinstance(ready, ReadyTree):
             plan = self.not_evaluated(ready)
             return replace(plan, verdict=refusal or plan.verdict)
+        # A request that names a member has selected that member's gang run. The name of a group selects none.
         if isinstance(what, GroupRef):
             ready = await self.next_run(ready, read.profile, pause)
         context = self._trees.context(read.profile, pause)
@@ -64,19 +65,23 @@ class GroupPlanner:
     async def next_run(self, ready: ReadyTree, profile: str, pause: Pause) -> ReadyTree:
         """If gang runs overlap in a PodGroup, return the tree of the first run that fits. Otherwise return `ready`."""
         async for run in self._trees.each_run(ready, pause):
-            if (await evaluate(self._trees.context(profile, pause), run.tree, skip=True)).fits:
+            # `skip` leaves out the domains that cannot win, which does not change the placement.
+            outcome = await evaluate(self._trees.context(profile, pause), run.tree, skip=True)
+            if outcome.fits:
                 return run
         return ready
 
     async def verdict(self, ready: ReadyTree, outcome: Outcome, profile: str, pause: Pause) -> Verdict:
         """Return the verdict on an evaluated tree, assuming that the API server admits its objects."""
-        return await if_unjudged(self._reader, outcome.placed, profile, pause) or self.briefly(ready, outcome).verdict
+        # A placed member with a constraint that Berth cannot evaluate overrides the outcome.
+        not_judged = await if_unjudged(self._reader, outcome.placed, profile, pause)
+        return not_judged or self.briefly(ready, outcome).verdict
 
-    def not_evaluated(self, why: IncompleteTree | InvalidTree) -> PlanGroupResult:
-        """Return the result for an incomplete or invalid tree."""
-        if isinstance(why, InvalidTree):
-            return self._result(None, GroupOutcome.POD_GROUP_ERROR, GroupOutcome.POD_GROUP_ERROR.value, why.message)
-        return self._result(None, GroupOutcome.HELD, why.why.value, why.message)
+    def not_evaluated(self, tree: IncompleteTree | InvalidTree) -> PlanGroupResult:
+        """Return the result for an invalid tree, or for an incomplete one, which the API calls HELD."""
+        if isinstance(tree, InvalidTree):
+            return self._result(None, GroupOutcome.POD_GROUP_ERROR, GroupOutcome.POD_GROUP_ERROR.value, tree.message)
+        return self._result(None, GroupOutcome.HELD, tree.why.value, tree.message)
 
     def evaluated(
         self,
@@ -97,14 +102,15 @@ class GroupPlanner:
     def briefly(self, ready: ReadyTree, outcome: Outcome) -> PlanGroupResult:
         """Return a result with only the root's outcome."""
         of_root, message = outcome_of(outcome)
-        return self._result(ready, of_root, "" if of_root.is_success else of_root.value, message)
+        reason = "" if of_root.is_success else of_root.value
+        return self._result(ready, of_root, reason, message)
 
     def _result(self, ready: ReadyTree | None, outcome: GroupOutcome, reason: str, message: str) -> PlanGroupResult:
         verdict = verdict_of_tree(ready, outcome, reason, message)
         return PlanGroupResult(self._reader.snapshot_of_all(), outcome, reason, message, verdict=verdict)
 
     def explain(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> MemberRefusal:  # noqa: FBT001 -- Explain
-        """Return why all `rows` reject a member. Implements `groups.algorithm.filling.Explain`."""
+        """Return why all `rows` reject a member. The evaluation calls this, with `first` for a domain's first one."""
         return refusal_of(self._reader.kind(cycle.item), cycle, rows, codes, first=first)
 
 

@@ -34,7 +34,7 @@ HINTS: Final[QueueingHints] = {
     SKIPPED: frozenset(QueueingHint(change, Scope.NAMESPACE) for change in ChangeKind),
     TOPOLOGY: frozenset(
         {
-            ADDED,
+            ADDED,  # a new candidate
             QueueingHint(ChangeKind.CANDIDATE_CHANGED, Scope.POOL),
             QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE),
         }
@@ -70,13 +70,15 @@ class Rejections:
                 self._reasons[reason] = None
         if not self._first:
             self._at_fault = cycle.item
+            # `bincount` gives the number of candidates with each code.
             self._first = summarize(cycle, np.bincount(codes).tolist(), self._kinds.of(cycle.item)).message
         return None if self._explain is None else self._explain(cycle, rows, codes, first)
 
     def reasons(self, ready: ReadyTree, outcome: Outcome) -> tuple[str, ...]:
         """Return all rejection reasons. If there are none, return the reasons that mean "there are no candidates"."""
         known = list(self._reasons)
-        if any(group.key for group in ready.objects.values()):
+        has_topology_key = any(group.key for group in ready.objects.values())
+        if has_topology_key:
             known.append(TOPOLOGY)
         if outcome.skipped:
             known.append(SKIPPED)

@@ -63,6 +63,8 @@ class Trees:
         if not item.group:
             raise invalid_field("member", f"{item.title} is not in a group: call Plan with dry_run instead")
         group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group)
+        # A member without a declaration, such as a gang label, names a PodGroup of the Workload API. If Berth does not
+        # watch those, the error must say so.
         if group is None and item.declaration is None:
             self._check_workload_api()
         missing = f"{item.title} names PodGroup {item.namespace}/{item.group}, which does not exist"
@@ -118,7 +120,9 @@ class Trees:
         state = self._reader.state
         roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated)
         roster.add(state.groups.linked(group))
+        # Each run has one wave, which lists the run's `live` members.
         runs = [wave.live for wave in roster.waves(group)]
+        # A member that still exists is in the only run. A deleted one may be from an earlier run.
         is_only_run = len(runs) == 1 and member.uid in state.items
         if is_only_run:
             return set()
@@ -143,7 +147,8 @@ class Trees:
         if member is None or not member.group or not owner_of(member).is_job:
             return None
         group = self._reader.state.groups.named(POD_GROUP, member.namespace, member.group)
-        return None if group is None or group.source else group
+        is_of_workload_api = group is not None and not group.source
+        return group if is_of_workload_api else None
 
     def assembled(self, found: Group | IncompleteTree, member: str = "") -> ReadyTree | IncompleteTree | InvalidTree:
         """Assemble the current tree that a group belongs to. `member` selects the run."""
@@ -166,15 +171,14 @@ class Trees:
             await pause()
         current_root = self._root_now(root)
         if isinstance(current_root, Group) and current_root.name != root.name:
-            return await self.assembled_in_steps(
-                current_root, pause, member
-            )  # the roster has the members under the old name
+            # The root was renamed during the pauses. The roster has the members under the old name, so start again.
+            return await self.assembled_in_steps(current_root, pause, member)
         return assemble_from(state, current_root, roster) if isinstance(current_root, Group) else current_root
 
     async def each_run(self, ready: ReadyTree, pause: Pause = never) -> AsyncIterator[ReadyTree]:
         """If runs overlap, yield the tree once for each run that is ready to be evaluated. Otherwise yield nothing."""
-        for members in ready.runs:
-            run = await self.assembled_in_steps(ready.objects[ready.tree.uid], pause, members[0])
+        for member_uids in ready.runs:
+            run = await self.assembled_in_steps(ready.objects[ready.tree.uid], pause, member=member_uids[0])
             if isinstance(run, ReadyTree):
                 yield run
 
@@ -226,7 +230,9 @@ class Trees:
 
     def check_followed(self) -> None:
         """Raise PlacementError INVALID_FIELD if this server has no source of groups."""
-        if FOREIGN_KINDS.isdisjoint(self._reader.kinds.followed):
+        # The `followed` kinds are those that Berth watches.
+        watches_other_projects = not FOREIGN_KINDS.isdisjoint(self._reader.kinds.followed)
+        if not watches_other_projects:
             self._check_workload_api()
 
     def _check_workload_api(self) -> None:
@@ -262,9 +268,9 @@ class Trees:
         """Whether an unassigned member can be placed now. A Run in its retry delay cannot, for example."""
         kind = self._reader.kind(item)
         clock = self._reader.clock
-        return kind.eligibility.settled(item) is None and not kind.eligibility.delayed(
-            item, wall=clock.wall(), monotonic=clock.monotonic()
-        )
+        if kind.eligibility.settled(item) is not None:
+            return False  # it cannot be scheduled until it changes
+        return not kind.eligibility.delayed(item, wall=clock.wall(), monotonic=clock.monotonic())
 
     def _is_gated(self, item: Item) -> bool:
         return bool(item.gates)

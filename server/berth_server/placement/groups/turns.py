@@ -41,16 +41,20 @@ async def try_each_run(runs: Sequence[Sequence[str]], cycle: Callable[[str], Awa
     for members in runs:
         result = await cycle(members[0])
         wait = result.outcome
-        if not isinstance(wait, Wait) or wait.reason not in _PRECEDENCE:
-            return result
+        if not isinstance(wait, Wait):
+            return result  # the tree has its reservations
+        if wait.reason not in _PRECEDENCE:
+            return result  # the reason concerns the whole tree
         failed[wait] = result
         by_member |= dict.fromkeys(members, wait)
         if wait.reason in _FREES_CAPACITY:
             break  # a key has one preemption at a time, and another run would take what it frees
     main_wait = min(failed, key=lambda wait: _PRECEDENCE.index(wait.reason))
+    # The filters' reasons select the events that wake the key, so the key needs those of every run.
     rejected = [wait for wait in failed if wait.reason in REJECTED]
     rejections = [reason for wait in rejected for reason in wait.reasons]
     reasons = tuple(dict.fromkeys((*main_wait.reasons, *rejections)))
     until = min((wait.until for wait in failed if wait.until is not None), default=None)
+    # `shared` would apply this wait to all equal keys too.
     wait_of_key = replace(main_wait, reasons=reasons, until=until, shared=False)
     return structs.replace(failed[main_wait], outcome=wait_of_key, by_member=by_member)

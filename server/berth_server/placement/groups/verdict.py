@@ -41,6 +41,7 @@ def verdict_of_tree(ready: ReadyTree | None, outcome: GroupOutcome, reason: str,
     invalid = list(islice(fields, _MAX_INVALID_FIELDS))
     # Members with invalid fields were set aside. If the tree then has too few members, those fields are the cause.
     code = VerdictCode.INVALID if invalid and outcome is GroupOutcome.UNRESOLVABLE else _CODES[outcome]
+    # A success has no reason, and its verdict gets no message.
     return Verdict(code, reason, message if reason else "", invalid)
 
 
@@ -70,7 +71,7 @@ def left_out(plan: PlanGroupResult) -> dict[tuple[str, str], Verdict]:
     For example, a gang of 6 Pods has a minimum of 4, and only 5 fit.
     """
     if plan.root is None or plan.verdict.is_negative:
-        return {}
+        return {}  # the tree was not evaluated, or would not be placed
     return {
         (member.kind, member.name): Verdict(VerdictCode.UNSCHEDULABLE, MEMBER_OF_GROUP, member.message)
         for member in _members(plan.root)

@@ -132,7 +132,8 @@ class Actuator:
                 # The plan replaces the place that was kept for the caller between two of its calls. Suppose that hold
                 # stayed, and this plan were called off: the hold would then call off the other plans that count on
                 # these victims too, and all would start again for ever.
-                state.remove_related(Hold("").related(item).key)
+                hold_key = Hold("").related(item).key  # the key depends only on the item, not on the candidate
+                state.remove_related(hold_key)
             if item.uid in candidate_names:
                 self._reporter.nominate(item.uid, candidate_names[item.uid], message)
             else:
@@ -176,7 +177,8 @@ class Actuator:
     def _track(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str) -> Ongoing:
         """Create the record of a preemption, and index it by its members and by the items that it waits for."""
         awaited = set(filter(self._departures.is_leaving, (item.uid for item in (*plan.items, *plan.awaited))))
-        ongoing = Ongoing(preemptor, plan, profile, {member.item.uid for member in plan.placed}, awaited, bool(awaited))
+        waiting = {member.item.uid for member in plan.placed}
+        ongoing = Ongoing(preemptor, plan, profile, waiting, awaited, had_to_wait=bool(awaited))
         self.ongoing[ongoing.uid] = ongoing
         self._of_member.update(dict.fromkeys(ongoing.waiting, ongoing))
         for uid in awaited:
@@ -199,7 +201,8 @@ class Actuator:
             self._awaiting[uid].remove(ongoing)
             if not self._awaiting[uid]:
                 del self._awaiting[uid]
-        if ongoing.uid in self._timers:  # no task is running, so nothing else would conclude the evictions
+        # A preemption with a timer is between two tries, or has written. So no task would conclude its evictions.
+        if ongoing.uid in self._timers:
             self._timers.cancel(ongoing.uid)
             self._conclude(ongoing)
         for uid in sorted(ongoing.waiting):
@@ -224,6 +227,7 @@ class Actuator:
     async def _write(self, ongoing: Ongoing, dry_runs: Sequence[asyncio.Task[str]] = ()) -> None:
         """Make one try of a preemption's writes. Only the first try gets `dry_runs`, with its own dry run first."""
         try:
+            # `why` is "" while all is well. `_admit` and `_try_writes` describe the other values.
             why = await self._admit(ongoing, *dry_runs) if dry_runs else ""
             if why == "":
                 why = await self._try_writes(ongoing)
@@ -290,14 +294,17 @@ class Actuator:
         Return "" if all writes have succeeded, None if one has failed, or else why the plan no longer holds.
         """
         evictions = ongoing.evictions
+        # Before a retry, check the plan, because the cluster has had time to change.
         if ongoing.failures and (why := await self._objection(ongoing)):
             return why
+        # `confirm` writes a member's nomination. The preemption may end during those writes.
         if not await for_each(sorted(ongoing.waiting), self._reporter.confirm) or not self._is_current(ongoing):
             return None
         if self._tainter is not None and not await self._tainter.confirm(ongoing.tainted):
             return None if self._tainter.is_allowed else "the API server has refused the taint"
         if not await for_each(evictions, self._evictor.announce):
             return None
+        # The last check is needed only if somebody is harmed: a victim, or a caller whose reservation is `revoked`.
         if (evictions or self._validator.revoked(ongoing.plan)) and (why := await self._objection(ongoing)):
             return why
         if self._is_current(ongoing):
@@ -309,8 +316,9 @@ class Actuator:
         member_count = len(ongoing.waiting)
 
         def is_wanted() -> bool:
-            is_refused = ongoing.result == "failed"
-            return self._is_current(ongoing) and len(ongoing.waiting) == member_count and not is_refused
+            is_refused = ongoing.result == "failed"  # `remove` below sets this when the API server forbids an eviction
+            all_still_wait = len(ongoing.waiting) == member_count
+            return self._is_current(ongoing) and all_still_wait and not is_refused
 
         async def remove(eviction: Eviction) -> bool:
             is_done = await self._evictor.remove(eviction, is_wanted)
@@ -338,7 +346,9 @@ class Actuator:
         has_evicted = any(eviction.is_committed for eviction in ongoing.evictions)
         if is_refused or has_evicted:
             self._count_repeat(ongoing)
-        if why is None and self._is_current(ongoing) and not is_refused and ongoing.failures < len(RETRY_SECONDS):
+        has_write_failed = why is None
+        may_retry = not is_refused and ongoing.failures < len(RETRY_SECONDS)
+        if has_write_failed and may_retry and self._is_current(ongoing):
             self._set_timer(ongoing, RETRY_SECONDS[ongoing.failures])
             ongoing.failures += 1
             return
@@ -348,7 +358,7 @@ class Actuator:
         if not self._is_current(ongoing):
             return
         if why != "":
-            ongoing.result = "cancelled" if why else "failed"
+            ongoing.result = "failed" if has_write_failed else "cancelled"
             why = why or "a write failed"
             title = subject_of(ongoing.preemptor).title
             self._telemetry.log.warning("called off a preemption", preemptor=title, reason=why)
@@ -366,7 +376,8 @@ class Actuator:
         if ongoing.is_counted or ongoing.has_progress:
             return
         ongoing.is_counted = True
-        if ongoing.uid in self._reader.state.items or self._reader.state.groups.get(ongoing.uid):
+        still_exists = ongoing.uid in self._reader.state.items or self._reader.state.groups.get(ongoing.uid)
+        if still_exists:
             self._limits.count_repeat(ongoing.uid, self._reader.clock.monotonic())
 
     def _is_ahead_of_higher_priority(self, ongoing: Ongoing) -> bool:
@@ -435,6 +446,7 @@ class Actuator:
             if why and self._is_current(ongoing) and not self._dry_runs:
                 self.end(ongoing, why)
                 self._wake(ongoing.uid, skip_backoff=bool(ongoing.awaited))
+        # For example, a review that took 0.1 s allows the next one 5 s after its start.
         self._next_review = began + (clock.monotonic() - began) / _REVIEW_SHARE
 
     async def pause_lost_places(self, ongoing: Ongoing, pause: Pause) -> None:
@@ -463,7 +475,8 @@ class Actuator:
         after = change.after
         if before is not None and not is_waiting(after):
             self._stopped_waiting(before.uid, after)
-        if self.ongoing and after and not (before and before.assigned) and is_foreign(self._reader, after):
+        was_assigned = before is not None and before.assigned
+        if self.ongoing and after and not was_assigned and is_foreign(self._reader, after):  # another scheduler's
             self._note_intruder(after)
         if change.group and self._reader.state.groups.get(change.group) is None:
             self._group_deleted(change.group)

@@ -55,8 +55,8 @@ class BindCheck:
         """
         member = self._most_doubtful(plan)
         failures = self._health.failures(member.item.uid)
-        # A dry run says nothing about failures of claims, and an assignment that is no binding has no dry run. In those
-        # cases the history of real binds decides.
+        # A dry run says nothing about failures of claims (`in_pre_bind`), and a Run, whose assignment is no binding,
+        # has no dry run. In those cases the history of real binds decides.
         if failures.is_persistent and (failures.in_pre_bind or not self._target(member)):
             return f"the last {failures.count} binds of {member.item.title} have failed"
         item = member.item
@@ -85,7 +85,9 @@ class BindCheck:
     def _is_admitted(self, member: Placed) -> bool:
         """Whether a member's dry run has succeeded and still counts, or the member needs none."""
         uid = member.item.uid
-        return not self._target(member) or self._admitted.get(uid) == self._health.failures(uid).count
+        if not self._target(member):
+            return True
+        return self._admitted.get(uid) == self._health.failures(uid).count
 
     def _start(self, preemptor: str, member: Placed) -> asyncio.Event:
         """Start a member's dry run, unless one is in flight. Return the event to wait for."""
@@ -120,7 +122,7 @@ class BindCheck:
             return
         self._admitted[item.uid] = self._health.failures(item.uid).count
         if was_put_off:
-            self._queue.activate(preemptor, clock.monotonic(), reset=True)
+            self._queue.activate(preemptor, clock.monotonic(), reset=True)  # `reset` ends the key's backoff
 
     async def _send(self, item: Item, target: str) -> str:
         """Return "" if the API server accepts the dry run, or else why not."""

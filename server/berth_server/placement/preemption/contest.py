@@ -67,11 +67,14 @@ class Contest:
         """Whether the next plan may evict an item."""
         if victim.assigned_name in self._avoided or victim.uid in self._spared:
             return False
+        # Lost places are looked up only once a plan has needed one.
         if self.paused_until and paused_until(self._reader.state, victim):
             return False
         # Once one replacement has intruded, any other that fits nowhere now will too, so rule those victims out as
         # well. Until then, skip that costly check.
-        return not (self._spared and self._is_replaced(victim)) or self._fits_somewhere(self._replacement(victim))
+        if self._spared and self._is_replaced(victim):
+            return self._fits_somewhere(self._replacement(victim))
+        return True
 
     async def is_lost(self, plan: Preemption) -> bool:
         """Whether intruders would keep the preemptor from its place. If so, `allows` rules this plan out."""
@@ -165,6 +168,7 @@ class Contest:
         """
         reader = self._reader
         state = self._reader.state
+        # With the extender, Berth itself binds the other scheduler's Pods, and keeps them out of held capacity.
         if has_extender(state, plan.placed[0].item.kind):
             return []
         binding = []
@@ -222,6 +226,8 @@ class Contest:
         if self.lost >= _NARROW_ROUNDS:
             pending = {intruder.item.template: intruder.item for intruder in intruders if not intruder.item.assigned}
             for rival in pending.values():
+                # Avoid every candidate on which evictions could make this rival fit. Its scheduler ignores Berth's
+                # holds, and so does the copy that `above_holds` returns.
                 cycle = self._reader.new_cycle(above_holds(rival))
                 self._avoided.update(cycle.view.columns.names[row] for row in np.flatnonzero(possible_rows(cycle)))
 
@@ -233,6 +239,7 @@ class Contest:
     def _is_unguarded(self, rival: Item) -> bool:
         """Whether neither the extender nor the taint would keep a rival away."""
         state = self._reader.state
+        # The extender keeps held capacity only from rivals that do not outrank the preemptor.
         if has_extender(state, rival.kind) and state.groups.priority_of(rival) <= self._priority:
             return False
         return not self._taints or tolerates_taint(rival, self._reader.kind(rival).schedulers)
@@ -245,7 +252,8 @@ class Contest:
         key = rival.namespace, rival.template, rival.uid
         if key not in self._fits_now:
             try:
-                self._fits_now[key] = not self._reader.new_cycle(above_holds(rival)).filter().all()
+                codes = self._reader.new_cycle(above_holds(rival)).filter()  # 0 for each feasible candidate
+                self._fits_now[key] = not codes.all()
             except PluginError:
                 self._fits_now[key] = False
         return self._fits_now[key]

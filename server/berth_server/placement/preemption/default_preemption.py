@@ -79,7 +79,7 @@ class _PreemptionWait(Frozen):
     reason: WaitReason = WaitReason.UNSCHEDULABLE
     seconds: float | None = None
     """When to plan again even without an event."""
-    own: bool = False
+    is_own: bool = False
     """Whether this applies to this preemptor alone. Otherwise the queue applies it to all equal keys too."""
 
 
@@ -128,7 +128,8 @@ class DefaultPreemption(PostFilter):
     @property
     def open_writes(self) -> int:
         """Nonzero while a write may still be applied, so that no other replica may lead yet."""
-        return self._dispatcher.in_flight(Lane.EVICT) + (self._evictor.uncertain_until > self._reader.clock.monotonic())
+        has_uncertain_write = self._evictor.uncertain_until > self._reader.clock.monotonic()
+        return self._dispatcher.in_flight(Lane.EVICT) + int(has_uncertain_write)
 
     def in_flight(self) -> InFlight:
         """Return the effects of the preemptions in progress, which a new plan must allow for."""
@@ -185,7 +186,9 @@ class DefaultPreemption(PostFilter):
         if verdict is None:
             return PostFilterResult()
         until = None if verdict.seconds is None else self._reader.clock.monotonic() + verdict.seconds
-        return PostFilterResult(_suffix(request, verdict.text), not verdict.own, verdict.reason, until)
+        return PostFilterResult(
+            suffix=_suffix(request, verdict.text), shared=not verdict.is_own, reason=verdict.reason, until=until
+        )
 
     # --- eligibility ----------------------------------------------------------------------------------------------
 
@@ -224,7 +227,10 @@ class DefaultPreemption(PostFilter):
     def _explain_lingering(self, request: PostFilterRequest, ongoing: Ongoing, placed: Placed) -> str:
         """Return what an item waits for now that its victims have gone, and show that in its status."""
         profile, code = self._rejection(placed, request.profile)
-        lacks_devices = code and profile.reasons[code - 1][0] == DYNAMIC_RESOURCES
+        lacks_devices = False
+        if code:
+            plugin, _reason = profile.reasons[code - 1]  # codes count from 1, because 0 means feasible
+            lacks_devices = plugin == DYNAMIC_RESOURCES
         text = _AWAITS_DEVICES if lacks_devices else _AWAITS_VOLUMES
         item = self._reader.state.items.get(placed.item.uid)
         # The preemption may have ended while its devices were checked.
@@ -260,7 +266,10 @@ class DefaultPreemption(PostFilter):
             if (candidate := state.candidate_named(item.pool, item.nominated))
         )
         awaited = tuple(state.items[uid] for uid in sorted(self._departures.on(member.candidate for member in placed)))
-        return Preemption(priority, placed, (), awaited, Cost(0, NO_PRIORITY, 0), ()) if awaited else None
+        if not awaited:
+            return None
+        no_cost = Cost(violations=0, priority=NO_PRIORITY, items=0)
+        return Preemption(priority, placed, victims=(), awaited=awaited, cost=no_cost, budgets=())
 
     def _is_unresolvable(self, placed: Placed, profile: str) -> bool:
         """Whether a member's nominated candidate rejects it for a reason that no eviction lifts."""
@@ -285,6 +294,7 @@ class DefaultPreemption(PostFilter):
         kinds = {name for name in kinds if self._config.runs or not self._reader.kinds[name].writes.can_unassign}
         if any(kind in kinds and placed_priority < priority for kind, placed_priority in state.occupancy.priorities):
             return True
+        # A member is evicted with the priority of its group, which may be lower than its own.
         return bool(kinds) and any(group.priority < priority for group in state.groups)
 
     def _protects(self, item: Item) -> bool:
@@ -297,11 +307,14 @@ class DefaultPreemption(PostFilter):
             return True
         kind = POD_GROUP
         name = item.group
-        for _ in range(MAX_DEPTH if name else 0):
-            group = self._reader.state.groups.named(kind, item.namespace, name or "")
+        if not name:
+            return False
+        for _ in range(MAX_DEPTH):
+            group = self._reader.state.groups.named(kind, item.namespace, name)
             if group is None:
                 # If Berth watches this kind, the group really does not exist.
                 return kind not in self._ingest.views or self._ingest.views[kind].absent is not None
+            # The group was derived from its members, and Berth may not list the other project's PodGroup behind it.
             if is_unreadable(self._reader.state.related, group.source) and not group.all_together:
                 return True
             kind = COMPOSITE_POD_GROUP
@@ -336,18 +349,21 @@ class DefaultPreemption(PostFilter):
         # A plan that awaits the victims of another plan counts as evicting. It can make that other plan call its
         # evictions off, and must then evict those victims itself.
         evicts = plan.victims or not self._departures.evicting.isdisjoint(item.uid for item in plan.awaited)
-        if (evicts or self._validator.revoked(plan)) and (limited := self._limited(request)):
+        is_harmful = evicts or self._validator.revoked(plan)  # a caller's reservation is protected like a victim
+        if is_harmful and (limited := self._limited(request)):
             return limited
         if refusal := self._bind_check.objection(subject_of(preemptor).uid, plan):
-            return _PreemptionWait(refusal, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, own=True)
+            return _PreemptionWait(refusal, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, is_own=True)
         generation = self._reader.state.generation
         why = await self._validator.objection(preemptor, plan, request.profile, request.pause)
+        # The planning and the check have paused. Meanwhile the Lease, a member or the waiting caller may have gone.
         if why or not self._reader.replica.leader or not self._is_available(plan) or not self._is_wanted(preemptor):
             return _PreemptionWait(
-                why or "the cluster has changed", WaitReason.PREEMPTION_BLOCKED, SOON_SECONDS, own=True
+                why or "the cluster has changed", WaitReason.PREEMPTION_BLOCKED, SOON_SECONDS, is_own=True
             )
+        # If a caller waits in line for the preemptor, evict nobody for places that its quota would refuse.
         if excess := self._quota.refusal_in_line(subject_of(preemptor).uid, [member.item for member in plan.placed]):
-            return _PreemptionWait(excess.message, WaitReason.PREEMPTION_LIMITED, RECHECK_SECONDS, own=True)
+            return _PreemptionWait(excess.message, WaitReason.PREEMPTION_LIMITED, RECHECK_SECONDS, is_own=True)
         return self._start(request, plan, is_exact=generation == self._reader.state.generation)
 
     def _is_available(self, plan: Preemption) -> bool:
@@ -365,16 +381,17 @@ class DefaultPreemption(PostFilter):
         if plan.reason is Obstacle.NEVER:
             return _PreemptionWait(_NEVER if plan is POLICY_NEVER else plan.message)
         if plan.reason is Obstacle.NAMESPACE_TERMINATING:
-            return _PreemptionWait(f"not eligible, because {plan.message}.", own=True)
+            return _PreemptionWait(f"not eligible, because {plan.message}.", is_own=True)
         if plan.reason is Obstacle.CLUSTER_CHANGED:
-            return _PreemptionWait(plan.message, WaitReason.PREEMPTION_BLOCKED, SOON_SECONDS, own=True)
+            return _PreemptionWait(plan.message, WaitReason.PREEMPTION_BLOCKED, SOON_SECONDS, is_own=True)
         if plan.is_paused:
             self._telemetry.metrics.preemptions_limited["lost_place"].inc()
             return _PreemptionWait(plan.message, WaitReason.PREEMPTION_CONTESTED, RECHECK_SECONDS)
         state = self._reader.state
         priority = subject_of(request.preemptor).priority
+        # A budget, a victim's run time or a rival can change the answer without any event that wakes the key.
         may_change = self._config.hard_budgets or self._config.min_run_time or plan.reason is Obstacle.CONTESTED
-        lacks_a_list = any(view.overdue for view in self._ingest.views.values())
+        lacks_a_list = any(view.overdue for view in self._ingest.views.values())  # a list request is still running
         seconds = RECHECK_SECONDS if may_change or lacks_a_list else LATER_SECONDS
         being_bound = state.reserved.keys() - self._reservations.of_callers()
         if any(state.groups.priority_of(state.items[uid]) < priority for uid in being_bound if uid in state.items):
@@ -389,11 +406,11 @@ class DefaultPreemption(PostFilter):
         now = self._reader.clock.monotonic()
         if uid in self.actuator.giving_way:
             text = "a higher priority has taken over its victims, and plans first"
-            return _PreemptionWait(text, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, own=True)
+            return _PreemptionWait(text, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, is_own=True)
         text = self._limits.objection(uid, now)
         if (allowed_at := self._limits.repeat_allowed_at(uid)) > now:
             self._telemetry.metrics.preemptions_limited["repeats"].inc()
-            return _PreemptionWait(text, WaitReason.PREEMPTION_LIMITED, allowed_at - now, own=True)
+            return _PreemptionWait(text, WaitReason.PREEMPTION_LIMITED, allowed_at - now, is_own=True)
         if (allowed_at := self._limits.rate_allows_at()) > now:
             self._telemetry.metrics.preemptions_limited["rate"].inc()
             return _PreemptionWait(text, WaitReason.PREEMPTION_LIMITED, allowed_at - now)
@@ -417,7 +434,9 @@ class DefaultPreemption(PostFilter):
             related = ObjectRef(subject.kind, subject.namespace, subject.name, subject.uid)
             text = f"found a placement for podgroup, {victims}"
         message = request.message + _suffix(request, text) + self._victim_note(request, plan)
-        result = Result((), Diagnosis(0, 0, (), message), self._described(request, plan))
+        # The decision places nothing yet and runs no filters, so it has only the message and the plan.
+        diagnosis = Diagnosis(considered=0, feasible=0, reasons=(), message=message)
+        result = Result(placements=(), diagnosis=diagnosis, preemption=self._described(request, plan))
         basis = Basis.SNAPSHOT if is_exact else Basis.INTERLEAVED
         decision_id = self._decisions.record(subject, result, request.owner, request.profile, basis)
         cause = EvictionCause(f"Preempted by {what} {subject.uid} on node {place}", related, decision_id)
@@ -449,6 +468,7 @@ class DefaultPreemption(PostFilter):
         victims = tuple(
             RecordedVictim(item.kind, item.namespace, item.name, item.uid, item.assigned_name) for item in plan.items
         )
+        # A replay must remove these items too, such as those that were leaving anyway.
         others = self._validator.gone(request.preemptor, plan) - {victim.uid for victim in victims}
         return Preempted(nominations, victims, tuple(sorted(others)))
 
@@ -456,10 +476,10 @@ class DefaultPreemption(PostFilter):
 def _wait_for_place(ongoing: Ongoing, text: str) -> _PreemptionWait:
     """Return the wait of a preemptor that has a place. The actuator ends it when the last victim has gone."""
     if ongoing.awaited:
-        return _PreemptionWait(text, WaitReason.PREEMPTING, LATER_SECONDS, own=True)
+        return _PreemptionWait(text, WaitReason.PREEMPTING, LATER_SECONDS, is_own=True)
     # Without victims nothing wakes the key. A pause keeps it from spinning if its next attempt fails again.
     return _PreemptionWait(
-        text, WaitReason.NOMINATED, SOON_SECONDS if ongoing.is_writing else RECHECK_SECONDS, own=True
+        text, WaitReason.NOMINATED, SOON_SECONDS if ongoing.is_writing else RECHECK_SECONDS, is_own=True
     )
 
 

@@ -65,7 +65,7 @@ class Departures:
     def evicted(self, uid: str) -> None:
         """Record that the API server has accepted an eviction. The watch has until the timeout to show it."""
         if uid in self.evicting:
-            self._expect(uid, 0.0)
+            self._expect(uid, grace=0.0)
 
     def spare(self, uid: str) -> None:
         """Record that a victim will not be evicted after all."""
@@ -77,13 +77,17 @@ class Departures:
         before = change.before
         after = change.after
         if after is not None and after.terminating and after.holds_capacity:
-            if before is None or not before.terminating or before.gone_by != after.gone_by:
+            # `gone_by` is the end of the grace period, which a second deletion can shorten.
+            has_new_deadline = before is None or not before.terminating or before.gone_by != after.gone_by
+            if has_new_deadline:
                 self.evicting.discard(after.uid)
                 self.stuck.discard(after.uid)
                 wall = self._reader.clock.wall()
-                self._expect(after.uid, ((after.gone_by or wall) - wall) / SECOND)
+                grace_left = ((after.gone_by or wall) - wall) / SECOND
+                self._expect(after.uid, grace_left)
         elif before is not None and (self.is_leaving(before.uid) or before.uid in self.stuck):
             stays = after is not None and after.holds_capacity and after.assigned_name == before.assigned_name
+            # If the item stays but was terminating before, its deletion was undone.
             if not stays or before.terminating:
                 self._forget(before.uid)
 
@@ -124,6 +128,9 @@ class Departures:
         for charge in self._charges:
             for key, (version, count) in charge.budgets.items():
                 budget = self._reader.state.related.get(key)
-                if budget is not None and (budget.version == version or now < charge.evicted_at + BUDGET_LAG_SECONDS):
+                if budget is None:
+                    continue
+                is_status_unchanged = budget.version == version
+                if is_status_unchanged or now < charge.evicted_at + BUDGET_LAG_SECONDS:
                     spent[budget.uid, budget.version] += count
         return spent

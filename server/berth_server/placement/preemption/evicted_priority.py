@@ -18,6 +18,7 @@ def evicted_priority(state: ClusterState, item: Item, candidate_uid: str, plan: 
     """
     priorities = []
     if plan is not None and any(member.candidate == candidate_uid for member in plan.placed):
+        # `items` are the plan's victims, and `awaited` the items that were leaving already and whose capacity it needs.
         removed = map(state.groups.priority_of, (*plan.items, *plan.awaited))
         # An item of the same or a higher priority was leaving anyway.
         priorities = [priority for priority in removed if priority < plan.priority]

@@ -48,7 +48,7 @@ class EvictionCause(Frozen):
 class Eviction(Mutable, eq=False):
     """The eviction of one victim unit. The sets hold UIDs."""
 
-    left: dict[str, Item]
+    remaining: dict[str, Item]
     """The items that have yet to be removed, as they were when they were chosen."""
     writes: EvictionWrites
     cause: EvictionCause
@@ -103,28 +103,28 @@ class Evictor:
 
     def begin(self, eviction: Eviction) -> None:
         """Treat the victims as leaving. The caller must `conclude` the eviction."""
-        self._owners.update(dict.fromkeys(eviction.left, eviction))
-        self._departures.evicting.update(eviction.left)
+        self._owners.update(dict.fromkeys(eviction.remaining, eviction))
+        self._departures.evicting.update(eviction.remaining)
         self._departures.charge(eviction.charge)
 
     async def announce(self, eviction: Eviction) -> bool:
         """Write the announcement to the victims that lack it. Return whether all have it now."""
-        return await for_each(eviction.left.keys() - eviction.announced, partial(self._announce, eviction))
+        return await for_each(eviction.remaining.keys() - eviction.announced, partial(self._announce, eviction))
 
     async def remove(self, eviction: Eviction, is_wanted: Callable[[], bool]) -> bool:
         """Remove the victims, and return whether all are gone. `is_wanted` is asked just before the first write."""
         # The first removal goes alone: if it is refused, the unit is still whole.
-        while eviction.left and not eviction.is_committed:
-            if not await self._remove(eviction, min(eviction.left), is_wanted):
+        while eviction.remaining and not eviction.is_committed:
+            if not await self._remove(eviction, min(eviction.remaining), is_wanted):
                 return False
-        return await for_each(eviction.left, partial(self._remove, eviction))
+        return await for_each(eviction.remaining, partial(self._remove, eviction))
 
     def conclude(self, eviction: Eviction) -> int:
         """Complete a committed unit in the background, and call off anything else. Return how many items are spared."""
         now = self._reader.clock.monotonic()
         completes = eviction.is_committed and eviction.is_unit
         spared = 0 if completes else self._spare(eviction)
-        if eviction.left:
+        if eviction.remaining:
             self._clean_up(eviction, completes=completes, failures=0, until=now + marks.LIFETIME_SECONDS)
         return spared
 
@@ -134,6 +134,7 @@ class Evictor:
             return
         self._has_resumed = True
         for unit in marks.interrupted(self._reader.state, self._reader.clock.wall()):
+            # The preemptor is not known any more, so the victims' message says only "preemptor".
             writes = self._reader.kind(unit.items[0]).writes.eviction(None, "preemptor", unit.mark)
             cause = EvictionCause("Preempted with the other members of its group")
             eviction = Eviction({item.uid: item for item in unit.items}, writes, cause, BudgetCharge({}), is_unit=True)
@@ -176,7 +177,7 @@ class Evictor:
         # but only the watch can confirm that.
         if error is not None and not isinstance(error, NotFoundError):
             return False
-        victim = eviction.left.pop(uid)
+        victim = eviction.remaining.pop(uid)
         self._disown(eviction, [uid])
         self._departures.evicted(uid)
         if is_written or uid in eviction.unsure:
@@ -194,7 +195,7 @@ class Evictor:
         if error is not None:
             return False
         item = self._victim(eviction, uid)
-        victim = eviction.left.pop(uid)
+        victim = eviction.remaining.pop(uid)
         self._disown(eviction, [uid])
         if item is None and uid in eviction.unsure:
             self._report(victim, eviction.cause)  # its removal was applied after all
@@ -203,8 +204,10 @@ class Evictor:
     def _victim(self, eviction: Eviction, uid: str) -> Item | None:
         """Return the current version of a victim, or None if it no longer needs to be evicted."""
         item = self._reader.state.items.get(uid)
-        is_there = item is not None and item.holds_capacity and not item.terminating
-        return item if item and is_there and item.assigned_name == eviction.left[uid].assigned_name else None
+        if item is None or not item.holds_capacity or item.terminating:
+            return None
+        is_where_chosen = item.assigned_name == eviction.remaining[uid].assigned_name
+        return item if is_where_chosen else None
 
     async def _send(
         self, eviction: Eviction, uid: str, write: Write | None, is_needed: Callable[[Item], bool] = lambda _: True
@@ -215,7 +218,7 @@ class Evictor:
             item = self._victim(eviction, uid)
             return change_item(item, write) if item and write and is_needed(item) else None
 
-        title = eviction.left[uid].title
+        title = eviction.remaining[uid].title
         try:
             return await self._dispatcher.send_if_needed(desired, Lane.EVICT), None
         except (ConflictError, NotFoundError) as error:
@@ -233,7 +236,7 @@ class Evictor:
 
     def _protect(self, uid: str) -> None:
         """Keep an item from being chosen for PROTECTION_SECONDS, and drop the protections that have ended."""
-        self._refused.pop(uid, None)
+        self._refused.pop(uid, None)  # so that it moves to the end of the dict
         self._refused[uid] = self._reader.clock.monotonic() + PROTECTION_SECONDS
         while not self.is_protected(oldest := next(iter(self._refused))):
             del self._refused[oldest]
@@ -256,10 +259,10 @@ class Evictor:
         """Stop treating the remaining victims as leaving. Return how many of them were certainly not removed."""
         if not eviction.is_committed:
             self._departures.refund(eviction.charge)
-        for uid in eviction.left:
+        for uid in eviction.remaining:
             if self._owners.get(uid) is eviction:
                 self._departures.spare(uid)
-        return len(eviction.left.keys() - eviction.unsure)
+        return len(eviction.remaining.keys() - eviction.unsure)
 
     def _disown(self, eviction: Eviction, uids: Iterable[str]) -> None:
         for uid in uids:
@@ -277,17 +280,17 @@ class Evictor:
                 await self.announce(eviction)  # one member that refuses it must not keep the others running
                 await self.remove(eviction, lambda: True)
             else:
-                await for_each(eviction.left, partial(self._withdraw, eviction))
-            at = self._reader.clock.monotonic() + backoff(failures + 1, lambda: 0.0, RETRY_LIMIT)
-            if eviction.left and at < until:
+                await for_each(eviction.remaining, partial(self._withdraw, eviction))
+            at = self._reader.clock.monotonic() + backoff(failures + 1, jitter=lambda: 0.0, limit=RETRY_LIMIT)
+            if eviction.remaining and at < until:
                 again = partial(self._clean_up, eviction, completes=completes, failures=failures + 1, until=until)
                 serial = next(self._serials)
                 self._clean_ups[serial] = again
                 self._retries.set(serial, at)
-            elif eviction.left:
-                self._telemetry.log.error("gave up on an eviction", item=next(iter(eviction.left.values())).title)
+            elif eviction.remaining:
+                self._telemetry.log.error("gave up on an eviction", item=next(iter(eviction.remaining.values())).title)
                 self._spare(eviction)
-                self._disown(eviction, eviction.left)
+                self._disown(eviction, eviction.remaining)
 
         self._dispatcher.tasks.start(work(), "clean up an eviction")
 

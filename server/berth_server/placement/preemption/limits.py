@@ -35,6 +35,7 @@ class EvictionLimits:
 
     def rate_allows_at(self) -> float:
         """Return when the rate limit allows the next preemption."""
+        # The bucket is empty one minute before it is full, and has its first token one eviction's time after that.
         return self._full_at - _MINUTE + self._seconds_per_eviction
 
     def take(self, evictions: int, now: float) -> None:

@@ -16,10 +16,12 @@ _LOST_PLACE: Final = "LostPlace"
 
 def lost_place(candidate: Candidate, until: int) -> Related:
     """Return the object that pauses preemption on a candidate. `until` is in wall microseconds."""
-    return Related(candidate.pool, _LOST_PLACE, candidate.pool.namespace, candidate.name, "", 0, until)
+    pool = candidate.pool
+    return Related(pool, _LOST_PLACE, pool.namespace, candidate.name, uid="", version=0, value=until)
 
 
 def paused_until(state: ClusterState, victim: Item) -> int | None:
     """Return when preemption may go on where an item runs, or None if it is not paused."""
+    # A related object's key is (kind of item, kind of object, namespace, name).
     pause = state.related.get((victim.kind, _LOST_PLACE, victim.pool.namespace, victim.assigned_name))
     return None if pause is None else pause.value

@@ -53,11 +53,13 @@ def interrupted(state: ClusterState, wall: int) -> Iterator[Interrupted]:
     for item in state.items.values():
         if item.eviction_mark and item.holds_capacity and not item.terminating:
             group = disruption_root(state, item)
+            # An item whose group is gone, or is no longer of mode `all`, goes under "". Its mark is withdrawn below.
             by_group["" if group is None else group.uid].append(item)
     for uid, marked in by_group.items():
         mark = max(item.eviction_mark for item in marked)  # the latest, because a mark begins with its time
         group = state.groups.get(uid)
         (seconds, _, digest) = mark.partition("-")
+        # `abs`, because the last leader's clock may have been ahead of this one.
         if group is None or abs(wall // SECOND - int(seconds)) > LIFETIME_SECONDS:
             yield Interrupted(marked, mark, is_split=False)
             continue

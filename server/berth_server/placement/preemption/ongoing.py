@@ -71,8 +71,10 @@ def eviction_of(
     """Return the eviction of one of a plan's victim units, with its writes and its charge to the budgets."""
     kind = reader.kind(unit.items[0])
     is_unit = len(unit.items) > 1
+    # The victims' kind builds the writes. It gets a member of that kind, as an item that the capacity is for.
     member = next((member.item for member in plan.placed if member.item.kind == kind.name), None)
     mark = mark_of(unit.items, reader.clock.wall()) if is_unit else ""
+    # Count the unit's evictions against each PodDisruptionBudget. `unit.budgets` has the budgets' keys for each item.
     counts = Counter(key for keys in unit.budgets for key in keys)
     versions = {use.budget.key: use.budget.version for use in plan.budgets} if counts else {}
     charge = BudgetCharge({key: (versions[key], count) for key, count in counts.items()})

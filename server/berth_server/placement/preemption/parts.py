@@ -47,7 +47,10 @@ class PreemptionParts:
         return None if self.post_filter is None else self.post_filter.actuator.ongoing.get(uid)
 
     def _in_flight(self) -> InFlight:
-        """Return what a new plan must allow for: the preemptions in progress, and the reservations that can yield."""
+        """Return what a new plan must allow for: the preemptions in progress, and the reservations that can yield.
+
+        A reservation can yield if its bind still waits for claims (`pre_binding`), or if a caller has made it.
+        """
         flight = self.post_filter.in_flight() if self.post_filter else InFlight()
         reservations = self._reservations
         return replace(flight, pre_binding=reservations.pre_binding(), revocable=reservations.of_callers())

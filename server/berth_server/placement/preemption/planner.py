@@ -12,7 +12,7 @@ Previews and real preemptions both use this planner, with the same config, so a 
 plan is computed in short steps, so the cluster can change before the caller acts on it.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -45,6 +45,7 @@ from berth_server.placement.preemption.search.result import NoPreemption, Obstac
 from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules, disruption_root
 from berth_server.placement.preemption.validity import departed_for
+from berth_server.state.reservations import Reservation
 from berth_server.state.trial import Trial
 from berth_server.state.view_sources import Departed
 
@@ -55,7 +56,7 @@ LONG_WAIT_SECONDS: Final = 300
 
 
 class _Request(Frozen):
-    """The members to place. With `alone`, the tree only wraps an item without a group."""
+    """The members to place. With `is_lone_item`, the tree only wraps an item without a group."""
 
     tree: Tree
     priority: int
@@ -63,7 +64,7 @@ class _Request(Frozen):
     pause: Pause
     fitting: Sequence[Placed] = ()
     """The members that need no preemption."""
-    alone: bool = False
+    is_lone_item: bool = False
     resizing: Item | None = None
     """The one member, if it is assigned already and wants to grow."""
 
@@ -94,9 +95,8 @@ class PreemptionPlanner:
         """Plan for a pending item that is in no group. The item needs a UID."""
         if not item.preempts:
             return POLICY_NEVER
-        return await self._plan(
-            _Request(Leaf(item.name, 1, (item,)), item.priority, profile, self._steps(pause), alone=True)
-        )
+        leaf = Leaf(item.name, minimum=1, pending=(item,))
+        return await self._plan(_Request(leaf, item.priority, profile, self._steps(pause), is_lone_item=True))
 
     async def for_tree(
         self, ready: ReadyTree, *, profile: str = "", pause: Pause | None = None, after: Outcome | None = None
@@ -121,17 +121,19 @@ class PreemptionPlanner:
             return NoPreemption(Obstacle.NEVER, "the priority and policy of its group are unknown")
         if not self._policy_allows(root if isinstance(root, Group) else None, [item]):
             return POLICY_NEVER
+        # The item's Node and the item's profile must both allow it.
         if (
             candidate is None
             or not facts_of(candidate).resize_preemption
             or not self.reader.profile_of(item).preempts_to_resize
         ):
             return NoPreemption(Obstacle.NEVER, "preemption for a resize is turned off")
-        leaf = Leaf(item.name, 1, (item,))
+        leaf = Leaf(item.name, minimum=1, pending=(item,))
         return await self._plan(_Request(leaf, state.groups.priority_of(item), "", self._steps(None), resizing=item))
 
     def knows_budgets(self, kind: str) -> bool:
         """Whether Berth may list the budgets of this kind of item."""
+        # The state has a related object with this key while the API server forbids the list.
         return (kind, FORBIDDEN, "", BUDGET) not in self.reader.state.related
 
     def _policy_allows(self, root: Group | None, members: Iterable[Item]) -> bool:
@@ -181,8 +183,10 @@ class PreemptionPlanner:
         for _ in range(ROUNDS):
             plan = await self._quickest(request, _Limits(allows=contest.allows))
             if plan is None and (contest.lost or contest.paused_until):
-                break
-            if not isinstance(plan, Preemption) or not plan.victims or not await contest.is_lost(plan):
+                break  # an earlier round had victims, so only other schedulers are in the way
+            if not isinstance(plan, Preemption) or not plan.victims:
+                return plan  # no eviction could be in vain
+            if not await contest.is_lost(plan):
                 return plan
         kind = next(item.kind for leaf in leaves(request.tree) for item in leaf.pending)
         if taints:
@@ -231,7 +235,7 @@ class PreemptionPlanner:
                 return choose_for_resize(units, item)
             try:
                 context = await self._context(request, departed)
-                preemption = await choose(context, units, request.tree, alone=request.alone)
+                preemption = await choose(context, units, request.tree, alone=request.is_lone_item)
                 # The search has assumed that ended items release their devices and volumes. Record that in the plan
                 # only if the placement depends on it.
                 if preemption and departed is not None and await self._needs_release(request, preemption):
@@ -241,6 +245,7 @@ class PreemptionPlanner:
             except (PinnedError, PluginError) as error:
                 return NoPreemption(Obstacle.ERROR, str(error))
             if preemption is None or self._has_candidates(preemption):
+                # A victim that is only reserved is not evicted, but loses its reservation.
                 return preemption and preemption.sparing_reserved()
         return NoPreemption(Obstacle.CLUSTER_CHANGED, f"the cluster changed during each of {TRIES} searches")
 
@@ -250,7 +255,7 @@ class PreemptionPlanner:
         So nobody is evicted for what is about to be released, unless the preemptor has waited for that in vain once.
         """
         members = [item for leaf in leaves(request.tree) for item in leaf.pending]
-        uid = members[0].uid if request.alone else request.tree.uid
+        uid = members[0].uid if request.is_lone_item else request.tree.uid
         return None if uid in self.in_flight().waited_in_vain else departed_for(self.reader, members)
 
     async def _needs_release(self, request: _Request, plan: Preemption) -> bool:
@@ -301,24 +306,26 @@ class PreemptionPlanner:
         state = self.reader.state
         now = self._now()
         priority = request.priority
-        # A kubelet grants a resize without regard to reservations.
+        # The `revocable` reservations are those of callers, which a plan may end. That would not help a resize,
+        # which a kubelet grants without regard to reservations.
         revocable = flight.revocable if request.resizing is None else {}
         # A reserved item of lower priority that still waits for its claims gives way, so it counts as leaving.
         yielding = {uid for uid in flight.pre_binding if state.groups.priority_of(state.items[uid]) < priority}
         latest_start = now - config.min_run_time * SECOND
 
         def is_young(item: Item) -> bool:
-            if config.min_run_time <= 0:
-                return False
-            started = revocable[item.uid].created_at if item.uid in revocable else item.started or item.arrival
-            return started > latest_start
+            return config.min_run_time > 0 and _start_of(item, revocable) > latest_start
 
         def can_evict(item: Item) -> bool:
             kind = kinds.of(item)
             if kind.writes.can_unassign and not config.runs:
                 return False  # Runs are victims only with `preemption.runs`
-            if is_young(item) or (item.assigned and not kind.eligibility.can_evict(item)) or flight.protects(item):
+            if is_young(item):
                 return False
+            if item.assigned and not kind.eligibility.can_evict(item):
+                return False
+            if flight.protects(item):
+                return False  # for example, the API server has lately refused to evict it
             if item.grace_seconds > limits.seconds or not limits.allows(item):
                 return False
             if item.priority >= priority and not self._has_group_priority(item):
@@ -370,6 +377,13 @@ class PreemptionPlanner:
         ]
         message = f"no evictions below priority {priority} would make it fit"
         return NoPreemption(Obstacle.NOT_HELPFUL, f"{message} ({'; '.join(limits)})" if limits else message)
+
+
+def _start_of(item: Item, revocable: Mapping[str, Reservation]) -> int:
+    """Return since when an item has had its place, in wall microseconds. If that is unknown, return its creation."""
+    if item.uid in revocable:
+        return revocable[item.uid].created_at  # a caller has only reserved it
+    return item.started or item.arrival
 
 
 POLICY_NEVER: Final = NoPreemption(Obstacle.NEVER, "its preemptionPolicy is Never")

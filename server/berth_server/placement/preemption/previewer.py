@@ -71,7 +71,7 @@ class Previewer:
             if isinstance(what, InlineGroup):
                 await check_size(self._trees.context(self._read.profile, self._steps), ready.tree, "inline_group")
         if refusal := Admission(self._reader).refusal(draft.new_members, draft.new_groups):
-            return _unevaluated(self._result(title, 0), refusal)
+            return _unevaluated(self._result(title, priority=0), refusal)
         return _with_caveats(await self._of_tree(ready, title), draft.caveats())
 
     async def _of_item(self, item: Item) -> PreviewResult:
@@ -81,29 +81,30 @@ class Previewer:
         result = self._result(item.title, item.priority)
         item = replace(item, uid=item.uid or _NEW)
         evaluation = Evaluation(reader, reader.new_cycle(item, profile), engine=reader.engine(profile, item.kind))
-        if obstacle := evaluation.obstacle():
+        if obstacle := evaluation.obstacle():  # a verdict that needs no filters, such as "already assigned"
             return _unevaluated(result, obstacle)
         verdict = evaluation.by_filters()
         if not verdict.is_negative:
             placed = Placed(item, evaluation.cycle.view.columns.uids[evaluation.row])
-            return await self._described(replace(result, verdict=verdict), [item], [placed], None)
+            return await self._described(replace(result, verdict=verdict), [item], fitting=[placed], plan=None)
+        # With a plan, the item fits, unless it has a constraint that Berth cannot evaluate.
         if_evicted = evaluation.if_unjudged() or FITS
         plan = await self._planner.for_item(item, profile=profile, pause=self._steps)
         verdict = if_evicted if isinstance(plan, Preemption) else verdict
-        return await self._described(replace(result, verdict=verdict), [item], (), plan)
+        return await self._described(replace(result, verdict=verdict), [item], fitting=(), plan=plan)
 
     async def _of_tree(self, ready: ReadyTree | IncompleteTree | InvalidTree, title: str) -> PreviewResult:
         """Return the preview for a tree of groups."""
         groups = GroupPlanner(self._reader, self._trees)
         if not isinstance(ready, ReadyTree):
-            return _unevaluated(self._result(title, 0), groups.not_evaluated(ready).verdict)
+            return _unevaluated(self._result(title, priority=0), groups.not_evaluated(ready).verdict)
         result = self._result(title, ready.objects[ready.tree.uid].priority)
         outcome = await evaluate(self._trees.context(self._read.profile, self._steps), ready.tree, skip=True)
         verdict = await groups.verdict(ready, outcome, self._read.profile, self._steps)
         if verdict.code is VerdictCode.PLACED:
             return _unevaluated(result, Verdict(VerdictCode.PLACED, ASSIGNED, f"{title} is already scheduled."))
         if verdict.is_negative and verdict.code is not VerdictCode.UNSCHEDULABLE:
-            return _unevaluated(result, verdict)
+            return _unevaluated(result, verdict)  # more capacity would not help
         members = [item for leaf in leaves(ready.tree) for item in leaf.pending]
         plan = None
         if len(outcome.placed) < len(members):
@@ -140,6 +141,7 @@ class Previewer:
         result = replace(result, outcome=outcome, placements=placements, unplaced=len(members) - len(placements))
         result = summary.describe(result)
         caveats: dict[str, None] = {}
+        # One member stands for all that have its template.
         for item in {member.template: member for member in members}.values():
             await self._steps()
             profile = reader.profile_of(item, self._read.profile)

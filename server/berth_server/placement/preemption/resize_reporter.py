@@ -23,6 +23,7 @@ from berth_server.placement.writes.requests import WriteRequest, note_item, ref_
 from berth_server.queue.wait import PREEMPTION_LEAD
 
 _WHAT: Final = "the evaluation of a resize"
+"""With an item's UID, the key of its write in the reconciler."""
 
 
 class ResizeReporter(Frozen):
@@ -48,11 +49,15 @@ class ResizeReporter(Frozen):
         """Return the write of the condition, or None if it is not due. The reconciler calls this before each try."""
         state = self.reader.state
         item = state.items.get(uid)
-        if item is None or item.resizing_from is None or not (self.reader.replica.leader and self.ingest.synced):
+        if item is None or item.resizing_from is None:
+            return None  # no resize is deferred any more
+        if not (self.reader.replica.leader and self.ingest.synced):
             return None
         # Without its Node, an item has no shortage, but does not fit either.
         has_candidate = state.occupancy.assigned_to(item) in state.candidates
-        if not has_candidate or shortage(state, item) or shows_resize_evaluated(item):
+        if not has_candidate or shortage(state, item):
             return None
+        if shows_resize_evaluated(item):
+            return None  # it has the condition already
         # The write fails if the item has changed, so the condition never vouches for a later size.
         return note_item(item, RESIZE_EVALUATED)

@@ -62,6 +62,7 @@ class Resizes:
         """Follow the items whose resize is deferred."""
         before = change.before
         after = change.after
+        # `resizing_from` has an item's old requests, and is set only while its resize is deferred.
         if after is not None and after.resizing_from is not None:
             self._follow(after)
         elif before is not None and before.resizing_from is not None:
@@ -71,6 +72,7 @@ class Resizes:
                 self._reporter.may_fit(uid)
 
     def _follow(self, item: Item) -> None:
+        """Start the attempts for a deferred resize, unless they have started, or Berth must not preempt for it."""
         if item.uid in self._due or not self._reader.kind(item).eligibility.is_ours(item):
             return
         if self._reader.profile_of(item).preempts_to_resize:
@@ -104,6 +106,7 @@ class Resizes:
             await self._evict(plan, evictions)
         finally:
             self._running.discard(uid)
+            # `conclude` returns how many victims were spared. Those do not count against the rate limit.
             self._limits.give_back(sum(map(self._evictor.conclude, evictions)))
 
     async def _plan(self, uid: str) -> Preemption | None:
@@ -118,14 +121,14 @@ class Resizes:
         if isinstance(plan, NoPreemption):
             self._reporter.lacks_capacity(item, plan.message)
             return None
-        if not plan.victims:
+        if not plan.victims:  # the items that are leaving anyway free enough
             self._reporter.lacks_capacity(item, "not eligible due to a terminating pod on the node.")
             return None
         self._reporter.lacks_capacity(item, f"preempting {len(plan.items)} victims")
         return plan
 
     def _begin_evictions(self, plan: Preemption) -> list[Eviction]:
-        item = plan.placed[0].item
+        item = plan.placed[0].item  # the plan's only member is the resizing item
         cause = EvictionCause(f"Preempted by {item.kind.lower()} {item.uid} on node {item.assigned_name}")
         evictions = [eviction_of(self._reader, unit, item, plan, cause) for unit in plan.victims]
         for eviction in evictions:
@@ -139,7 +142,7 @@ class Resizes:
 
         Nothing is retried here. `_attempt` calls off whatever is left undone, and the next attempt plans anew.
         """
-        item = plan.placed[0].item
+        item = plan.placed[0].item  # the plan's only member is the resizing item
         if not await for_each(evictions, self._evictor.announce) or self._validator.victim_objection(plan):
             if any(eviction.is_refused for eviction in evictions):
                 self._count_repeat(item)
@@ -147,8 +150,10 @@ class Resizes:
 
         def is_wanted() -> bool:
             current = self._reader.state.items.get(item.uid)
-            if current is None or self._is_leaving(current) or current.requests != item.requests:
+            if current is None or self._is_leaving(current):
                 return False
+            if current.requests != item.requests:
+                return False  # the plan was for another size
             return bool(shortage(self._reader.state, current)) and not any(other.is_refused for other in evictions)
 
         await for_each(evictions, lambda eviction: self._evictor.remove(eviction, is_wanted))

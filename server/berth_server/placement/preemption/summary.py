@@ -44,6 +44,7 @@ class EvictionSummary:
         self._only_terminating &= all(item.assigned for item in plan.awaited)
         self._awaited += [_victim(state, item, "") async for item in steps.each(plan.awaited)]
         self._violations += plan.cost.violations
+        # Several plans can charge one budget. Add their evictions up, and keep what the budget allowed at first.
         for use in plan.budgets:
             first = self._budgets.get(use.budget.uid)
             total = use if first is None else replace(first, evictions=first.evictions + use.evictions)
@@ -58,6 +59,7 @@ class EvictionSummary:
         )
         victims = sorted(self._victims, key=_by_name)
         awaited = sorted(self._awaited, key=_by_name)
+        # Each list is followed by its length.
         evictions = Evictions(victims, len(victims), awaited, len(awaited), broken, len(broken), self._violations)
         outcome = result.outcome
         if victims:

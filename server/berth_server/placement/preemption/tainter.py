@@ -34,6 +34,7 @@ REFUSED_SECONDS: Final = 60.0
 _LAST_PAUSES: Final = (0.0, 0.2, 0.5)
 """The pauses before each try at shutdown. The first may conflict, because the watch lags."""
 _WHAT: Final = "the taint of a preemption"
+"""With a candidate's UID, the key of its write in the reconciler."""
 _MAY_TAINT: Final = (ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_CHANGED)
 
 
@@ -51,7 +52,7 @@ class Tainter:
         self._refused_until = -inf
         self._has_resumed = self._is_stopping = False
         ingest.subscribe(self._updated)
-        ingest.subscribe_rewound(self._written.clear)
+        ingest.subscribe_rewound(self._written.clear)  # after a restore of etcd, the remembered versions mean nothing
 
     @property
     def is_allowed(self) -> bool:
@@ -98,6 +99,7 @@ class Tainter:
 
     def _tainted(self) -> list[str]:
         """Return the UIDs of the candidates on which the watch shows the taint."""
+        # A candidate has the taint exactly if there is a patch that removes it.
         return [uid for uid in self._reader.state.candidates if self._patch(uid, present=False)]
 
     def _updated(self, change: Update) -> None:
@@ -106,10 +108,11 @@ class Tainter:
             uid = event.subject
             if event.change is ChangeKind.CANDIDATE_REMOVED:
                 self._written.pop(uid, None)
-            may_differ = (
-                self._has_resumed and event.change in _MAY_TAINT and not self._reconciler.is_scheduled((_WHAT, uid))
-            )
-            if may_differ and self._patch(uid, present=uid in self._wanted):
+            if not self._has_resumed or event.change not in _MAY_TAINT:
+                continue
+            if self._reconciler.is_scheduled((_WHAT, uid)):
+                continue  # a write now could cut a delay short, such as LINGER_SECONDS
+            if self._patch(uid, present=uid in self._wanted):
                 self._reconcile_later(uid, 0.0)
 
     def _reconcile_later(self, uid: str, seconds: float) -> None:

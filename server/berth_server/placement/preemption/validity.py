@@ -112,6 +112,7 @@ class Validator(Frozen):
         """Return the reservations that must give way to a plan: those of callers, and those that wait for claims."""
         reserved = (self.reservations.of_item(item.uid) for item in plan.awaited if not item.assigned)
         lasting = (held for held in reserved if held and (held.is_callers or held.state is State.PRE_BINDING))
+        # A reservation is revocable only while no bind has been sent for its item or its tree.
         return list(filter(self.reservations.is_revocable, lasting))
 
     def revoked(self, plan: Preemption) -> list[Reservation]:
@@ -129,18 +130,17 @@ class Validator(Frozen):
         if isinstance(preemptor, ReadyTree) and not await self._has_same_needs(preemptor, plan, pause):
             return "the group has changed"
         state = self.reader.state
+        # A member that has a seat is assigned or reserved already.
         waiting = [
             member for member in plan.placed if seat_of(state, state.items.get(member.item.uid, member.item)) is None
         ]
         gone = self.gone(preemptor, plan)
         victims = {item.uid for item in plan.items}
         victims.update(held.item.uid for held in self.revoked(plan))
-        if (
-            victims
-            and not is_begun
-            and not await misfit(self.reader, profile, waiting, gone - victims, pause, plan.departed)
-        ):
-            return "the victims are no longer in the way"
+        if victims and not is_begun:
+            why_with_victims = await misfit(self.reader, profile, waiting, gone - victims, pause, plan.departed)
+            if not why_with_victims:
+                return "the victims are no longer in the way"
         why = await misfit(self.reader, profile, waiting, gone, pause, plan.departed)
         # Nothing below pauses, so these results are still true when the caller acts.
         return why or self._changed_member(plan) or self.victim_objection(plan, is_begun=is_begun)
@@ -154,6 +154,7 @@ class Validator(Frozen):
     ) -> str:
         """Return why the waiting members will not fit once their victims and the items `without` are gone, or ""."""
         waiting = self._still_waiting(plan)
+        # A stuck item has outlasted its grace period, so its capacity no longer counts as coming free.
         gone = (self.gone(preemptor, plan) - self.departures.stuck).union(without)
         why = await misfit(self.reader, profile, waiting, gone, pause)
         # `_departed` reads all claims of the cluster, and most reviews find that the members fit without it.
@@ -202,6 +203,7 @@ class Validator(Frozen):
         `then` is the tree as it was when the plan was made.
         """
         placed = {member.item.uid for member in plan.placed}
+        # If several gang runs overlap in the tree, assemble it again for the run that the plan places.
         members = (uid for run in then.runs for uid in run)
         of_run = next((uid for uid in members if uid in placed), "")
         now = await Trees(self.reader).assembled_in_steps(then.objects[then.tree.uid], pause, of_run)
@@ -251,10 +253,11 @@ class Validator(Frozen):
             item = state.items.get(chosen.uid)
             if item is None or not item.holds_capacity or item.terminating:
                 if is_begun:
-                    continue
+                    continue  # this preemption may have removed it
                 return False
             root = disruption_root(state, item)
-            if (root and root.uid) != (unit.group and unit.group.uid) or item.assigned_name != chosen.assigned_name:
+            has_other_unit = (root and root.uid) != (unit.group and unit.group.uid)
+            if has_other_unit or item.assigned_name != chosen.assigned_name:
                 return False
             if state.groups.priority_of(item) >= priority or not self.reader.kind(item).eligibility.can_evict(item):
                 return False

@@ -55,7 +55,9 @@ class EventHandlers:
         if attempt is not None and attempt.result.code is Done.RESERVED and end not in _GIVEN_BACK:
             self._attempts.record(attempt.id, CycleResult(CONFLICT, None))
         item = self._reader.state.items.get(reservation.item.uid)
-        if end is End.HANDED_OVER or item is None or not self._is_ours(item):
+        if end is End.HANDED_OVER:
+            return  # the watch shows the assignment
+        if item is None or not self._belongs_in_queue(item):
             return
         # If Done will requeue the failed attempt, do not activate the key now: that would bypass its backoff.
         if attempt is None or not self._is_requeued_by(attempt, item):
@@ -82,12 +84,13 @@ class EventHandlers:
             self._reservations.item_gone(before.uid)
             self._groups.member_changed(before, None, reserved_on)
             self._forget(before.uid)
-        if change.group:
+        if change.group:  # the UID of a group that was added, updated or deleted
             if self._reader.state.groups.get(change.group) is None:
                 self._reservations.drop_group(change.group, End.ITEM_GONE)
             for item in self._groups.group_changed(change.group, by_job=change.by_job):
                 self._enqueue(item)
-        for event in change.events if len(change.events) < MANY_EVENTS else _merged(change.events):
+        events = change.events if len(change.events) < MANY_EVENTS else _merged(change.events)
+        for event in events:
             self._happened(event)
 
     def _item_changed(self, before: Item | None, after: Item) -> None:
@@ -95,7 +98,7 @@ class EventHandlers:
 
         Remove an item that no longer belongs in the queue.
         """
-        if not self._is_ours(after):
+        if not self._belongs_in_queue(after):
             self._forget(after.uid)
             self._reporter.not_queued(after)
             return
@@ -104,8 +107,11 @@ class EventHandlers:
             self._wake(after)
         # A new spec also clears the backoff.
         reset = before is not None and before.spec != after.spec
-        if before is None or not self._is_ours(before) or reset or before.retried_by != after.retried_by:
+        was_queued = before is not None and self._belongs_in_queue(before)
+        # `retried_by` has the fields outside the spec whose change may give another verdict.
+        if before is None or not was_queued or reset or before.retried_by != after.retried_by:
             self._enqueue(after, reset=reset)
+            # The labels say "run" for Pods too.
             self._metrics.queue_activations["run_eligible" if before is None else "run_changed"].inc()
 
     def _happened(self, event: StateEvent) -> None:
@@ -115,6 +121,7 @@ class EventHandlers:
         woken = self._queue.happened(ClusterEvent(event.change, event.pool), self._reader.clock.monotonic())
         if woken:
             words = self._reader.kinds[event.pool.kind].messages
+            # The item's kind says in which of two metrics, and under which label, each type of event is counted.
             if event.change in words.wakeups:
                 self._metrics.pending_run_wakeups[words.wakeups[event.change]].inc(woken)
             else:
@@ -139,13 +146,14 @@ class EventHandlers:
         self._reporter.forget(uid)
         self._health.forget(uid)
 
-    def _is_ours(self, item: Item) -> bool:
+    def _belongs_in_queue(self, item: Item) -> bool:
         """Whether the item belongs in this scheduler's queue."""
         return self._reader.kind(item).eligibility.is_queued(item)
 
 
 def _merged(events: Iterable[StateEvent]) -> Iterable[StateEvent]:
     """Deduplicate events that have the same effect on the queue. Reserving a gang can emit thousands at once."""
+    # Each removed candidate ends its own reservations, so those events differ by their subject.
     return {
         (event.change, event.pool, event.subject if event.change is ChangeKind.CANDIDATE_REMOVED else ""): event
         for event in events

@@ -113,8 +113,10 @@ class GroupKeys:
 
     def has(self, item: Item) -> bool:
         """Whether a pending item is queued under its group's key instead of its own."""
-        if not item.group or self._reader.kind(item).eligibility.settled(item) is not None:
+        if not item.group:
             return False
+        if self._reader.kind(item).eligibility.settled(item) is not None:
+            return False  # it cannot be scheduled until it changes, so it takes no part in its group
         return self._reader.state.groups.named(POD_GROUP, item.namespace, item.group) is not None
 
     def key_of(self, item: Item) -> str:
@@ -128,6 +130,7 @@ class GroupKeys:
         for item in (before, after):
             if item is not None and item.group:
                 kind = self._reader.kind(item)
+                # The old version never waits, so it is removed first. The new one may be in another PodGroup.
                 waits = item is after and kind.eligibility.is_queued(item) and kind.eligibility.settled(item) is None
                 self._update_waiting(item, waits=waits)
                 self._time_delay(item, waits=waits)
@@ -165,19 +168,17 @@ class GroupKeys:
         else:
             # The group may still have a key, if an attempt was in flight when its PodGroups were deleted.
             self._update_key(uid, self._reader.clock.monotonic())
-        if (
-            before is not None
-            and after is not None
-            and _relevant_of_group(before) == _relevant_of_group(after)
-            and not by_job
-        ):
-            return []
+        if before is not None and after is not None:
+            is_unchanged = _relevant_of_group(before) == _relevant_of_group(after)
+            if is_unchanged and not by_job:
+                return []
         moved: list[Item] = []
         for group in filter(None, (before, after)):
             # A composite with no PodGroups below it can make its whole tree invalid, so update the tree's PodGroups.
             for leaf in self._leaves(group) or self._leaves(self._top_of(group)):
                 self._mark_changed(leaf)
-            if group.kind == POD_GROUP and (before is None or after is None):
+            is_added_or_deleted = before is None or after is None
+            if group.kind == POD_GROUP and is_added_or_deleted:
                 uids = self._waiting.get((group.namespace, group.name), ())
                 moved += [self._reader.state.items[uid] for uid in sorted(uids)]
         return moved
@@ -337,14 +338,25 @@ class GroupKeys:
         if top is None or not waiting:
             return None
         pools = {item.pool for item in waiting}
-        if any(group.key for group in below(self._reader.state, top)):
+        has_topology_key = any(group.key for group in below(self._reader.state, top))
+        if has_topology_key:
             # Changes of a Node's topology labels are events for the whole kind, not for one pool.
             pools |= {PoolKey(pool.kind, "", "") for pool in pools}
         first, *others = sorted(pools, reverse=True)
-        rank = rank_of(self._reader.state, self._reader.kinds, top)
+        rank = rank_of(self._reader.state, self._reader.kinds, top)  # a partly bound gang goes first
         sort_key = min(map(self._reader.sort_key, waiting)) if self._reader.sorts_queue else 0
         ordinal = self._reader.arrivals.ordinal(uid)
-        return QueueKey(uid, first, top.priority, top.arrival, True, tuple(others), rank, sort_key, ordinal)
+        return QueueKey(
+            uid,
+            pool=first,
+            priority=top.priority,
+            arrival=top.arrival,
+            is_group=True,
+            others=tuple(others),
+            rank=rank,
+            sort_key=sort_key,
+            ordinal=ordinal,
+        )
 
     def signature(self, uid: str) -> Signature:
         """Return the values that determine whether a tree fits, or None if it must be tried separately.
@@ -353,8 +365,10 @@ class GroupKeys:
         """
         top = self._reader.state.groups.get(uid)
         waiting = self.waiting(uid)
-        if top is None or fault_of(self._reader.state, top) or any(item.uid in self._delays for item in waiting):
-            return None
+        if top is None or fault_of(self._reader.state, top):
+            return None  # the tree is gone or invalid
+        if any(item.uid in self._delays for item in waiting):
+            return None  # a member is in its retry delay
         left_to_caller = caller_wait(self._reader, [*below(self._reader.state, top), *waiting])
         return None if left_to_caller else signature(self._reader, top, waiting)
 
@@ -382,7 +396,7 @@ class GroupKeys:
         top = self._reader.state.groups.get(uid)
         why_incomplete = None if top is None else self._why_incomplete(top)
         key = self._incomplete.pop(uid, None)
-        self.report_later(uid)
+        self.report_later(uid)  # without a message, this cancels the earlier report
         self._leaving.pop(uid, None)
         if top is None:
             self._releasing.cancel(uid)
@@ -409,7 +423,7 @@ class GroupKeys:
         """Return a reason and message if a cheap check shows that the tree is incomplete, otherwise None."""
         state = self._reader.state
         root = root_of(state, top)
-        if not isinstance(root, (Group, InvalidTree)):
+        if not isinstance(root, (Group, InvalidTree)):  # a parent is missing
             return root.why.value, root.message
         if top.uid in self._releasing:
             members = map(state.items.__getitem__, members_below(state, top))
@@ -428,11 +442,12 @@ class GroupKeys:
         """
         state = self._reader.state
         size = state.groups.size(leaf)
+        # Members that have succeeded may count toward the minimum even after their deletion.
         most = size + most_done(state, leaf)
         waiting = self._waiting.get((leaf.namespace, leaf.name), ())
         could_have_started = 0 < len(waiting) < size
         if most < leaf.minimum and could_have_started and all(is_operated(state.items[uid]) for uid in waiting):
-            return next_wave(state, leaf)  # the run may do without some members
+            return next_wave(state, leaf)  # count exactly, because a gang run that has started may do without some
         return UpperBound(most)
 
     def _still_arriving(self, top: Group) -> str:
@@ -467,6 +482,7 @@ def _group_if_live(item: Item | None) -> str | None:
 
 def _relevant_of_group(group: Group) -> object:
     """Return the properties of a group that affect its placement."""
+    # Besides the spec, that is the record of succeeded members, and the label that leaves the group to a caller.
     return replace(group, version=0), record_of(group), group.labels.get(PLACED_BY)
 
 
@@ -476,8 +492,10 @@ def signature(reader: Reader, top: Group, waiting: Sequence[Item]) -> Signature:
     Only a tree with no placed members has a signature. The members of each PodGroup must also be alike, because
     otherwise their order affects the result. Raises PluginError.
     """
-    if not 0 < len(waiting) <= MOST_MEMBERS or any(reader.state.holds.is_nominee(item.uid) for item in waiting):
+    if not 0 < len(waiting) <= MOST_MEMBERS:
         return None
+    if any(reader.state.holds.is_nominee(item.uid) for item in waiting):
+        return None  # capacity is held for this tree, which an equal tree could not use
     if len(waiting) < _size(reader, top):
         return None  # some members are placed or have finished
     if top.tasks:

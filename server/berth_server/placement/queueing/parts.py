@@ -40,7 +40,7 @@ class QueueingParts:
             reader, reservations, attempts, queue, health, telemetry.metrics, reporter, self.keys
         )
         ingest.subscribe(self.handlers.updated)
-        ingest.subscribe_rewound(reservations.rewound)
+        ingest.subscribe_rewound(reservations.rewound)  # called after a restore of etcd
 
         self.requeuer = Requeuer(reader, reservations, queue, dispatcher, health, telemetry, reporter, self.keys)
         self.work = WorkQueue(
@@ -56,9 +56,12 @@ class QueueingParts:
         try:
             if item is None:
                 return self.keys.signature(uid)  # the key is a tree of groups
-            if item.group is not None or item.nominated or self._reader.kind(item).eligibility.settled(item):
-                return None
-            return None if caller_wait(self._reader, [item]) else self._reader.signature(item)
+            if item.group is not None or item.nominated:
+                return None  # its verdict depends on its own group or nomination
+            if self._reader.kind(item).eligibility.settled(item):
+                return None  # it cannot be scheduled until it changes, whatever the filters say
+            is_left_to_caller = caller_wait(self._reader, [item])
+            return None if is_left_to_caller else self._reader.signature(item)
         except PluginError:
             return None  # its attempt reports the error
 

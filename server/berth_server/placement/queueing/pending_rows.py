@@ -23,6 +23,7 @@ def shown_row(reader: Reader, row: PendingRow) -> results.PendingItem:
     wall = clock.wall()
 
     def moment(at: float | None) -> datetime | None:
+        # A time in the past is shown as now.
         return None if at is None else instant(wall + round(max(at - now, 0.0) * SECOND))
 
     # The API shows a key that the brake has paused as being in backoff.

@@ -56,6 +56,7 @@ class Requeuer:
     async def end(self, attempt: Attempt) -> None:
         """Count, report and requeue a finished attempt. The key is requeued even if this call is cancelled."""
         self._telemetry.metrics.sync_duration.observe(self._reader.clock.monotonic() - attempt.started)
+        # This first value is used only if the call is cancelled.
         wait: Wait | None = Wait(WaitReason.ERROR, "the attempt was not ended")
         try:
             wait = self._wait_of_tree(attempt) if attempt.is_group else await self._wait_of_item(attempt)
@@ -83,12 +84,13 @@ class Requeuer:
         result = attempt.result
         match result.outcome:
             case Done.BOUND:
+                # The wait CONFLICT has the key tried again at once.
                 return CONFLICT if self._is_pending_again(attempt.uid) else None
             case Wait(reason=WaitReason.CONFLICT):
                 return self._conflict([attempt])
             case Wait() as wait:
                 return wait
-            case Done.SETTLED:
+            case Done.SETTLED:  # the item needs no place any more
                 return None
             case Done.INVALID | Done.CANCELLED:
                 return await self._terminate(attempt.uid, result.cause, result.detail)
@@ -109,11 +111,12 @@ class Requeuer:
         if isinstance(outcome, Wait):
             has_nothing_left = key is None and outcome.reason is WaitReason.RESERVED_FOR_OTHER
             return None if has_nothing_left else outcome
-        if outcome is not Done.RESERVED or any(member.result.outcome is Done.RESERVED for member in members):
+        has_unbound_member = any(member.result.outcome is Done.RESERVED for member in members)
+        if outcome is not Done.RESERVED or has_unbound_member:
             return self._unfinished(attempt)
         if key is None:
             return None  # no member is left to place
-        for reason in FAILED_BINDS:
+        for reason in FAILED_BINDS:  # the worst first
             if failed := [member for member in members if member.result.code is reason]:
                 return self._wait_of_members(failed, len(members))
         return Wait(WaitReason.MORE_MEMBERS)
@@ -149,6 +152,7 @@ class Requeuer:
 
         Another bind of that copy would only conflict again.
         """
+        # A conflict has proved `stale_version` outdated. Look for the items of which we have no newer version yet.
         failures = [
             self._health.failures(attempt.uid).count
             for attempt in attempts
@@ -157,7 +161,7 @@ class Requeuer:
         if not failures:
             return CONFLICT
         # The item's next update activates the key. The time is a fallback in case no update arrives.
-        until = self._reader.clock.monotonic() + backoff(max(failures), lambda: 0.0)
+        until = self._reader.clock.monotonic() + backoff(max(failures), jitter=lambda: 0.0)
         return Wait(WaitReason.STALE_VIEW, "its bind conflicted with a change that the watch has not shown yet", until)
 
     async def _terminate(self, uid: str, reason: str, message: str) -> Wait | None:
@@ -230,7 +234,7 @@ def _status_reason(wait: Wait, *, is_group: bool) -> str | None:
         case WaitReason.PLUGIN_FAILED:
             return None if is_group or not wait.message else SCHEDULER_ERROR
         case WaitReason.NOT_ELIGIBLE | WaitReason.NOT_JUDGED:
-            return None if is_group else wait.reasons[0]
+            return None if is_group else wait.reasons[0]  # for these waits, the first reason says why
         case WaitReason.UNSCHEDULABLE if MEMBER_BLOCKED in wait.reasons:
             return MEMBER_BLOCKED
         case _:

@@ -60,6 +60,7 @@ class WorkQueue:
         """Pop up to `max_items` keys without waiting."""
         self.has_driver = True
         now = self._reader.clock.monotonic()
+        # While binds succeed, the queue need not ask `_brake` about each key.
         brake = None if self._health.is_well else self._brake
         keys = self._queue.pop(now, max_items, brake, ShortSteps(self._reader.clock).is_used_up)
         begun = [self._begin(popped, now, lease) for popped in keys]
@@ -73,6 +74,7 @@ class WorkQueue:
         The *brake* is a circuit breaker: it pauses a workload whose binds are refused or stall.
         """
         members = self.groups.waiting(key.uid) if key.is_group else [self._reader.state.items[key.uid]]
+        # One member stands for the workload of its tree.
         wait = self._health.brake(key.uid, members[0]) if members else None
         if wait is not None and self._health.refusal_for(members[0]):  # a pause because of slow binds is brief
             self._reporter.paused(members, wait.message)
@@ -85,11 +87,12 @@ class WorkQueue:
         if popped.key.is_group:
             root = self._reader.state.groups.by_uid(uid)
             named = ExistingItem(root.kind, root.namespace, root.name, uid)
-            return results.PoppedItem(attempt.id, named, 1, attempt.lease_until, is_group=True)
+            # The field `attempt` counts the executions of a Run. A tree has no such count.
+            return results.PoppedItem(attempt.id, named, attempt=1, lease_until=attempt.lease_until, is_group=True)
         item = self._reader.state.items[uid]
         named = ExistingItem(item.kind, item.namespace, item.name, uid)
         # No later placement can invalidate the reservation of an independent item, so a driver may pipeline its plan.
-        is_coupled = self._reader.profile_of(item).couples_items
+        is_coupled = self._reader.profile_of(item).couples_items  # a plugin makes items depend on each other
         independent = not is_coupled and self._reader.kind(item).eligibility.is_independent(item)
         return results.PoppedItem(attempt.id, named, item.attempt, attempt.lease_until, is_independent=independent)
 
@@ -104,7 +107,7 @@ class WorkQueue:
     async def done(self, attempt_id: str) -> None:
         """End an attempt, and requeue its key according to the results of Plan and Bind."""
         if self._attempts.defer_end(attempt_id):
-            return
+            return  # a bind that still runs has retained the attempt, and ends it afterwards
         await self._requeuer.end(self._attempts.end(attempt_id))
         self.ended += 1
 

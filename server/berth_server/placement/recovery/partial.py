@@ -63,9 +63,10 @@ class PartialGroups:
     def check(self) -> None:
         """Update the set of partly bound groups, and unassign at most one that has exceeded the timeout."""
         now = self._reader.clock.monotonic()
-        self._groups.flush()  # brings `news` up to date
+        self._groups.flush()  # brings `news` up to date: the UIDs of the trees that have changed since the last check
         to_check = {*self._since, *self._groups.news}
         self._groups.news = set()
+        # Any rank but FRESH means that a tree has members bound, but too few.
         below_minimum = [uid for uid in to_check if self._rank(uid) is not Rank.FRESH]
         self._since = {uid: self._since.get(uid, now) for uid in below_minimum}
         unstarted = [uid for uid in below_minimum if self._rank(uid) is Rank.PARTLY_BOUND]
@@ -113,11 +114,9 @@ class PartialGroups:
         """Return the assigned members that have not started and whose kind supports unassigning."""
         kinds = {kind.name for kind in self._reader.kinds if kind.writes.can_unassign}
         members = (self._reader.state.items[uid] for uid in members_below(self._reader.state, group))
-        return [
-            item
-            for item in members
-            if item.kind in kinds and item.holds_capacity and self._reader.kind(item).eligibility.is_unclaimed(item)
-        ]
+        assigned = (item for item in members if item.kind in kinds and item.holds_capacity)
+        # An item is *unclaimed* until its candidate has started it.
+        return [item for item in assigned if self._reader.kind(item).eligibility.is_unclaimed(item)]
 
     async def _unassign(self, item: Item, message: str) -> bool:
         """Unassign one item, and return whether that succeeded. The write fails if the item has started meanwhile."""

@@ -32,6 +32,7 @@ def lost(reader: Reader) -> Iterator[Item]:
     The cost grows with the number of candidates, not of items.
     """
     state = reader.state
+    # The ledger keeps the use of a candidate that is gone. An item is *unclaimed* until its candidate has started it.
     for candidate in state.occupancy.ledger.candidates():
         if candidate in state.candidates:
             continue

@@ -45,6 +45,7 @@ class Sweeper:
         rescued = 0
         async for uid in ShortSteps(self._reader.clock).each(batch):
             item = self._reader.state.items.get(uid)
+            # The warm-up builds the indexes that the filters need, and returns True if it has paused for that.
             if item is not None and await self._reader.warm_up(item, indexes_only=True):
                 item = self._reader.state.items.get(uid)  # the warm-up has paused, so the item may have changed
             if item is not None and self._queue.waits_for_event(uid) and self._fits(item):
@@ -58,10 +59,14 @@ class Sweeper:
 
     def _fits(self, item: Item) -> bool:
         """Whether a driver's attempt would place the item now. Nothing is reserved."""
-        if item.uid in self._reader.state.reserved or not self._warm_ups.try_now(item.namespace, [item]):
+        if item.uid in self._reader.state.reserved:
             return False
-        if self._reader.ineligibility(item) is not None or caller_wait(self._reader, [item]):
+        if not self._warm_ups.try_now(item.namespace, [item]):
+            return False  # its device selectors are too slow to evaluate now
+        if self._reader.ineligibility(item) is not None:
             return False
+        if caller_wait(self._reader, [item]):
+            return False  # a label leaves the item to a caller
         evaluation = Evaluation(self._reader, self._reader.new_cycle(item), engine=self._reader.engine("", item.kind))
         try:
             return evaluation.verdict().code is VerdictCode.FITS

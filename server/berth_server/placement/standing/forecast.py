@@ -82,6 +82,7 @@ class Forecast:
             capacity = ends.columns.capacity.T[ends.rows]
             # An amount without a capacity is no share, such as the 200Mi that scores assume for a missing request.
             is_offered = capacity > 0
+            # An item's share is that of the resource of which it uses the largest part.
             shares = (ends.amounts / np.maximum(capacity, 1)).max(axis=1, initial=0.0, where=is_offered)
             freed = shares.cumsum()
             # The items are sorted by row, so this is what the earlier rows contribute to the running sum.
@@ -122,8 +123,10 @@ class Forecast:
             still_used = ends.used.copy()
             ended = ends.seconds <= seconds
             if key in blockers:
-                gone += [ends.items[position].uid for position in blockers[key][ended[blockers[key]]].tolist()]
-                ended[blockers[key]] = False  # `trial.remove` frees their capacity, so do not subtract it twice
+                positions = blockers[key]
+                ended_blockers = positions[ended[positions]]
+                gone += [ends.items[position].uid for position in ended_blockers.tolist()]
+                ended[positions] = False  # `trial.remove` frees their capacity, so do not subtract it twice
             rows = ends.rows[ended]
             # One resource at a time, because `np.subtract.at` is several times faster in one dimension.
             for of_resource, amounts in zip(still_used, ends.amounts.T, strict=True):
@@ -154,15 +157,15 @@ class Forecast:
             for guess, item in _guesses((item for item in placed if not item.is_daemon), now):
                 ending.append(item)
                 rows.append(row)
-                shape_of_item.append(shapes.setdefault(ledger.own(candidate, item.uid), len(shapes)))
+                charged = ledger.own(candidate, item.uid)
+                shape_of_item.append(shapes.setdefault(charged, len(shapes)))
                 seconds.append(guess)
         table = []
         for shape in map(dict, shapes):
             await pause()
             table.append([shape.get(name, 0) for name in columns.resources])
-        amounts = np.array(table, np.int64).reshape(len(table), len(columns.resources))[
-            np.array(shape_of_item, np.intp)
-        ]
+        amounts_by_shape = np.array(table, np.int64).reshape(len(table), len(columns.resources))
+        amounts = amounts_by_shape[np.array(shape_of_item, np.intp)]
         return _Ends(columns, used, ending, np.array(rows, np.intp), amounts, np.array(seconds, np.float64))
 
 
@@ -204,8 +207,10 @@ def _guesses(items: Iterable[Item], now: int) -> Iterator[tuple[float, Item]]:
     """Yield (seconds until the item ends, item) for the items of one candidate."""
     unknown: list[Item] = []
     for item in items:
-        if item.terminating or item.max_run_time is not None:
-            yield 0.0 if item.terminating else declared_end(item, now), item
+        if item.terminating:
+            yield 0.0, item
+        elif item.max_run_time is not None:
+            yield declared_end(item, now), item
         else:
             unknown.append(item)
     # Of n items with random run times, the first ends after 1/n of the mean, the second 1/(n-1) later, and so on. An
@@ -244,6 +249,7 @@ async def prospect(
             raise OutdatedError
         capacity = state.candidates[uid].capacity or {}
         use = ledger.use(uid)
+        # The lack is what the owner needs beyond what is free. It is negative if more than enough is free.
         lack = {name: amount - capacity.get(name, 0) + use.get(name, 0) for name, amount in requests}
         needed.update(dict(requests))
         missing.update({name: min(max(lack[name], 0), amount) for name, amount in requests})

@@ -189,7 +189,7 @@ class StandingKeeper:
                 template = key.uid if item is None else item.template
                 owner = None if template in hopeless_templates else await self._owners.of_key(key, pause)
                 if owner is None or not any(member.message for member in owner.members):
-                    continue
+                    continue  # without a status message, the last leader had not tried it
                 if not await self._inherit(owner, planner, is_soft=is_soft):
                     hopeless_templates.add(template)  # thousands of replicas may wait behind this one
         self._ingest.flush_events()
@@ -226,7 +226,9 @@ class StandingKeeper:
         if self._patience.expire(now, self._config.give_up_after):
             self._hopeless.clear()  # those keys may fit on the candidates that are open again
         self._hopeless = {key: until for key, until in self._hopeless.items() if until > now}
-        self._given_up_at = {key: at for key, at in self._given_up_at.items() if key[0] in self._queue}
+        self._given_up_at = {
+            (uid, is_soft): at for (uid, is_soft), at in self._given_up_at.items() if uid in self._queue
+        }
 
     async def _maintain(self, uid: str, planner: StandingPlanner) -> float:
         """Update or end the reservation of one owner.
@@ -240,7 +242,8 @@ class StandingKeeper:
         now = self._clock.monotonic()
         # A hard reservation must not stay on a Node that an autoscaler has begun to count.
         is_valid = standing.is_soft or (await planner.autoscaled()).isdisjoint(standing.kept)
-        if is_valid and (now >= progress.review_at or not standing.kept.keys() <= self._state.candidates.keys()):
+        has_lost_candidate = not standing.kept.keys() <= self._state.candidates.keys()
+        if is_valid and (now >= progress.review_at or has_lost_candidate):
             progress.review_at = now + REVIEW_SECONDS
             is_valid = await self._review(uid, progress, planner)
         outlook = await self._prospect(progress.plan, planner) if is_valid else _NO_PROSPECT
@@ -270,7 +273,8 @@ class StandingKeeper:
         now = self._clock.monotonic()
         since = progress.counted_until
         progress.promised = min(progress.promised, now + wait)
-        has_advanced = missing < progress.least_missing or since < progress.promised < inf
+        is_start_ahead = since < progress.promised < inf
+        has_advanced = missing < progress.least_missing or is_start_ahead
         progress.least_missing = min(progress.least_missing, missing)
         if standing.is_soft:
             # The soft form blocks nobody, so no candidate is charged. It is timed only to give the next gang a turn.
@@ -293,13 +297,11 @@ class StandingKeeper:
         alternative = await planner.soonest(owner, await self._closed(owner, planner, is_soft=progress.is_soft))
         plan = await planner.validated(progress.plan, owner)
         has_moved = False
-        if (
-            alternative is not None
-            and (plan is None or await self._is_better(alternative, plan, planner))
-            and self._is_current(owner, alternative)
-        ):
-            plan = alternative
-            has_moved = True
+        if alternative is not None:
+            is_preferred = plan is None or await self._is_better(alternative, plan, planner)
+            if is_preferred and self._is_current(owner, alternative):
+                plan = alternative
+                has_moved = True
         gathered = await planner.gathered(owner)
         old = self._holds.standing(uid)
         if old is None or self._progress.get(uid) is not progress:
@@ -340,6 +342,7 @@ class StandingKeeper:
             if not self._is_within_limit(key, is_soft=is_soft):
                 return
             owner = await self._owners.of_key(key, planner.pause)
+            # An owner that is too young for the hard form is passed over only until it is due.
             until_due = 0.0 if owner is None or is_soft else self._seconds_until_due(owner)
             if owner is None or not await self._reserve(owner, planner, is_soft=is_soft):
                 self._hopeless[key.uid, is_soft] = self._clock.monotonic() + (until_due or passed_over)
@@ -353,6 +356,7 @@ class StandingKeeper:
 
         `is_inherited` is set by a new leader, which tries to find the candidates that the last leader had kept.
         """
+        # The soft form is for gangs. The hard form is for any owner that has waited for `reserveAfter`.
         is_entitled = owner.is_gang if is_soft else not self._seconds_until_due(owner)
         if not is_entitled:
             return False
@@ -490,7 +494,7 @@ class StandingKeeper:
     def _count(self, outcome: str) -> None:
         """Count a change of a reservation that blocks others."""
         self._telemetry.metrics.standing_changes[outcome].inc()
-        if outcome != "created":
+        if outcome != "created":  # it has moved or ended
             self._hopeless.clear()  # those keys may fit on the capacity that this reservation leaves
 
 

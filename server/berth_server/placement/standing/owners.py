@@ -53,14 +53,14 @@ class Owners:
             return await self.of_tree(key, subject, ready.tree, pause) if isinstance(ready, ReadyTree) else None
         if subject is None or self._reader.ineligibility(subject) is not None:
             return None
-        return await self.of_tree(key, subject, Leaf(subject.name, 1, (subject,)), pause)
+        return await self.of_tree(key, subject, Leaf(subject.name, minimum=1, pending=(subject,)), pause)
 
     async def of_tree(self, key: QueueKey, subject: Item | Group, tree: Tree, pause: Pause) -> Owner | None:
         """Like `of_key`, for a tree that is already assembled."""
         reader = self._reader
         members = [item for leaf in leaves(tree) for item in leaf.pending]
         if any(self._health.failures(item.uid).is_persistent for item in members):
-            return None
+            return None  # its binds keep failing
         # Look for constraints that Berth cannot evaluate. One member stands for all with the same pool and requests.
         for item in {(item.pool, item.requests): item for item in members}.values():
             await pause()
@@ -91,4 +91,5 @@ def _fewest_needed(tree: Tree) -> int:
     """Return the fewest pending members with which the tree reaches its minimum."""
     if isinstance(tree, Leaf):
         return max(tree.needed, 0)
+    # A composite's minimum counts children, so take the children that need the fewest members.
     return sum(sorted(map(_fewest_needed, tree.children))[: tree.minimum])

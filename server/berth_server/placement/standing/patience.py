@@ -48,8 +48,11 @@ class Patience:
 
         A candidate that is closed to one priority is closed to all lower ones too.
         """
-        spent = (key for key, count in self._in_vain.items() if count.seconds >= limit)
-        return frozenset(uid for uid, up_to in spent if priority <= up_to)
+        return frozenset(
+            uid
+            for (uid, owners_priority), count in self._in_vain.items()
+            if count.seconds >= limit and priority <= owners_priority
+        )
 
     def expire(self, now: float, limit: float) -> bool:
         """Forget the candidates that have not been kept for `limit`. Return whether one of them was closed."""

@@ -68,8 +68,10 @@ class _OpenCandidates(PlacementContext):
     @override
     def rows(self, view: View, region: Region) -> Rows:
         rows = super().rows(view, region)
-        if region or not self._closed:
-            return rows  # the rows of a region are chosen among those of the whole pool
+        if not self._closed:
+            return rows
+        if region:
+            return rows  # a domain's rows are chosen among those of the whole pool, which lack the closed ones already
         row_of = view.columns.row_of_uid
         return np.delete(rows, [row_of[uid] for uid in self._closed if uid in row_of])
 
@@ -117,6 +119,7 @@ class StandingPlanner:
         async def placed_after(seconds: float, blockers: Blockers) -> list[tuple[Region, Placed]]:
             trial = await forecast.at(seconds, blockers, self.pause)
             context = _OpenCandidates(self._reader, trial, self.pause, closed)
+            # Only the question whether the owner ever fits is worth a search beyond the greedy pass.
             outcome = await evaluate(context, owner.tree, search=seconds == inf, skip=True, steer=False)
             fitting = placed_leaves(outcome) if outcome.placed else ()
             return [(leaf.region, member) for leaf in fitting for member in leaf.placed]
@@ -178,7 +181,8 @@ class StandingPlanner:
         # If that is another one, raise the minimum so that only such a domain fits.
         most = max((tried.placed for tried in outcome.tried), default=0)
         if isinstance(tree, Leaf) and most > outcome.found:
-            tree = replace(tree, minimum=tree.minimum - 1 + most)
+            already_counted = tree.minimum - 1  # `_any_part` has asked for one more member than these
+            tree = replace(tree, minimum=already_counted + most)
             outcome = await evaluate(context, tree, search=False, skip=True, steer=False)
         return outcome.placed
 
@@ -227,5 +231,6 @@ def _any_part(tree: Tree, sizes: dict[Requests, float]) -> Tree:
         children = sorted(tree.children, key=size_of, reverse=True)
         return replace(tree, minimum=1, children=tuple(_any_part(child, sizes) for child in children))
     pending = sorted(tree.pending, key=lambda item: sizes[item.requests], reverse=True)
+    # The members that are placed or have succeeded count toward the minimum already.
     minimum = len(tree.seats) + tree.succeeded + 1
     return replace(tree, minimum=minimum, pending=tuple(pending), required=frozenset())

@@ -68,14 +68,15 @@ class GroupConditions:
         """Write these conditions if they differ from the stored ones. They replace those that were offered before."""
         news, texts = _changes(group, conditions)
         pause = self._sent.get(group.uid, _Sent()).at + TEXT_PAUSE_SECONDS - self._reader.clock.monotonic()
-        if not news and (not texts or pause > 0):
+        are_texts_due = bool(texts) and pause <= 0
+        if not news and not are_texts_due:
             self._reconciler.forget((_WHAT, group.uid))
             if texts:
                 self._again(group.uid, pause)
         elif group.source:
             # A derived group has no object, so its conditions exist only in the state.
             self._declared.keep_conditions(group.uid, [*news, *texts], instant(self._reader.clock.wall()))
-            self._written(group, news, None)
+            self._written(group, news, version=None)
         else:
             self._reconciler.reconcile((_WHAT, group.uid), partial(self._desired, group, news, texts), Lane.URGENT)
 
@@ -97,9 +98,13 @@ class GroupConditions:
         The reconciler calls this before each try.
         """
         current = self._reader.state.groups.get(group.uid)
-        if current is None or max(current.version, self._sent.get(group.uid, _Sent()).version) > group.version:
+        if current is None:
+            return None
+        newest_version = max(current.version, self._sent.get(group.uid, _Sent()).version)
+        if newest_version > group.version:
             return None  # the watch event of the newer version leads to another offer
         changed = [*news, *texts]
+        # Before INVALID_SINCE, an invalid group gets the general reason SchedulerError.
         for_older_kubernetes = [
             replace(condition, reason=SCHEDULER_ERROR) if condition.reason in INVALID.values() else condition
             for condition in changed
@@ -130,7 +135,10 @@ def _changes(group: Group, conditions: Sequence[OwnCondition]) -> tuple[list[Own
             news.append(condition)
         elif not _same_text(before, condition):
             # The record of succeeded members affects decisions, so it must not wait.
-            (news if condition.type == MEMBERS_SUCCEEDED else texts).append(condition)
+            if condition.type == MEMBERS_SUCCEEDED:
+                news.append(condition)
+            else:
+                texts.append(condition)
     return news, texts
 
 

@@ -69,7 +69,7 @@ class GroupReporter:
                 self._failures.pop(uid, None)
                 continue
             self._failures[uid] = failure
-            if failure.own:
+            if failure.own:  # a failure that is only inherited from an ancestor gets no Event
                 self._telemetry.recorder.record(ref_of(group), "FailedScheduling", failure.message)
         self._reconcile_later(outcome.group.uid)
 
@@ -87,7 +87,8 @@ class GroupReporter:
                 self._reconcile_tree_of(groups.named(POD_GROUP, item.namespace, item.group))
         before = change.before
         after = change.after
-        if before is not None and before.group and has_succeeded(before) and (after is None or after.terminating):
+        is_being_deleted = after is None or after.terminating
+        if before is not None and before.group and has_succeeded(before) and is_being_deleted:
             self._remember_succeeded(before)
 
     def _remember_succeeded(self, item: Item) -> None:
@@ -96,9 +97,11 @@ class GroupReporter:
         The member still counts toward its gang's minimum, but soon no object will show that.
         """
         leaf = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
-        if leaf is not None and self._reader.kind(item).eligibility.is_ours(item) and condition_for(leaf, {item.name}):
+        if leaf is None or not self._reader.kind(item).eligibility.is_ours(item):
+            return
+        if condition_for(leaf, {item.name}):  # None if the group needs no record of this member
             self._succeeded.setdefault(leaf.uid, set()).add(item.name)
-            self._reconcile_later(leaf.uid, 0.0)
+            self._reconcile_later(leaf.uid, seconds=0.0)
 
     def _forget(self, uid: str) -> None:
         self._conditions.forget(uid)

@@ -50,10 +50,12 @@ _WHAT: Final = "a status message"
 """With an item's UID, the key of its write in the reconciler. `_EXPIRY` is the same for the end of its nomination."""
 WAITING_FOR_CLAIMS: Final = "WaitingForClaims"
 """The reason of a reserved item whose bind waits for its claims."""
-_NO_CLAIM: Final = WORDS[DeviceReason.NOT_FOUND][1]
+_, _NO_CLAIM, _ = WORDS[DeviceReason.NOT_FOUND]
 """The words with which a message says that a ResourceClaim was not found."""
 _WITHDRAWN: Final = Hold("", HoldCause.WITHDRAWN)
+"""Stands in the table of holds for a nomination that has ended, but that the item's status may still show."""
 NOTE_PAUSE_SECONDS: Final = 60.0
+"""The least time between two messages of an item. An urgent message waits only _URGENT_PAUSE_SECONDS."""
 _URGENT_PAUSE_SECONDS: Final = 1.0
 _EXPIRY: Final = "the end of a nomination"
 GROUP_WAIT_SECONDS: Final = 60.0
@@ -149,7 +151,7 @@ class Reporter:
     def schedule_messages(self) -> None:
         """Schedule the next report of a queued or shared message, if any item has yet to get one."""
         if self._has_unreported:
-            # A message that has not been fetched yet may be urgent.
+            # The key has no UID, because the next item is not known yet. Its message may be urgent, so use that lane.
             self._reconciler.reconcile((_WHAT, ""), self._report_next_shared, Lane.CONDITION)
 
     def waits(self, item: Item, message: str, note: str = "", *, reason: str = "", decision_id: str = "") -> None:
@@ -186,13 +188,12 @@ class Reporter:
         """Whether the change matters to other components, so that it must not wait for NOTE_PAUSE_SECONDS."""
         is_first = bool(waiting.message) and not item.message
         has_new_reason = not shows_reason(item, waiting.reason)
+        # The ending NO_CALLER tells a new leader that no caller waits in line for the item.
         has_new_turn = item.message.endswith(NO_CALLER) != self._text(item, waiting).endswith(NO_CALLER)
         rules_out_nomination = bool(item.nominated and waiting.reason) and waiting.reason not in _WAITS_FOR_GROUP
         # A claim from a template follows its Pod within moments. "Not found" must not then stay for a minute.
         has_found_claim = _NO_CLAIM in item.message and _NO_CLAIM not in waiting.message
-        if has_found_claim:
-            return True
-        return is_first or has_new_reason or has_new_turn or waiting.is_owed or rules_out_nomination
+        return is_first or has_new_reason or has_new_turn or waiting.is_owed or rules_out_nomination or has_found_claim
 
     def _text(self, item: Item, waiting: _Waiting) -> str:
         """Return the message for the item's status.
@@ -200,6 +201,7 @@ class Reporter:
         The rejection of an item that is left to a caller gets an ending, which a new leader reads. That is NO_CALLER if
         no caller waits in line, and otherwise the note about its victims, if there is one: see `victim_note`.
         """
+        # A Pod's status shows a rejection only with an empty reason. For a Run, any message counts as one.
         will_show_rejection = bool(waiting.message) and (not waiting.reason or item.kind != POD)
         if not will_show_rejection:
             return waiting.message
@@ -221,10 +223,12 @@ class Reporter:
         """Add or remove the ending NO_CALLER in the status of a rejected item, after its caller has left or come."""
         reader = self._reader
         if not item.message or item.message.endswith(NO_CALLER) == self._lacks_caller(item):
-            return
+            return  # there is no message, or its ending is right
         is_ours = reader.replica.leader and reader.kind(item).eligibility.is_ours(item)
-        if not is_ours or not shows_rejection(item) or reader.state.holds.is_preempting(item.uid):
+        if not is_ours or not shows_rejection(item):
             return
+        if reader.state.holds.is_preempting(item.uid):
+            return  # the preemption writes the item's status
         waiting = self._wanted.get(item.uid) or _Waiting(item.message.removesuffix(NO_CALLER))
         if is_waiting(item) and self._is_true(item, waiting):
             # `_written` compares by identity. With a copy, the end of a write in flight, which has the old words, does
@@ -241,7 +245,8 @@ class Reporter:
             return False
         if waiting.reason:
             return waiting.reason not in _WAITS_FOR_GROUP
-        return not (waiting.drains if item.group else fits_after_termination(self._reader, item))
+        is_being_freed = waiting.drains if item.group else fits_after_termination(self._reader, item)
+        return not is_being_freed
 
     def _time_nomination(self, item: Item, waiting: _Waiting) -> None:
         """Schedule the end of a nomination that waits for a group. A later message does not postpone that end."""
@@ -355,7 +360,9 @@ class Reporter:
         """Return the write that the item needs now, or None. The reconciler calls this before each try."""
         item = self._reader.state.items.get(uid)
         waiting = self._wanted.get(uid)
-        if item is None or waiting is None or not self._is_true(item, waiting) or not self._is_news(item, waiting):
+        if item is None or waiting is None:
+            return None
+        if not self._is_true(item, waiting) or not self._is_news(item, waiting):
             return None
         if not waiting.is_owed:  # the message that follows a nomination must not wait for it
             self._noted_at[uid] = self._reader.clock.monotonic()
@@ -407,7 +414,8 @@ def fits_after_termination(reader: Reader, item: Item) -> bool:
 
 def awaits_termination(state: ClusterState, members: Iterable[Item]) -> bool:
     """Whether an item is terminating on a candidate that one of the members is nominated to."""
-    return any(_terminating(state, item) for item in {member.nominated: member for member in members}.values())
+    one_per_candidate = {member.nominated: member for member in members}.values()
+    return any(_terminating(state, item) for item in one_per_candidate)
 
 
 def _terminating(state: ClusterState, item: Item) -> list[str]:

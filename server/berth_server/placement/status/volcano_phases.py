@@ -52,10 +52,12 @@ class VolcanoPhases:
         """Start the writes that are due."""
         followed = self._reader.kinds.followed.get(VolcanoGroup.kind)
         now = self._reader.clock.monotonic()
-        if followed is None or not followed.writes or not self._reader.replica.leader:
+        if followed is None or not followed.writes:
+            return  # Berth does not watch Volcano's PodGroups, or does not write to them
+        if not self._reader.replica.leader:
             return
         related = self._reader.state.related
-        names = self._ingest.views[followed.kind].held
+        names = self._ingest.views[followed.kind].held  # the (namespace, name) of each PodGroup that exists
         groups = [group for name in names if (group := stored_group(related, VOLCANO, *name))]
         pending = [group for group in groups if group.value.phase in ("", "Pending")]
         self._since = {group.uid: self._since.get(group.uid, now) for group in pending}
@@ -88,6 +90,7 @@ class VolcanoPhases:
         """Whether a PodGroup has a status that only Volcano writes, or a Pod runs that Volcano has placed."""
         if any(group.value.has_conditions or group.value.phase == "Running" for group in groups):
             return True
+        # Look among the running Pods that declare a gang. One that has no `group` is not Berth's.
         running = (item for item in self._reader.state.items.values() if item.declaration and item.holds_capacity)
         return any(item.scheduler == "volcano" and not item.group for item in running)
 

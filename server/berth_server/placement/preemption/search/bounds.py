@@ -44,11 +44,12 @@ def least_costs(slots: SlotTable, deficits: Floats, levels: Sequence[int]) -> In
     # Each resource needs some number of victims, and the largest number is the bound. Of the protected items, only as
     # many may be used as the row has violations.
     admitted = slots.priorities <= priorities[high]
-    items = violations
+    items = violations  # each violation is one evicted item
     for amounts, deficit in zip(slots.amounts, deficits, strict=True):
         usable = _only(amounts, admitted & ~slots.protected)
         if violations.any():
             protected = _descending(_only(amounts, admitted & slots.protected))
+            # This is true for the first slots of each row, as many as the row has violations.
             may_violate = np.arange(len(protected))[:, None] < violations
             usable = np.vstack([usable, _only(protected, may_violate)])
         items = np.maximum(items, _fewest(usable, deficit))
@@ -74,6 +75,7 @@ def _fewest(amounts: Floats, deficit: Floats) -> Int64s:
 
     It exceeds S if all are too little.
     """
+    # Count the running sums that fall short, plus the one item that reaches the deficit, if there is a deficit.
     counts: Int64s = (_descending(amounts).cumsum(axis=0) < deficit).sum(axis=0) + (deficit > 0)
     return counts
 

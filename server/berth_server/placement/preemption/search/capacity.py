@@ -48,6 +48,7 @@ class Prospects(NamedTuple):
 
         The rows are ordered by domain, and `starts` says where each domain begins.
         """
+        # `reduceat` combines the rows of each domain. A domain in which all members fit now costs nothing.
         free = np.add.reduceat(self.free, starts)
         most = np.add.reduceat(self.most, starts)
         price = np.where(free < members, np.minimum.reduceat(self.price, starts), 0.0)
@@ -62,6 +63,7 @@ class FreeCapacity:
         self._occupants = occupants
         self._resources = resources
         indexes = [view.columns.resources[resource] for resource in resources]
+        # `unkept` is the free capacity, less what standing reservations keep from the preemptor.
         self.free: Floats = unkept(profile, view)[indexes].astype(np.float64)
         self._reach = self.free
         """What would be free if all admitted items went. `admit` sets it."""
@@ -120,6 +122,7 @@ class FreeCapacity:
     def least_costs(self, requests: Floats, rows: Rows, levels: Sequence[int]) -> Int64s:
         """Return a lower bound on the Cost of one more member on each of `rows`. See `bounds.least_costs`."""
         deficits = np.where(requests[:, None] > 0, requests[:, None] - self.free[:, rows], 0.0)
+        # Only the resources that some row lacks matter.
         short = np.flatnonzero((deficits > 0).any(axis=1))
         slots = self._occupants.slots(rows, [self._resources[index] for index in short.tolist()])
         return least_costs(slots, deficits[short], levels)
@@ -163,7 +166,8 @@ class FreeCapacity:
 
     def prospects(self, requests: Floats, rows: Rows, members: int) -> Prospects:
         """Evaluate rows for up to `members` members that each request at least `requests`."""
-        fit = most = np.full(len(rows), float(members))
+        fit = np.full(len(rows), float(members))
+        most = fit
         wanted = [(index, amount) for index, amount in enumerate(requests.tolist()) if amount]
         free = {index: self.free[index].take(rows) for index, _ in wanted}
         for index, amount in wanted:

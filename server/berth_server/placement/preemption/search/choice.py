@@ -42,13 +42,13 @@ async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: 
     """
     members = [item for leaf in leaves(tree) for item in leaf.pending]
     if not members or is_unresolvable(tree):
-        return None
+        return None  # there is nobody to place, or too few members to reach the minimum
     trial = context.trial
     generation = units.state.generation
     try:
         indexes = await _indexes(context, units, tree, members)
         if not any(len(index.columns) for index in indexes):
-            return None
+            return None  # there are no candidates
         leaving = _leaving(units, indexes)
         for chunk in chunks([*members, *leaving]):
             await context.pause()
@@ -84,7 +84,8 @@ class _Chooser:
         if len(self._indexes) != 1:
             # The search works on one pool. Members of several pools get kube-scheduler's answer.
             return self._allowed(await upstream.for_tree(self._scenario, self._tree))
-        if len(list(_required(self._tree))) == len(self._members):
+        needs_all_members = len(list(_required(self._tree))) == len(self._members)
+        if needs_all_members:
             return await self._for_all()
         # The group has more members than its minimum needs. kube-scheduler places every member that fits the emptied
         # cluster, so search for the same members, with its solution as the one to beat.
@@ -98,7 +99,10 @@ class _Chooser:
             return best
         # No placement was found for those members, so try the smallest set that lets the group start. If the group
         # runs already, that is one more member.
-        required = list(_required(self._tree, placeable)) or [*placeable.values(), *self._members][:1]
+        required = list(_required(self._tree, placeable))
+        if not required:
+            placeable_first = [*placeable.values(), *self._members]
+            required = placeable_first[:1]
         problem = await self._problem(required)
         return await self._polished(problem, await self._search(problem))
 
@@ -133,7 +137,7 @@ class _Chooser:
         best = search.best
         if search.exact or best is None or not best.victims:
             return best
-        again = VictimSearch(problem, best, frozenset(best.victims))
+        again = VictimSearch(problem, best, only=frozenset(best.victims))
         await again.run()
         return again.best
 
@@ -145,6 +149,7 @@ class _Chooser:
 def _required(tree: Tree, placeable: Container[str] = ()) -> Iterator[Item]:
     """Yield the first members with which a tree reaches its minimum. Those whose UIDs are `placeable` come first."""
     if isinstance(tree, Leaf):
+        # `tree.required` has the members that the gang cannot do without. False sorts first, so these lead too.
         members = sorted(tree.pending, key=lambda item: item.uid not in tree.required and item.uid not in placeable)
         yield from members[: max(tree.needed, 0)]
         return
@@ -202,10 +207,13 @@ async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]
     used = {member.candidate for member in placed}
     # If only capacity can reject the members, an item elsewhere matters only through terms of its own.
     is_local = bool(leaving) and scenario.is_simple(placed)
-    where = units.state.occupancy.where
-    near = {item.uid: item for item in leaving if not is_local or item.terms or not used.isdisjoint(where(item.uid))}
+
+    def is_on_used(uid: str) -> bool:
+        return not used.isdisjoint(units.state.occupancy.where(uid))
+
+    near = {item.uid: item for item in leaving if not is_local or item.terms or is_on_used(item.uid)}
     # Try to do without the items on other candidates first. The plan awaits those that cannot be put back.
-    order = sorted(near, key=lambda uid: not used.isdisjoint(where(uid)))
+    order = sorted(near, key=is_on_used)
     awaited = tuple(near[uid] for uid in await needed(order, can_stay))
     return Preemption(
         units.priority, placed, tuple(victims), awaited, cost_of(units, victims), budget_uses(units, victims)

@@ -39,6 +39,7 @@ class Solution(Frozen):
 
 def cost_of(units: Units, victims: Collection[Unit]) -> Cost:
     """Return the cost of evicting `victims`."""
+    # Only the units that a budget covers can violate one. They are charged in kube-scheduler's order.
     covered = sorted((unit for unit in victims if unit.budgets), key=importance)
     priority = max((unit.priority for unit in victims), default=NO_PRIORITY)
     return Cost(units.violations(covered), priority, sum(len(unit.items) for unit in victims))
@@ -58,6 +59,7 @@ def whole_groups(victims: Collection[Unit], priority: int = NO_PRIORITY) -> tupl
 def broken_gangs(units: Units, victims: Collection[Unit]) -> int:
     """Count the gangs that lose single members and then have fewer than their minimum."""
     state = units.state
+    # A unit without a `group` is evicted on its own, although its item may be a member of a gang.
     lone_units = (unit for unit in victims if unit.group is None)
     evicted_alone = (item for unit in lone_units for item in unit.items)
     lost = Counter((item.namespace, item.group) for item in evicted_alone if item.group)

@@ -62,16 +62,21 @@ class Covers:
         """
         if max(short, default=0) <= 0:
             # The deficit is met. The set is minimal if each of its units is needed for some resource.
-            if all(any(map(_is_needed_for, self._offers[position][1], short, self._deficit)) for position in chosen):
-                self.minimal.append(tuple(self._offers[position][0] for position in chosen))
+            chosen_offers = [self._offers[position] for position in chosen]
+            if all(any(map(_is_needed_for, frees, short, self._deficit)) for _, frees in chosen_offers):
+                self.minimal.append(tuple(unit for unit, _ in chosen_offers))
             return
-        if self._most < inf and any(map(gt, short, (size * (self._most - len(chosen)) for size in self._largest))):
-            return  # even the largest units would not meet the deficit within `most`
+        if self._most < inf:
+            units_left = self._most - len(chosen)
+            if any(map(gt, short, (size * units_left for size in self._largest))):
+                return  # even the largest units would not meet the deficit within `most`
         tried_classes = set()
         for index in range(start, len(self._offers)):
-            if (self.minimal and not self.complete) or not all(map(ge, self._rest[index], short)):
-                return
-            frees = self._offers[index][1]
+            if self.minimal and not self.complete:
+                return  # MAX_STEPS are used up, and a cover is known
+            if not all(map(ge, self._rest[index], short)):
+                return  # all remaining offers together free too little
+            _, frees = self._offers[index]
             if self._classes[index] not in tried_classes and _helps(frees, short):
                 tried_classes.add(self._classes[index])
                 self.steps += 1

@@ -39,7 +39,8 @@ class Fullness:
         for resource, use in scored_resources(context, members, view).items():
             capacity = view.columns.capacity[index_of[resource]]
             used = view.used[index_of[use]] if use in index_of else 0
-            (evictable,), _ = occupants.up_to(priority - 1, [resource])
+            # `up_to` returns the sum and the largest request, each with one line for each resource.
+            (evictable,), _largest = occupants.up_to(priority - 1, [resource])
             self._capacity[resource] = np.maximum(capacity, 0.0)
             self._staying[resource] = np.where(capacity > 0, np.maximum(used - evictable, 0.0), 0.0)
 
@@ -55,8 +56,10 @@ class Fullness:
         percents = np.zeros(len(starts))
         counted = np.zeros(len(starts))
         for resource in self._capacity:
+            # `reduceat` adds up the rows of each domain.
             capacity = np.add.reduceat(self._capacity[resource][rows], starts)
             used = np.add.reduceat(self._staying[resource][rows], starts) + requested[resource]
             percents += np.minimum(used, capacity) * MAX_SCORE // np.maximum(capacity, 1.0)
             counted += capacity > 0
+        # A resource that a domain does not have is left out of that domain's average.
         return percents // np.maximum(counted, 1.0)

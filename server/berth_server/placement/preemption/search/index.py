@@ -133,7 +133,7 @@ class Occupants:
         self._spent = _SpentBudgets()
         self._protected = np.zeros((0, len(columns)), np.bool_)
         """Whether a budget that allows no further eviction covers the item in each slot."""
-        self._unmarked: set[int] = set()
+        self._protection_stale: set[int] = set()
         """The rows on which `_protected` may be wrong."""
 
     def inherit(self, old: Self) -> None:
@@ -164,7 +164,7 @@ class Occupants:
         self._groups = {key: (rank, renumbered(rows)) for key, (rank, rows) in old._groups.items()}
         self._evicting = old._evicting
         self._spent = old._spent
-        self._unmarked = renumbered(old._unmarked)
+        self._protection_stale = renumbered(old._protection_stale)
 
     async def refresh(self, units: Units, pool: Pool, resources: Iterable[str], pause: Pause) -> None:
         """Catch up with the state, and index `resources` from now on. `pool` must have this index's layout."""
@@ -172,6 +172,7 @@ class Occupants:
         everything = range(len(self.columns))
         row_of = self.columns.row_of_uid
         # 1. Find the outdated rows: by earlier victims, changed items, newly needed resources and changed groups.
+        # `^` gives the items that have become victims, or stopped being victims, since the last refresh.
         for uid in self._evicting ^ units.rules.in_flight.evicting:
             self._outdate(row_of[candidate] for candidate in state.occupancy.where(uid) if candidate in row_of)
         self._evicting = units.rules.in_flight.evicting
@@ -190,8 +191,9 @@ class Occupants:
                 del self._groups[key]
                 self._outdate(rows)
         # 2. Find the rows on which only the protection by budgets may have changed.
-        self._unmarked.update(row_of[uid] for uid in self._spent.update(units, pool.key.kind) if uid in row_of)
-        self._unmarked.update(self.columns.row_of_name[name] for name in pool.health_changed)
+        self._protection_stale.update(row_of[uid] for uid in self._spent.update(units, pool.key.kind) if uid in row_of)
+        # Whether a budget covers an item depends on the item's phase and readiness.
+        self._protection_stale.update(self.columns.row_of_name[name] for name in pool.health_changed)
         pool.health_changed.clear()
         # 3. Read both kinds of rows again.
         while self._stale:
@@ -199,13 +201,14 @@ class Occupants:
             if not len(self._stale) % _ROWS_PER_PAUSE:
                 await pause()
         self._forget_missing_groups()
-        while self._unmarked:
-            self._mark(state, self._unmarked.pop())
-            if not len(self._unmarked) % _ROWS_PER_PAUSE:
+        while self._protection_stale:
+            self._read_protection(state, self._protection_stale.pop())
+            if not len(self._protection_stale) % _ROWS_PER_PAUSE:
                 await pause()
 
     def slots(self, rows: Rows, resources: Sequence[str]) -> SlotTable:
         """Return the slots of some rows."""
+        # The tables have running sums, so the difference of two slots is the request of one item.
         amounts = [np.diff(self._sums[resource].take(rows, axis=1), axis=0) for resource in resources]
         return SlotTable(self._priority.take(rows, axis=1), self._protected.take(rows, axis=1), amounts)
 
@@ -266,16 +269,17 @@ class Occupants:
         levels = {}
         for key in {(item.namespace, item.group) for item in items if item.group}:
             rank = _rank_of(state, key)
-            self._groups.setdefault(key, (rank, set()))[1].add(row)
+            _, rows_of_group = self._groups.setdefault(key, (rank, set()))
+            rows_of_group.add(row)
             if rank is not None and rank.level:
                 levels[key] = rank.level
         staying = (item for item in items if not item.terminating and item.uid not in self._evicting)
         self._write(row, [(state.groups.priority_of(item), item) for item in staying], levels)
-        self._mark(state, row)
+        self._read_protection(state, row)
 
-    def _mark(self, state: ClusterState, row: int) -> None:
+    def _read_protection(self, state: ClusterState, row: int) -> None:
         """Update which slots of a row a spent budget protects."""
-        self._unmarked.discard(row)
+        self._protection_stale.discard(row)
         uids = self._uids[row]
         self._protected[: len(uids), row] = list(map(self._spent.cover, map(state.items.get, uids)))
 
@@ -296,6 +300,7 @@ class Occupants:
         column = self._priority[:, row]
         priorities = [priority for priority, _ in slots]
         self.priorities.update(priorities)
+        # `priorities` counts the items of the whole pool, so take out those that this row had before.
         for before in column[column != _EMPTY].tolist():
             self.priorities[before] -= 1
             if not self.priorities[before]:

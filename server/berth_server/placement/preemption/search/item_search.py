@@ -45,6 +45,8 @@ MAX_SAMPLE: Final = 100
 
 It is kube-scheduler's minCandidateNodesAbsolute.
 """
+_SKIP_WORK: Final = STEP_WORK // 2
+"""The work of looking at a row and passing it over."""
 
 
 class ItemSearch:
@@ -58,6 +60,7 @@ class ItemSearch:
         self._units = problem.scenario.units
         (self._member,) = problem.members
         shape = problem.shapes[self._member.item.uid]
+        # `verdicts` has each filter's code on each row: 0 if the row passes, and otherwise a rejection.
         self._is_blocked = np.logical_or.reduce(~np.isin(shape.verdicts, [0, *shape.capacity_codes]))
         """For each row, whether something other than capacity rejects the item."""
         self._harm: Harm | None = None
@@ -90,7 +93,7 @@ class ItemSearch:
                     await self._sample(rows[position:], bounds[:, position:])
                     break
             elif alike[likeness] > MAX_ALIKE_ROWS:
-                self._tie_work += STEP_WORK // 2
+                self._tie_work += _SKIP_WORK
                 continue
             await self._search(row, bound)
         # The first row has the lowest bound, so a solution that reaches that bound is optimal.
@@ -118,18 +121,19 @@ class ItemSearch:
         await self._scenario.context.pause()
         is_blocked = self._is_blocked[row]
         if is_blocked and await problem.is_hopeless(here, row):
-            self._tie_work += STEP_WORK // 2
+            self._tie_work += _SKIP_WORK
             return
         local = self._units.on(here.candidate)
         blockers = await self._scenario.blockers(here.item, here.candidate) if is_blocked else ()
         priorities = {unit.priority for unit in (*local, *blockers) if unit.priority > bound.priority}
         for priority in some_levels([bound.priority, *sorted(priorities)]):
+            # Victims of a higher priority may be larger, so a single one may be enough.
             bound_at_priority = max(bound, Cost(bound.violations, priority, min(bound.items, 1)))
             if not self._can_win(bound_at_priority):
                 break
             await self._scenario.context.pause()
             if is_blocked:
-                covers, _, work = await problem.covers(self._member, row, priority, None, (), ())
+                covers, _, work = await problem.covers(self._member, row, priority, only=None, victims=(), placed=())
                 await self._offer_all(here, covers)
             else:
                 work = await self._free_capacity(
@@ -146,7 +150,8 @@ class ItemSearch:
         """Try the covers among some units, on a row that lacks only capacity. Return the work that this took."""
         here = self._placed_on(row)
         capacity = self._problem.capacity
-        # The largest units usually reach the bound, and then only covers of that size are of interest.
+        # Sparing the smallest units leaves the largest as the victims. Those usually reach the bound, and then only
+        # covers of that size are of interest.
         largest = self._spare(row, self._smallest_first(row, units))
         if largest is None:
             return 1 + len(units)
@@ -154,7 +159,11 @@ class ItemSearch:
         if self._searched >= MAX_SEARCHED:
             return 1 + len(units)
         # If this row cannot beat the best solution in violations or priority, a cover with more items is useless.
-        most = self.best.cost.items if self.best is not None and self.best.cost[:2] <= bound[:2] else inf
+        most = inf
+        if self.best is not None:
+            best = self.best.cost
+            if (best.violations, best.priority) <= (bound.violations, bound.priority):
+                most = best.items
         covers = Covers(self._deficit(row), [(unit, capacity.freed_by(unit)[row]) for unit in reversed(units)], most)
         await self._offer_all(here, covers.minimal)
         return 1 + len(units) + covers.steps
@@ -174,8 +183,10 @@ class ItemSearch:
         if not self._is_blocked[row]:
             # Capacity alone decides here, unless a filter objects to the absence of these very victims. If it does,
             # `_offer` refuses them, and the slower way below runs the filters for each unit.
-            await self._offer(here, victims, cost := cost_of(self._units, victims))
-            if not (self._can_win(cost) and self._is_cheaper(cost)):
+            cost = cost_of(self._units, victims)
+            await self._offer(here, victims, cost)
+            was_refused = self._can_win(cost) and self._is_cheaper(cost)  # otherwise they would be the best by now
+            if not was_refused:
                 return True
         elif await self._problem.is_hopeless(here, row):
             return False
@@ -192,6 +203,7 @@ class ItemSearch:
         """
         capacity = self._problem.capacity
         freed = [capacity.freed_by(unit)[row] for unit in units]
+        # The slack is what all units together free beyond the deficit, for each resource.
         slack = [sum(amounts) - short for short, *amounts in zip(self._deficit(row), *freed, strict=True)]
         if min(slack, default=0) < 0:
             return None
@@ -211,8 +223,8 @@ class ItemSearch:
         ascending = sorted(
             units, key=lambda unit: (worth(unit, capacity.freed_by(unit)[row], deficit), not unit.budgets)
         )
-        marks = self._units.marks(reversed(ascending))
-        return sorted(ascending, key=lambda unit: not marks[unit])
+        violations = self._units.marks(reversed(ascending))  # of each unit, if the largest go first
+        return sorted(ascending, key=lambda unit: not violations[unit])
 
     async def _offer_all(self, here: Placed, covers: Sequence[Sequence[Unit]]) -> None:
         """Offer each cover as a solution, the cheapest first."""
@@ -233,7 +245,7 @@ class ItemSearch:
             self._harm = self._harm or self._harm_of(self.best.victims)
             if (harm := self._harm_of(victims)) >= self._harm:
                 return
-        if not self._problem.simple:
+        if not self._problem.simple:  # something other than capacity can reject the item, so the filters must run
             self._tie_work += STEP_WORK
             if not await scenario.holds(victims, (here,)):
                 return
@@ -259,6 +271,7 @@ class ItemSearch:
             return False
         if self.best is None or cost < self.best.cost:
             return True
+        # A solution without victims does no harm, so no tie can beat it.
         return cost == self.best.cost and cost.items > 0 and self._tie_work < MAX_TIE_WORK
 
     def _may_save_budgets(self, bound: Cost) -> bool:

@@ -57,6 +57,8 @@ _MAX_VERIFIED: Final = 8
 """How many covers of a row the filters check. All free enough, so if the smallest fail, larger ones rarely pass."""
 _ROWS_PER_WORK: Final = 50
 """Ranking is vectorized, so this many rows cost as much as reading one unit in Python."""
+_FILTERED_ROWS_PER_WORK: Final = 100
+"""Filtering this many rows for a victim's replacement counts as a work of 1."""
 _WORK_PER_MEMBER: Final = 400
 """What placing one member may cost: a batch of rows with their covers."""
 _MAX_SEARCH_WORK: Final = 20_000
@@ -142,6 +144,8 @@ class Problem:
         size = len(self.members)
         self.ranking_work = len(view.columns) // _ROWS_PER_WORK
         """The work of ranking the rows for one member."""
+        # A greedy placement costs each member its covers and two rankings. Backtracking gets a further amount, which
+        # grows with the square of the members.
         greedy_work = (_WORK_PER_MEMBER + 2 * self.ranking_work) * size + len(view.columns)
         self.work_limit = greedy_work + min(_WORK_PER_MEMBER * size**2, _MAX_SEARCH_WORK)
         """The work that one run of a search may do. It always covers a few greedy placements."""
@@ -177,12 +181,13 @@ class Problem:
     def admit(self, priority: int, only: AbstractSet[Unit] | None) -> float:
         """Allow victims up to a priority, and only among `only` if given. Return the need of all members together."""
         self.capacity.admit(priority, None if only is None else [unit for unit in only if unit.priority <= priority])
-        *_, whole_pool = self.members[0].scope.outwards()
+        *_, whole_pool = self.members[0].scope.outwards()  # the outermost scope
+        need = self._need(whole_pool, start=0)
         first = self.steps[0]
-        need = self._need(whole_pool, 0)
         if not isinstance(first, SearchScope):
             return need
-        domains = self._domains_in(first, ())
+        # The first step chooses a domain, so the cheapest domain gives a second bound.
+        domains = self._domains_in(first, outer=())
         return inf if domains is None else max(need, self._needs_in(first, domains).min().item())
 
     def need(self, member: MemberStep) -> float:
@@ -204,7 +209,8 @@ class Problem:
         count = len(scope.members)
         needs = self._needs_in(scope, domains)
         unit_levels = self.capacity.least_levels(requests, domains.rows, count, domains.starts)
-        # Only a few ties are compared, so the domains that would win one come first.
+        # `lexsort` sorts by its last key first: by need, then single items before whole groups, then the fullest. Only
+        # a few ties are compared, so the domains that would win one come first.
         order = np.lexsort((-domains.fullness, unit_levels, needs))
         return [
             (needs.item(position), domains.regions[position]) for position in order.tolist() if needs[position] < inf
@@ -245,7 +251,8 @@ class Problem:
         rows = self._rows_of(member.scope.region)
         rows = rows[self.shapes[member.item.uid].possible[rows]]
         free, most, price = self.capacity.prospects(self.requests_of(member.item), rows, 1)
-        return rows[most > 0], np.where(free > 0, 0.0, price)[most > 0]
+        can_fit = most > 0
+        return rows[can_fit], np.where(free > 0, 0.0, price)[can_fit]  # a row with space now costs nothing
 
     async def least_costs(self, member: MemberStep) -> tuple[Rows, Int64s]:
         """Return the rows that could take the only member, the cheapest first, and lower bounds on their Costs.
@@ -254,18 +261,20 @@ class Problem:
         """
         self.capacity.admit(self.levels[-1])
         rows, price = self._priced(member)
-        fits = ~self.shapes[member.item.uid].verdicts[:, rows].any(axis=0)
+        fits = ~self.shapes[member.item.uid].verdicts[:, rows].any(axis=0)  # no filter rejects the row now
         bounds = np.zeros((3, len(rows)), np.int64)
         requests = self.requests_of(member.item)
+        victim_levels = self.levels[1:] or self.levels  # without NO_PRIORITY, unless there is no other
         for start in range(0, len(rows), _ROWS_PER_STEP):
             part = slice(start, start + _ROWS_PER_STEP)
-            bounds[:, part] = self.capacity.least_costs(requests, rows[part], self.levels[1:] or self.levels)
+            bounds[:, part] = self.capacity.least_costs(requests, rows[part], victim_levels)
             await self.scenario.context.pause()
         # Correct the rows that lack no capacity. Such a row needs no victim, or at least one if a filter rejects it.
-        _, priorities, items = bounds
+        _, priorities, items = bounds  # these are views, so the next two lines change `bounds`
         priorities[fits & (items == 0)] = NO_PRIORITY
         items[~fits & (items == 0)] = 1
-        if self.capacity.top_level and len(rows):
+        has_whole_groups = self.capacity.top_level > 0
+        if has_whole_groups and len(rows):
             # For the order of ties, admit on each row only the priority of its bound. A single item of a higher
             # priority is no alternative to evicting a group there.
             by_row = np.full(len(self.capacity.columns), NO_PRIORITY)
@@ -280,7 +289,8 @@ class Problem:
         scenario = self.scenario
         before = scenario.templates_filtered
         tied, stranded = scenario.immobile(victims)
-        work = STEP_WORK + (scenario.templates_filtered - before) * (1 + len(self.capacity.columns) // 100)
+        filter_runs = scenario.templates_filtered - before
+        work = STEP_WORK + filter_runs * (1 + len(self.capacity.columns) // _FILTERED_ROWS_PER_WORK)
         highest = max((unit.priority for unit in victims), default=NO_PRIORITY)
         ready = sum(not item.unready for unit in victims for item in unit.items)
         priorities = sum(unit.priority * len(unit.items) for unit in victims)
@@ -348,12 +358,13 @@ class Problem:
             return self._for_capacity(row, deficit, admitted(scenario.units.on(candidate)) if any(deficit) else [])
         here = Placed(member.item, candidate)
         local = admitted(scenario.units.on(candidate))
-        waived = self.shapes[member.item.uid].capacity_codes
+        waived = self.shapes[member.item.uid].capacity_codes  # the rejections that step 1 ignores
         blockers: list[Unit] | None = []
         if not await scenario.passes(victims, placed, here, waived):
             near = admitted(await scenario.blockers(member.item, candidate))
             blockers = await self._blockers(here, local, near, victims, placed)
         if blockers is None:
+            # No evictions lift the rejection. Finding that out took about three runs of the filters.
             return RowCovers([], complete=False, work=3 * _FILTER_WORK)
         for amounts in filter(None, (self.capacity.freed_by(unit).get(row) for unit in blockers)):
             deficit = tuple(max(short - amount, 0.0) for short, amount in zip(deficit, amounts, strict=True))
@@ -362,9 +373,8 @@ class Problem:
         # The search confirms each complete placement. That is enough for an item without a group.
         is_alone = len(self.members) == 1
         valid = [cover for cover in covers if is_alone or await scenario.passes([*victims, *cover], placed, here)]
-        return RowCovers(
-            valid, complete=False, work=for_capacity.work + _FILTER_WORK * (1 + len(covers) + 2 * len(blockers))
-        )
+        filter_runs = 1 + len(covers) + 2 * len(blockers)  # the first check, each cover, and about two for each blocker
+        return RowCovers(valid, complete=False, work=for_capacity.work + _FILTER_WORK * filter_runs)
 
     async def _blockers(
         self, member: Placed, local: list[Unit], near: list[Unit], victims: Collection[Unit], placed: Sequence[Placed]
@@ -399,10 +409,15 @@ class Problem:
         scenario = self.scenario
         shape = self.shapes[member.item.uid]
         if await scenario.blockers(member.item, member.candidate):
-            return False
+            return False  # evicting a blocker may help
         reasons = scenario.context.profile_of(member.item).reasons
-        rejecting = {reasons[code - 1][0] for code in shape.verdicts[:, row].tolist() if code}
-        if rejecting & scenario.units.rules.blocking_filters or not (local := scenario.units.on(member.candidate)):
+        # A code is 0 for a pass, or else 1 + the index of its (plugin, reason).
+        rejections = (reasons[code - 1] for code in shape.verdicts[:, row].tolist() if code)
+        rejecting = {plugin for plugin, _reason in rejections}
+        if rejecting & scenario.units.rules.blocking_filters:
+            return True  # only the eviction of a blocker ends such a rejection, and there is none to evict
+        local = scenario.units.on(member.candidate)
+        if not local:
             return True
         if any(len(unit.items) > 1 for unit in local):
             return False  # without its members elsewhere, a spread constraint may be harder to meet here
@@ -417,8 +432,8 @@ class Problem:
         key = (row, deficit, *units)
         if key not in self._covers:
             covers = Covers(deficit, [(unit, self.capacity.freed_by(unit)[row]) for unit in reversed(units)])
-            self._covers[key] = RowCovers(covers.minimal, covers.complete, 1)
-            return RowCovers(covers.minimal, covers.complete, 1 + len(units) + covers.steps)
+            self._covers[key] = RowCovers(covers.minimal, covers.complete, work=1)
+            return RowCovers(covers.minimal, covers.complete, work=1 + len(units) + covers.steps)
         return self._covers[key]
 
     def _need(self, scope: SearchScope, start: int) -> float:

@@ -26,8 +26,10 @@ def shortage(state: ClusterState, item: Item) -> Counter[str]:
         return Counter()
     requests = Counter(dict(item.requests))
     others = [other for other in _occupants(state, candidate.uid) if other.uid != item.uid]
+    # The subtraction of Counters drops the amounts that are not positive.
     lacking = requests + _granted(others) - Counter(candidate.capacity)
-    return Counter({name: lacking[name] for name in requests - _granted([item]) if lacking[name]})
+    growing = requests - _granted([item])
+    return Counter({name: lacking[name] for name in growing if lacking[name]})
 
 
 def choose_for_resize(units: Units, item: Item) -> Preemption | None:
@@ -49,12 +51,13 @@ def choose_for_resize(units: Units, item: Item) -> Preemption | None:
         return [here[name] for name in resources]
 
     def rank(cover: Cover) -> tuple[object, ...]:
-        tied = sum(member.is_daemon for unit in cover for member in unit.items)
+        """Return a sort key: the cost, and then the tie-breaks of other preemptions that need no filter."""
+        tied = sum(member.is_daemon for unit in cover for member in unit.items)  # these can run on no other Node
         cost = cost_of(units, cover)
-        exempt = sum(unit.exempt for unit in cover)
+        exempt = sum(unit.exempt for unit in cover)  # a budget will protect these once they are ready
         return cost, whole_groups(cover, cost.priority), broken_gangs(units, cover), tied, whole_groups(cover), exempt
 
-    offers = [(unit, frees(unit)) for unit in reversed(units.on(candidate))]
+    offers = [(unit, frees(unit)) for unit in reversed(units.on(candidate))]  # the least important first
     covers = _covers(units, [lacking[name] for name in resources], offers)
     if not covers:
         return None
@@ -69,6 +72,7 @@ def _covers(units: Units, deficit: Sequence[float], offers: Sequence[tuple[Unit,
     """Return the sets of victims that free the deficit. `offers` pairs each unit with what its eviction frees."""
     covers: list[Cover] = []
     # The list of covers is bounded, so each priority gets its own: the cheap ones must not be crowded out.
+    # Without any offer there is still one round, which finds the empty cover if nothing is lacking.
     for level in sorted({unit.priority for unit, _ in offers}) or [units.priority]:
         up_to_level = [(unit, freed) for unit, freed in offers if unit.priority <= level]
         covers += Covers(deficit, up_to_level).minimal

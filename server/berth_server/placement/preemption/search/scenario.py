@@ -58,7 +58,10 @@ class Scenario:
             self._cached = None
         changes = ((unit, item) for unit in self._gone ^ wanted for item in unit.items)
         for count, (unit, item) in enumerate(changes, 1):
-            (trial.remove if unit in wanted else trial.restore)(item.uid)
+            if unit in wanted:
+                trial.remove(item.uid)
+            else:
+                trial.restore(item.uid)
             if not count % CHUNK:
                 # Pay for the changes now. Thousands at once would make the next view, or the cleanup, a long step.
                 trial.view(item)
@@ -129,6 +132,7 @@ class Scenario:
     def is_simple(self, placed: Iterable[Placed]) -> bool:
         """Whether only capacity can reject these members, as the trial is now."""
         templates = {member.item.template: member.item for member in placed}.values()
+        # `terms` are affinities, host ports and claims. `row_local`: no filter's result depends on other candidates.
         return all(not item.terms and self.context.cycle(item).cycle_state.row_local for item in templates)
 
     async def blockers(self, item: Item, candidate: str) -> set[Unit]:
@@ -141,6 +145,7 @@ class Scenario:
         rules = self.units.rules
         if key not in self._blocking:
             by_domain = self._blocking[key] = {}
+            # The profile can add default spread constraints to the item.
             item = self.context.profile_of(item).with_defaults(item, state.view(item))
             for home in rules.blocking_candidates(item, state.view(item)):
                 for placed in filter(None, map(state.items.get, state.occupancy.ledger.items_on(home))):
@@ -161,7 +166,7 @@ class Scenario:
         for unit in victims:
             for item, candidate in zip(unit.items, unit.candidates, strict=True):
                 possible, feasible = self._alternatives(item)
-                tied += possible <= {candidate} or item.is_daemon
+                tied += possible <= {candidate} or item.is_daemon  # `<=`: the set has no candidate but the item's own
                 stranded += feasible <= {candidate}
         return tied, stranded
 
@@ -195,7 +200,9 @@ class Scenario:
     def place(self, member: Placed) -> None:
         """Place one more member, until the next `show`."""
         cycle = self.context.cycle(member.item)
-        self._place(member, cycle if cycle.profile.reservers and not refilter(cycle, member.candidate) else None)
+        # Only Reserve plugins choose volumes and devices, and only on a candidate that has passed their filters.
+        takes_claims = bool(cycle.profile.reservers) and not refilter(cycle, member.candidate)
+        self._place(member, cycle if takes_claims else None)
 
     def _place(self, member: Placed, passed: Cycle | None) -> None:
         """Place a member.
@@ -228,6 +235,7 @@ async def needed(gone: Sequence[T], can_stay: Callable[[Sequence[T], Collection[
             for spared in batch:
                 del away[spared]
         elif len(batch) > 1:
+            # The first half goes on top of the stack, so that it is tried first.
             batches += [batch[len(batch) // 2 :], batch[: len(batch) // 2]]
     return list(away)
 
@@ -244,6 +252,7 @@ class _Slack:
         free = {}
         for pool, item in {member.item.pool: member.item for member in placed}.items():
             view = scenario.context.trial.view(item)
+            # `unkept` is the free capacity, less what standing reservations keep from the item.
             free[pool] = view, unkept(scenario.context.profile_of(item), view)
         for member in placed:
             (view, amounts) = free[member.item.pool]

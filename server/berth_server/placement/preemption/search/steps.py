@@ -75,8 +75,9 @@ def steps_of(tree: Tree, wanted: Container[str], scope: SearchScope) -> Iterator
     if tree.key:
         inner = SearchScope(tree, scope)
         below = list(_below(tree, wanted, inner))
-        # A group without a wanted member needs no domain.
-        yield from [inner, *below] if below else ()
+        if below:  # a group without a wanted member needs no domain
+            yield inner
+            yield from below
     else:
         yield from _below(tree, wanted, scope)
 
@@ -108,8 +109,10 @@ async def shapes_of(context: PlacementContext, members: Sequence[Item], columns:
         if template not in by_template:
             await context.pause()
             cycle = context.cycle(item)
+            # The epoch changes whenever the rows are numbered anew.
             if cycle.view.columns.epoch != columns.epoch:
                 raise LayoutChangedError
+            # Members of different templates share a shape if the active filters read the same from them (`class_key`).
             filters = (plugin for plugin, _, _ in cycle.cycle_state.filters)
             key = (
                 cycle.profile.name,
@@ -137,6 +140,7 @@ def _possible(cycle: Cycle, verdicts: NDArray[np.uint8], *, has_siblings: bool) 
     hints = cycle.profile.hints
     can_end = []
     for code, (_, reason) in enumerate(profile.reasons, 1):
+        # A queueing hint of the kind TARGET_ADDED says that placing another item can end this rejection.
         sibling_may_help = has_siblings and any(hint.kind is ChangeKind.TARGET_ADDED for hint in hints[reason])
         can_end.append(code in profile.resolvable or sibling_may_help)
     # Look each code up, where 0 means that the filter has passed. A row is possible if that holds for all filters.
@@ -151,6 +155,7 @@ def _shape(cycle: Cycle, *, has_siblings: bool) -> MemberShape:
     possible = _possible(cycle, verdicts, has_siblings=has_siblings)
     local = {plugin.NAME for plugin in profile.filters if plugin.ROW_LOCAL}
     codes = frozenset(code for code, (plugin, _) in enumerate(profile.reasons, 1) if plugin in local)
+    # `terms` are affinities, host ports and claims, through which items affect each other besides their requests.
     simple = cycle.cycle_state.row_local and not item.terms
     if simple and any(resource not in cycle.view.columns.resources for resource, _ in profile.checked_requests(item)):
         possible[:] = False  # no candidate has that resource at all

@@ -152,12 +152,9 @@ class Units:
         if self.state.groups.priority_of(item) >= self.priority or self.is_leaving(item):
             return None
         group = disruption_root(self.state, item)
-        if (
-            group is None
-            and item.group
-            and not item.assigned
-            and (held := self.rules.in_flight.revocable.get(item.uid))
-        ):
+        # A member that a caller has reserved goes with the rest of its tree's hold, even without the mode `all`.
+        is_unassigned_member = bool(item.group) and not item.assigned
+        if group is None and is_unassigned_member and (held := self.rules.in_flight.revocable.get(item.uid)):
             return self._of_hold(held.group)
         key = item.uid if group is None else group.uid
         if key not in self._units:
@@ -170,6 +167,7 @@ class Units:
             state = self.state
             revocable = self.rules.in_flight.revocable
             members = (state.items.get(uid) for uid, held in revocable.items() if held.group == root)
+            # A member below a group of mode `all` belongs to that group's unit instead.
             alone = [item for item in members if item and not item.assigned and not disruption_root(state, item)]
             self._units[root] = self._unit(alone, None)
         return self._units[root]
@@ -186,7 +184,7 @@ class Units:
     def _unit(self, items: list[Item], group: Group | None) -> Unit | None:
         """Build the unit of these items, or return None if they may not all be evicted."""
         state = self.state
-        priority = -(2**63)
+        priority = -(2**63)  # below every real priority, as the start of a maximum
         started = inf
         candidates = []
         budgets = []
@@ -202,6 +200,7 @@ class Units:
             if covering := self.budgets_of(item):
                 budgets.append(covering)
             elif item.unready or item.phase == "Pending":
+                # No budget charges for the item now. Count it if one selects it, and so will once it is ready.
                 exempt += any(budget.value.selector.matches(item.labels) for budget in self._budgets_in_namespace(item))
         if not items or priority >= self.priority:
             return None

@@ -49,6 +49,7 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
         all_units.update(units.on(candidate))
     marks = await _marks(scenario, all_units)
     await scenario.show(all_units)
+    # Evaluate as kube-scheduler does: one greedy pass, without Berth's search or steering.
     outcome = await evaluate(context, tree, search=False, skip=True, steer=False)
     if not outcome.fits:
         return None
@@ -65,6 +66,7 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
             near |= await scenario.blockers(member.item, member.candidate)
     is_enough = simple or await scenario.holds(near, placed)
     to_try = (unit for unit in marks if unit in near or not is_enough)
+    # False sorts first: the far units before the near ones, and within each, those that break a budget.
     order = sorted(to_try, key=lambda unit: (unit in near, not marks[unit]))
     victims = await scenario.spare(order, placed, simple=simple)
     return Solution(placed, tuple(victims), cost_of(units, victims))
@@ -166,7 +168,11 @@ class _Costs:
             cost = self._costs[uid] = _cost_of(
                 [unit for unit in units.on(uid) if unit not in self._condemned], self._marks
             )
-            heads[:, row] = (cost.violations, *cost.levels[0]) if cost.items else (-1, 0, 0)
+            if cost.items:
+                top_priority, its_items = cost.levels[0]
+                heads[:, row] = (cost.violations, top_priority, its_items)
+            else:
+                heads[:, row] = (-1, 0, 0)  # -1 violations: a row without victims beats every other
             await self._scenario.context.pause()
         # Keep the rows that are best by the first criteria. Only those are compared in full.
         for head in heads:
@@ -189,5 +195,8 @@ def _feasible(scenario: Scenario, item: Item, part: Outcome) -> tuple[Columns, R
     cycle = scenario.context.cycle(item)
     rows = scenario.context.rows(cycle.view, part.region)
     rows = rows[cycle.filter(rows) == 0]
-    nominated = cycle.view.columns.row_of_name.get(item.nominated, -1)
-    return cycle.view.columns, np.array([nominated]) if nominated in rows else rows[cycle.score(rows).order()]
+    columns = cycle.view.columns
+    nominated = columns.row_of_name.get(item.nominated)
+    if nominated is not None and nominated in rows:
+        return columns, np.array([nominated])
+    return columns, rows[cycle.score(rows).order()]

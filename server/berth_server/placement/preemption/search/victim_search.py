@@ -83,7 +83,7 @@ class VictimSearch:
     def __init__(self, problem: Problem, best: Solution | None = None, only: AbstractSet[Unit] | None = None) -> None:
         """`best` is a solution to beat. With `only`, no other unit is considered."""
         self.best = best
-        self.exact = problem.simple
+        self.exact = problem.simple  # the bounds prove an optimum only if capacity alone decides
         self._problem = problem
         self._only = only
         self._harm: Harm | None = None
@@ -126,13 +126,17 @@ class VictimSearch:
             if self.best is not None and not self.best.cost.violations and self.best.cost.priority < level:
                 return  # victims of a higher priority are worth trying only to save a budget
             # The result is proven optimal only if no lower priority was skipped.
-            self.exact &= level in problem.levels[first : first + 1] or len(problem.levels) - first <= MAX_LEVELS
+            is_lowest = level == levels[first]
+            tries_every_level = len(levels) - first <= MAX_LEVELS
+            self.exact &= is_lowest or tries_every_level
             self._level = level
             self._work = 0
             self._prices = {}
-            self._floor = self._bound(0, 0, problem.admit(level, self._only))
+            self._floor = self._bound(violations=0, items=0, more=problem.admit(level, self._only))
             # A greedy solution gives a group's search a bound to prune with. One member needs none.
-            for self._greedy in (True, False) if len(problem.members) > 1 else (False,):
+            passes = (True, False) if len(problem.members) > 1 else (False,)
+            for is_greedy in passes:
+                self._greedy = is_greedy
                 await self._descend()
                 if self.best is not None:
                     # Once a solution is known, leave at most MAX_IMPROVING_WORK for this run.
@@ -167,7 +171,7 @@ class VictimSearch:
     async def _domains(self, scope: SearchScope) -> AsyncGenerator[bool, None]:
         """Choose each promising domain for a group in turn, the lowest bound first."""
         for need, region in self._problem.domains(scope):
-            if not self._promising(self._bound(self._violations, self._items, need)) or self._is_out_of_work():
+            if not self._promising(self._bound(self._violations, self._items, need)) or self._stops_for_work_limit():
                 return
             scope.region = region
             before = self._completed
@@ -187,11 +191,11 @@ class VictimSearch:
         async with aclosing(options_of(member, shape)) as options:
             async for row, covers in options:
                 for cover in covers:
-                    if self._promising(max(branch_bound, self._cost_with(cover))) and not self._is_out_of_work():
+                    if self._promising(max(branch_bound, self._cost_with(cover))) and not self._stops_for_work_limit():
                         undo = self._apply(member, row, cover)
                         yield True
                         self._revert(member, row, cover, undo)
-                if self._greedy or not self._promising(branch_bound) or self._is_out_of_work():
+                if self._greedy or not self._promising(branch_bound) or self._stops_for_work_limit():
                     break
                 if problem.simple:
                     # Equal members are interchangeable, so a later one on this row would only repeat this branch.
@@ -210,7 +214,7 @@ class VictimSearch:
             for row, need in zip(rows[batch].tolist(), needs[batch].tolist(), strict=True):
                 if not self._promising(bound := self._bound(self._violations, self._items, need)):
                     break
-                if self._fully_tried[member.scope, shape, row] or self._is_known_tie(member, row, bound):
+                if self._fully_tried[member.scope, shape, row] or self._skips_as_known_tie(member, row, bound):
                     continue
                 of_row = await problem.covers(member, row, self._level, self._only, self._victims, self._placed)
                 self._spend(of_row.work)
@@ -222,17 +226,19 @@ class VictimSearch:
             # The rows are sorted by their bounds, so if the last of this batch cannot win, no later one can.
             if not self._promising(self._bound(self._violations, self._items, needs[batch][-1])):
                 return
-            if self._is_out_of_work():
+            if self._stops_for_work_limit():
                 return
             await problem.scenario.context.pause()
 
-    def _is_known_tie(self, member: MemberStep, row: int, bound: Cost) -> bool:
-        """Whether a row can only tie with the best solution, and enough rows with items like its own were tried."""
+    def _skips_as_known_tie(self, member: MemberStep, row: int, bound: Cost) -> bool:
+        """Count a visit to a row. Return True if it can only tie, and enough rows with like items were tried."""
         key = (member.item.uid, self._problem.likeness(row))
         self._alike[key] += 1
-        if self.best is None or max(bound, self._floor) < self.best.cost or self._alike[key] <= MAX_ALIKE_ROWS:
+        if self.best is None or max(bound, self._floor) < self.best.cost:
+            return False  # the row may be cheaper
+        if self._alike[key] <= MAX_ALIKE_ROWS:
             return False
-        self._tie_work += STEP_WORK // 2
+        self._tie_work += STEP_WORK // 2  # passing a row over is cheap, but not free
         return True
 
     async def _cheapest(self, member: MemberStep, shape: MemberShape) -> AsyncGenerator[tuple[int, list[Cover]], None]:
@@ -242,7 +248,7 @@ class VictimSearch:
         prices are remembered, and the next member scans other rows first.
         """
         problem = self._problem
-        so_far = Cost(self._violations, 0, self._items)
+        so_far = Cost(self._violations, priority=0, items=self._items)  # a price ignores the priority
         rows, needs = problem.ranked(member)
         prices = self._prices.setdefault(shape, np.zeros(len(problem.capacity.columns)))
         needs = np.maximum(needs, prices[rows])
@@ -333,15 +339,20 @@ class VictimSearch:
         if self.best is None:
             return True
         bound = max(bound, self._floor)
-        return bound < self.best.cost or (bound == self.best.cost and bound.items > 0 and self._tie_work < MAX_TIE_WORK)
+        if bound < self.best.cost:
+            return True
+        # A solution without victims does no harm, so no tie can beat it.
+        return bound == self.best.cost and bound.items > 0 and self._tie_work < MAX_TIE_WORK
 
-    def _is_out_of_work(self) -> bool:
-        """Whether the run has used up its work. If so, the result may no longer be `exact`.
+    def _stops_for_work_limit(self) -> bool:
+        """Return True if the run has used up its work, and then clear `exact` unless the result is proven optimal.
 
         A search for one member among all units goes on regardless, until it has a solution that breaks no budget.
         """
         alone = len(self._problem.members) == 1 and self._only is None
-        if self._work < self._problem.work_limit or (alone and (self.best is None or self.best.cost.violations)):
+        if self._work < self._problem.work_limit:
+            return False
+        if alone and (self.best is None or self.best.cost.violations):
             return False
         self.exact &= self.best is not None and self.best.cost <= self._floor
         return True
@@ -361,7 +372,7 @@ class VictimSearch:
             self._items += len(unit.items)
             self._victims[unit] = None
         self._placed.append(Placed(member.item, problem.capacity.columns.uids[row]))
-        problem.capacity.change(problem.requests_of(member.item), row, cover, 1)
+        problem.capacity.change(problem.requests_of(member.item), row, cover, sign=1)
         self._forget_prices(row, cover)
         return undo
 
@@ -370,7 +381,7 @@ class VictimSearch:
         for unit in cover:
             del self._victims[unit]
         self._placed.pop()
-        self._problem.capacity.change(self._problem.requests_of(member.item), row, cover, -1)
+        self._problem.capacity.change(self._problem.requests_of(member.item), row, cover, sign=-1)
         self._forget_prices(row, cover)
 
     def _forget_prices(self, row: int, cover: Sequence[Unit]) -> None:
