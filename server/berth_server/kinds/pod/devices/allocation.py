@@ -16,7 +16,8 @@ _TERMS: Final = "nodeSelectorTerms"
 
 def allocation_for(claim: Claim, picks: Sequence[Pick], node: str) -> Allocation:
     """Return the claim's allocation on a Node, without timestamp and configuration, which `as_status` adds."""
-    return Allocation(AllocatedDevices([_result(claim, pick) for pick in picks] or None), _node_selector(picks, node))
+    results = [_result(claim, pick) for pick in picks]
+    return Allocation(devices=AllocatedDevices(results or None), node_selector=_node_selector(picks, node))
 
 
 def chosen_options(claim: Claim, allocation: Allocation) -> list[Option]:
@@ -32,6 +33,7 @@ def as_status(claim: Claim, allocation: Allocation, classes: Mapping[str, Class]
     The timestamp must be there from the start: an allocation is immutable, and kube-scheduler cannot add a consumer to
     one that has no timestamp.
     """
+    # `to_builtins` omits `devices` from an allocation that has none, so an empty one is the default.
     body: dict[str, Any] = {"devices": {}, **msgspec.to_builtins(allocation), "allocationTimestamp": timestamp}
     if config := _config(claim, chosen_options(claim, allocation), classes):
         body["devices"]["config"] = config
@@ -39,16 +41,21 @@ def as_status(claim: Claim, allocation: Allocation, classes: Mapping[str, Class]
 
 
 def _result(claim: Claim, pick: Pick) -> AllocatedDevice:
+    """Return the entry of `devices.results` for one pick. Empty values become None, which leaves them out of JSON."""
     device = pick.device
     option = pick.option
+    driver, pool, device_name = device.id
+    # Only the pick of a shareable device has a share: the amount that the pick consumes of each capacity.
     consumed = {device.capacity[name].name: format_amount(amount) for name, amount in (pick.share or {}).items()}
     # The share ID is derived from names and is not random, because Reserve must give equal results for equal inputs.
     share_name = f"{claim.uid}/{claim.namespace}/{claim.name}/{option.name}/{device.title}"
     share_id = None if pick.share is None else str(uuid5(NAMESPACE_OID, share_name))
     skipped_operations = list(device.skipped_operations) or None
     return AllocatedDevice(
-        option.name,
-        *device.id,
+        request=option.name,
+        driver=driver,
+        pool=pool,
+        device=device_name,
         admin_access=option.admin or None,
         tolerations=list(option.tolerations) or None,
         binding_conditions=device.spec.binding_conditions,
@@ -67,9 +74,12 @@ def _node_selector(picks: Sequence[Pick], node: str) -> Any:
     this_node = {_TERMS: [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]}
     merged: dict[str, list[Any]] = {}
     for device in (pick.device for pick in picks):
+        # `reach` has the fields of the slice or device that say which Nodes can use the device.
         terms = (device.reach.node_selector or {}).get(_TERMS, ())
+        if device.reach.node_name or device.spec.binds_to_node:
+            return this_node
         # The API allows one term. A cluster from files may have more, and those cannot be merged.
-        if device.reach.node_name or device.spec.binds_to_node or len(terms) > 1:
+        if len(terms) > 1:
             return this_node
         for part in ("matchExpressions", "matchFields"):
             for requirement in (requirement for term in terms for requirement in term.get(part) or ()):
@@ -85,7 +95,8 @@ def _config(claim: Claim, options: Sequence[Option], classes: Mapping[str, Class
         requests = [option.name for option in options if option.device_class == name]
         entries += [{**entry, "source": "FromClass", "requests": requests} for entry in _entries(classes[name].config)]
     for entry in _entries(claim.config):
-        if not entry.get("requests") or any(option.is_in(entry["requests"]) for option in options):
+        applies_to_all = not entry.get("requests")
+        if applies_to_all or any(option.is_in(entry["requests"]) for option in options):
             entries.append({**entry, "source": "FromClaim"})
     for entry in entries:
         # An entry without `requests` applies to all requests, so a list of all of them is left out.

@@ -52,10 +52,10 @@ class CounterLedger:
 
     def left(self, device: Device) -> Counters:
         """Return what is left of the counters of the device's pool."""
-        name = device.id[:2]
-        if name not in self._left:
-            self._add_up(next(pool for pool in self._pools if pool.id == name))
-        return self._left[name]
+        pool_id = device.id[:2]  # a device's ID is (driver, pool, name)
+        if pool_id not in self._left:
+            self._add_up(next(pool for pool in self._pools if pool.id == pool_id))
+        return self._left[pool_id]
 
     def obstacle(self, device: Device) -> str:
         """Return why the counters do not suffice for the device, or ""."""
@@ -64,19 +64,20 @@ class CounterLedger:
         left = self.left(device)
         if any(left[counter] < amount for counter, amount in device.counters.items()):
             return _SHORT
-        return self._blocked.get(device.id[:2], "")
+        pool_id = device.id[:2]
+        return self._blocked.get(pool_id, "")
 
     def take(self, device: Device) -> None:
         """Subtract the counters of a device that the search has picked."""
         if not self._is_charged(device):
-            _charge(self.left(device), device.counters, 1)
+            _charge(self.left(device), device.counters, times=1)
         self._picks[device] = self._picks.get(device, 0) + 1
 
     def put_back(self, device: Device) -> None:
         """Undo `take`."""
         self._picks[device] -= 1
         if not self._is_charged(device):
-            _charge(self.left(device), device.counters, -1)
+            _charge(self.left(device), device.counters, times=-1)
 
     def _is_charged(self, device: Device) -> bool:
         """Whether the device's counters are subtracted already.
@@ -91,10 +92,12 @@ class CounterLedger:
         for device in sorted(self._uses.in_pool(pool.id)):
             consumed = pool.consumption.get(device)
             if consumed is None or not consumed.keys() <= left.keys():
-                # Not even `kept_counters` knows what this device consumes, so it may overlap with any other.
-                self._blocked[pool.id] = f"in a pool that no longer has the counters of its allocated {device[2]}"
+                # The driver has removed this device or its counters, and Berth does not remember what the device
+                # consumes. So the device may overlap with any other.
+                _, _, name = device
+                self._blocked[pool.id] = f"in a pool that no longer has the counters of its allocated {name}"
             else:
-                _charge(left, consumed, 1)
+                _charge(left, consumed, times=1)
         # A counter is overcommitted. As in kube-scheduler, that also blocks the devices that use other counters.
         if min(left.values()) < 0:
             self._blocked[pool.id] = _SHORT
@@ -185,14 +188,15 @@ class DeviceSearch:
         for index, claim in enumerate(self._claims):
             total = 0
             for options in claim.options:
+                # An option's `count` is 0 if it asks for all matching devices. The smallest option decides.
                 # A list, not a generator: every option for all devices needs its entry in `_all`.
                 total += min([option.count or len(self._every_match(index, option)) for option in options])
                 if total > MAX_DEVICES:
-                    name = options[0].name.partition("/")[0]
+                    name, _, _ = options[0].name.partition("/")  # from `request/subrequest`
                     problem = f"it needs {total} devices in all, and the limit of a claim is {MAX_DEVICES}"
                     raise AllocationError(index, f"request {name}: {problem}")
         try:
-            return self._picks if self._satisfy(0) else None
+            return self._picks if self._satisfy(request=0) else None
         except RecursionError:
             # Each device is a level of recursion, and a Pod may have any number of claims.
             raise SearchLimitError from None
@@ -200,6 +204,7 @@ class DeviceSearch:
     def selects(self, option: Option, device: Device) -> bool | str:
         """Return whether the selectors of the class and the request accept a device, or the message of an error."""
         of_class = self._classes[option.device_class].selectors
+        # The result is True or False, or else the index and the error of a selector that fails.
         objection = first_objection(of_class + option.selectors, device.properties)
         if isinstance(objection, bool):
             return objection
@@ -220,6 +225,7 @@ class DeviceSearch:
             return "tainted"
         if (option.capacity or device.capacity) and self._share(option, device, self._shares(device)) is None:
             return "short of capacity"
+        # Admin access consumes no counters.
         return self._counters.obstacle(device) if device.counters and not option.admin else ""
 
     # --- the search -----------------------------------------------------------------------------------------------
@@ -246,14 +252,17 @@ class DeviceSearch:
         """
         if picked == option.count:
             return self._satisfy(request + 1)
-        claim = self._requests[request][0]
+        claim, _ = self._requests[request]
         devices = self._site.devices
         failed_traits: set[Hashable] = set()
         for position in range(start, len(devices)):
             device = devices[position]
             # Check this before the selectors: kube-scheduler does not see a selector's error on a device that is taken.
-            if (not option.admin and self._is_taken(device)) or self._is_in_claim(claim, device):
+            if not option.admin and self._is_taken(device):
                 continue
+            if self._is_in_claim(claim, device):
+                continue
+            # A device that is interchangeable with one that has failed here would fail too.
             if failed_traits and self._traits_of(device) in failed_traits:
                 continue
             if not self._matches(claim, option, device) or not self._can_take(claim, option, device):
@@ -269,7 +278,7 @@ class DeviceSearch:
 
     def _pick_all(self, request: int, option: Option) -> bool:
         """Pick every matching device for an option with `allocationMode: All`, and then satisfy the later requests."""
-        claim = self._requests[request][0]
+        claim, _ = self._requests[request]
         before = len(self._picks)
         for device in self._all[option]:
             if self._is_in_claim(claim, device) or self.obstacle(option, device):
@@ -278,7 +287,7 @@ class DeviceSearch:
                 problem = f"it asks for all devices, but device {device.title} breaks a constraint"
                 raise AllocationError(claim, f"request {option.name}: {problem}")
             self._take(claim, option, device)
-        else:
+        else:  # the option has got all its devices
             if self._satisfy(request + 1):
                 return True
         self._put_back(len(self._picks) - before)
@@ -286,7 +295,7 @@ class DeviceSearch:
 
     def _take(self, claim: int, option: Option, device: Device) -> None:
         is_shared = device.properties.shareable and not option.admin
-        pick = Pick(claim, option, device, self._share(option, device, ()) if is_shared else None)
+        pick = Pick(claim, option, device, self._share(option, device, others=()) if is_shared else None)
         self._picks.append(pick)
         self._picked.setdefault(device, []).append(pick)
         if device.counters and not option.admin:
@@ -318,7 +327,7 @@ class DeviceSearch:
         self._all[option] = [
             device
             for device in self._site.devices
-            if self._matches(claim, option, device) and self._share(option, device, ()) is not None
+            if self._matches(claim, option, device) and self._share(option, device, others=()) is not None
         ]
         return self._all[option]
 
@@ -337,7 +346,7 @@ class DeviceSearch:
 
         As in kube-scheduler, a pick with admin access also takes the device for the rest of this search.
         """
-        if None in self._uses.get(device.id, ()):
+        if None in self._uses.get(device.id, ()):  # an exclusive allocation is listed as None, in place of a share
             return True
         return bool(self._picked.get(device)) and not device.properties.shareable
 
@@ -353,7 +362,8 @@ class DeviceSearch:
 
     def _share(self, option: Option, device: Device, others: Sequence[Share]) -> Share | None:
         """Return what the option would consume of each capacity, or None if that does not fit beside the `others`."""
-        wanted = {qualified(name, device.id[0]): amount for name, amount in option.capacity}
+        driver, _, _ = device.id
+        wanted = {qualified(name, driver): amount for name, amount in option.capacity}
         if any(name not in device.capacity or device.capacity[name].total < least for name, least in wanted.items()):
             return None
         if not device.properties.shareable or option.admin:
@@ -361,6 +371,7 @@ class DeviceSearch:
         share: dict[str, Amount] = {}
         # A share consumes some of every capacity, also of those that the request does not name.
         for name, capacity in device.capacity.items():
+            # The device's policy rounds the amount up. None means that the policy allows no amount that large.
             amount = capacity.share(wanted.get(name))
             if amount is None or amount + sum(other.get(name, 0) for other in others) > capacity.total:
                 return None
@@ -401,9 +412,10 @@ class DeviceSearch:
             verdicts = [self.selects(option, device) for option in options]
             # The text of an error names its device, so it would tell equal devices apart.
             selected = tuple(verdict if isinstance(verdict, bool) else None for verdict in verdicts)
-            too_small = tuple(self._share(option, device, ()) is None for option in options)
+            too_small = tuple(self._share(option, device, others=()) is None for option in options)
             attributes = tuple(device.properties.values(constraint.attribute) for constraint in constraints)
-            counters = (device.id[:2], *device.counters.items()) if device.counters else None
+            pool_id = device.id[:2]
+            counters = (pool_id, *device.counters.items()) if device.counters else None
             others = (device.taints, device.unsupported, device.skipped_operations, device.id in self._uses)
             self._traits[device] = (selected, too_small, attributes, counters, others)
         return self._traits[device]
@@ -414,9 +426,14 @@ class DeviceSearch:
         The option needs `count` more devices from position `start` on, and the later requests need theirs. A pick never
         makes another device available, so what is too few now stays too few.
         """
-        if self._backtracks < _PLAIN_STEPS or self._looks > self.steps * _LOOKS_PER_STEP or not self._is_countable:
+        if self._backtracks < _PLAIN_STEPS:
+            return False  # the search is still short
+        if self._looks > self.steps * _LOOKS_PER_STEP:
+            return False  # counting has used up its own steps
+        if not self._is_countable:
             return False
-        current = self._need(self._requests[request][0], option, count, self._site.devices[start:])
+        current_claim, _ = self._requests[request]
+        current = self._need(current_claim, option, count, self._site.devices[start:])
         # Admin access consumes nothing, so it competes with no other request.
         needs = [] if option.admin else [current]
         for claim, options in self._requests[request + 1 :]:
@@ -424,6 +441,7 @@ class DeviceSearch:
             possible = [need for need in wanted if 0 < need.count <= len(need.devices)]
             if not possible:
                 return True
+            # Only a request with a single option can have admin access.
             if not options[0].admin:
                 needs.append(Need.of_any(possible))
         return len(current.devices) < count or Stock(self._capacity_left, self._counters.left).lacks(needs)
@@ -434,6 +452,7 @@ class DeviceSearch:
 
         kube-scheduler reports an error even from a branch without a solution, so such a branch must be searched.
         """
+        # The devices that have no exclusive allocation.
         free = [device for device in self._site.devices if None not in self._uses.get(device.id, ())]
         for claim, options in self._requests:
             for option in options:
@@ -451,7 +470,7 @@ class DeviceSearch:
         for device in devices:
             self._looks += 1
             if self.selects(option, device) is True and self._can_take(claim, option, device):
-                shares[device] = self._share(option, device, ()) or {}
+                shares[device] = self._share(option, device, others=()) or {}
         distinct = (constraint for constraint in self._constraints(claim, option) if not constraint.match_attribute)
         return Need(count, shares, frozenset((claim, constraint.attribute) for constraint in distinct))
 

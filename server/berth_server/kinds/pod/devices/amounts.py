@@ -16,7 +16,7 @@ Amount = int | Fraction
 
 def amount_of(raw: Quantity) -> Amount:
     """Parse a quantity. Raises ValueError if it is malformed or negative."""
-    parsed = quantity.parse_quantity(raw if isinstance(raw, str) else repr(raw))
+    parsed = quantity.parse_quantity(raw if isinstance(raw, str) else repr(raw))  # a JSON number is parsed as its text
     if parsed is None or parsed < 0:
         raise ValueError(f"{shown(raw)} is not a quantity of 0 or more, such as 500m or 2Gi")
     return parsed

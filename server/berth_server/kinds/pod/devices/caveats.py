@@ -35,25 +35,36 @@ def unevaluable(index: DeviceIndex, claims: Iterable[Claim]) -> dict[Claim, str]
 
 def device_blockers(item: Item, view: View) -> Iterator[str]:
     """Yield the caveat that keeps a Pod with resource claims from being bound, if there is one."""
-    reason = f"cannot list {missing}" if (missing := unlisted(view)) else ""
-    claims = [] if reason else pod_claims(item, view)
-    if not isinstance(claims, DeviceRefusal):
-        reasons = unevaluable(view.index(DeviceIndex), (claim.claim for claim in claims))
-        reason = reason or next(iter(reasons.values()), "")
-    if claims and not reason:
-        reason = _cannot_allocate(item, view)
-    if reason:
+    if reason := _blocking_reason(item, view):
         yield f"{DYNAMIC_RESOURCES} ({reason})"
+
+
+def _blocking_reason(item: Item, view: View) -> str:
+    """Return the first reason why Berth cannot evaluate or allocate the Pod's claims, or ""."""
+    if missing := unlisted(view):
+        return f"cannot list {missing}"
+    claims = pod_claims(item, view)
+    if isinstance(claims, DeviceRefusal):
+        # The Pod cannot use one of its claims, such as a missing one. The filter reports that.
+        return _cannot_allocate(item, view)
+    reasons = unevaluable(view.index(DeviceIndex), (pod_claim.claim for pod_claim in claims))
+    if reasons:
+        return next(iter(reasons.values()))
+    return _cannot_allocate(item, view) if claims else ""
 
 
 def device_caveats(item: Item, view: View) -> Iterator[str]:
     """Yield the caveats that do not stop a binding. Berth may reject Nodes that kube-scheduler would accept."""
     needs = needs_of(item)
+    # `needs.extended` has the requests for extended resources, such as `example.com/gpu: 1`.
     caveats = list(_of_extended(item, view)) if needs.extended else []
     has_templates = any(claim.template for claim in needs.resource_claims)
+    # No controller has created the claims of a Pod from a manifest, so Berth must read the templates.
     if has_templates and is_hypothetical(item) and view.is_forbidden(ResourceClaimTemplate.kind):
         caveats.append("cannot list resourceclaimtemplates")
+    # The delegated resources are the extended resources that Berth serves with devices.
     if needs.resource_claims or extended.delegated(item, view):
+        # A site has the pools of devices that one Node can reach.
         sites = view.index(DeviceIndex).layout(view).sites
         if any(pool.unsupported for site in sites for pool in site.pools):
             caveats.append("devices with fields that are not GA are skipped")
@@ -73,12 +84,15 @@ def _of_claim(index: DeviceIndex, claim: Claim) -> str:
 def _of_extended(item: Item, view: View) -> Iterator[str]:
     """Yield the reasons why Berth cannot serve the Pod's extended resources with devices."""
     if view.is_forbidden(DeviceClass.kind):
+        # A class could only matter on a Node that does not advertise the resource itself.
         if any(extended.lacking(view, request.resource).any() for request in needs_of(item).extended):
             yield "cannot list deviceclasses"
         return
+    # These classes provide the Pod's extended resources on the Nodes that do not advertise them.
     for device_class in extended.backed(item, view).values():
-        reason = f"cannot list {missing}" if (missing := unlisted(view)) else _unevaluable(device_class, ())
-        if reason := reason or extended.unavailable(view) or _cannot_allocate(item, view):
+        if missing := unlisted(view):
+            yield f"cannot list {missing}"
+        elif reason := _unevaluable(device_class, ()) or extended.unavailable(view) or _cannot_allocate(item, view):
             yield reason
 
 
@@ -88,7 +102,8 @@ def _cannot_allocate(item: Item, view: View) -> str:
     if not routing.allocates:
         return _OFF
     # An old API version is no obstacle for another scheduler's Pod: that scheduler can write the served version.
-    return unwritable(view) if routing.holds_devices else ""
+    is_allocated_by_berth = routing.holds_devices
+    return unwritable(view) if is_allocated_by_berth else ""
 
 
 def _unevaluable(device_class: Class | None, selectors: tuple[str, ...]) -> str:

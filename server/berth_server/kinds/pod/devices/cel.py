@@ -65,6 +65,7 @@ class Program:
         try:
             # Type checking can take exponential time, so it comes after a first estimate.
             self._tree = tree_of(_parsed(expression))
+            # The estimate is kept for one size of device, at first for the smallest.
             self._estimated_for = Extent()
             self._estimate = steps_of(self._tree, self._estimated_for)
         except RecursionError:
@@ -73,6 +74,7 @@ class Program:
             raise ValueError(_message(error)) from None
         _check(expression)
         try:
+            # The rewrite makes `device.attributes["x"]` an empty map for an unknown domain, as in Kubernetes.
             self._program = _runtime().deserialize(_parsed(with_lenient_domains(expression)))
         except RuntimeError as error:
             raise UnsupportedError(_message(error)) from None
@@ -85,6 +87,7 @@ class Program:
             except TooExpensiveError:
                 return inf
             self._estimated_for = extent
+        # `names` counts the device's attributes and capacities, and `items` the values of its list attributes.
         return self._estimate + _START_STEPS + _ENTRY_STEPS * (extent.names + extent.items)
 
     def evaluate(self, device: Properties) -> bool | str:
@@ -107,14 +110,17 @@ def _parsed(expression: str) -> bytes:
 
 def _check(expression: str) -> None:
     """Raise ValueError for a mistake, and UnsupportedError for what may be a function that only Kubernetes has."""
+    # A function such as `max` is implemented in Python here, and might have to return one of these times.
     if _TIMES.search(expression) and _RETURNS_ITEMS.search(expression):
         raise UnsupportedError("functions in Python cannot return durations or timestamps")
     try:
         _compiler().compile(expression)
     except RuntimeError as error:
-        problems = [line for line in _PROBLEM.findall(str(error)) or [str(error)] if not _ONLY_UNCHECKED.search(line)]
+        reported = _PROBLEM.findall(str(error)) or [str(error)]
+        problems = [line for line in reported if not _ONLY_UNCHECKED.search(line)]
         for problem in problems:
             function = _UNKNOWN_CALL.search(problem)
+            # An undeclared name that the expression never calls is a mistyped variable, not a missing function.
             if function and re.search(rf"\b{function[1]}\s*\(", expression):
                 raise UnsupportedError(_message(problem)) from None
         if problems:
@@ -230,6 +236,7 @@ def _find_all(text: str, pattern: str, limit: int = -1) -> list[str]:
 @lru_cache(maxsize=64)
 def _without_groups(pattern: str) -> str:
     """Make groups non-capturing, because `regex.extractAll` would return a group instead of the whole match."""
+    # Group 1 is an escape or a character class, which stays as it is. Any other match opens a capturing group.
     return re.sub(rf"(\\.|{CHARACTER_CLASS})|\((?:\?P?<\w+>|(?!\?))", lambda m: m[1] or "(?:", pattern)
 
 
@@ -251,6 +258,7 @@ def _includes(attribute: Any, wanted: Any) -> bool:
 
 
 def _merged(entries: dict[Any, Any], more: dict[Any, Any]) -> dict[Any, Any]:
+    """Return the entries of both maps. Raises ValueError if the maps share a key."""
     for key in entries.keys() & more.keys():
         raise ValueError(f"insert failed: key {key} already exists")
     return entries | more
@@ -298,8 +306,18 @@ def _runtime_overloads() -> Iterator[_Overload]:
     times = (cel.Type.DURATION, cel.Type.TIMESTAMP)
     values = (*keys, *times, cel.Type.DOUBLE, cel.Type.BYTES, cel.Type.NULL, _BOX, items, entries)
     for value in values:
-        yield ".indexOf", [items, value], cel.Type.INT, lambda *both: min(_positions(*both), default=-1)
-        yield ".lastIndexOf", [items, value], cel.Type.INT, lambda *both: max(_positions(*both), default=-1)
+        yield (
+            ".indexOf",
+            [items, value],
+            cel.Type.INT,
+            lambda listed, wanted: min(_positions(listed, wanted), default=-1),
+        )
+        yield (
+            ".lastIndexOf",
+            [items, value],
+            cel.Type.INT,
+            lambda listed, wanted: max(_positions(listed, wanted), default=-1),
+        )
         for receiver in values:
             yield ".includes", [receiver, value], cel.Type.BOOL, _includes
         # transformMap and transformMapEntry expand to this function, which the library declares but lacks.

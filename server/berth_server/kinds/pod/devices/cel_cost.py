@@ -113,9 +113,11 @@ class _Estimate:
     def __init__(self, extent: Extent) -> None:
         # The variable `device` is a map. Its `attributes` and `capacity` map domains to names, and names to values.
         self._text = _computed(extent.text)
+        # An attribute's value is a string or, if any device has list attributes, also a list of strings.
         value = replace(self._text, count=extent.items, item=self._text) if extent.items else _computed(extent.text)
         names = _Size(count=extent.names, key=self._text, item=value)
         self._domains = _Size(count=extent.domains, key=self._text, item=names)
+        # `device` has four fields, so 6 is a safe bound on their number.
         self._device = _Size(count=6, key=self._text, item=_union([self._text, self._domains]))
         self._steps = self._iterations = 0.0
         self._times = 1.0
@@ -160,10 +162,12 @@ class _Estimate:
 
     def _collection(self, node: Collection, scope: _Scope) -> _Size:
         keys = [key for key in node.keys if key is not None]
+        # A key is None only in the literal of a protobuf message.
         if len(keys) < len(node.keys):
             # Quantities are messages, so a message literal could forge one with millions of digits.
             raise TooExpensiveError
-        self._computed_keys += not all(isinstance(key, Constant) for key in keys)
+        if not all(isinstance(key, Constant) for key in keys):
+            self._computed_keys += 1
         key_sizes = [self._size(key, scope) for key in keys]
         item_sizes = [self._size(item, scope) for item in node.items]
         self._charge(_CALL + sum(size.weight for size in (*key_sizes, *item_sizes)))
@@ -173,7 +177,7 @@ class _Estimate:
         """Charge a comprehension, and return the size of its result."""
         over = self._size(loop.over, scope)
         start = self._size(loop.start, scope)
-        if loop.variable == "#unused":  # cel.bind
+        if loop.variable == "#unused":  # `cel.bind` expands to a loop that has no rounds and only names a value
             return self._size(loop.result, {**scope, loop.accumulator: start})
 
         # The first variable is a key of a map. Of a list it is an item, or the index if there is a second variable.
@@ -188,7 +192,8 @@ class _Estimate:
         added = self._size(loop.step, inner)
         # Each round copies the list that the earlier rounds have built, or passes their map to Python and back.
         built = replace(added, count=added.count * rounds, number=inf)
-        self._charge(_PYTHON_CALL + _PYTHON_VALUE * built.values + 2 * built.weight if built.key else built.count)
+        builds_map = built.key is not None
+        self._charge(_PYTHON_CALL + _PYTHON_VALUE * built.values + 2 * built.weight if builds_map else built.count)
         self._times = outer_times
         return self._size(loop.result, {**scope, loop.accumulator: built})
 
@@ -203,8 +208,10 @@ class _Estimate:
                 function = f"regex.{function}"
                 arguments = tuple(rest)
         sizes = [self._size(argument, scope) for argument in arguments] or [_NOTHING]
-        self._computed_keys += function == "cel.@mapInsert"
+        if function == "cel.@mapInsert":
+            self._computed_keys += 1
         if function in _LOOKUPS:
+            # A lookup reads only its key, the last argument, and not the whole container.
             self._charge(_CALL + sizes[-1].weight)
             return self._looked_up(sizes[0], arguments[-1] if arguments else None)
         self._charge(_CALL + sum(size.weight for size in sizes))
@@ -226,7 +233,10 @@ def _first_three(arguments: Sequence[_Size]) -> list[_Size]:
 
 
 def _applied(function: str, arguments: Sequence[_Size]) -> tuple[_Size, float]:
-    """Return the size of a function's result, and its steps beyond reading the arguments and writing the result."""
+    """Return the size of a function's result, and its steps beyond reading the arguments and writing the result.
+
+    The plain numbers here and below are rough factors for how much slower an operation is than copying its argument.
+    """
     first, second, _ = _first_three(arguments)
     if function in _CHOICES:
         return _union(arguments), 0
@@ -253,6 +263,7 @@ def _search_steps(function: str, arguments: Sequence[_Size]) -> float:
     first, second, _ = _first_three(arguments)
     weights = [size.weight for size in arguments]
     steps = sum(weights[1:]) * max(weights)
+    # `includes`, and a search in a list, are implemented in Python. A search in a string is not.
     if function == "includes" or (function in ("indexOf", "lastIndexOf") and first.count):
         steps += _PYTHON_CALL + _PYTHON_VALUE * (first.values + second.values)
     return steps
@@ -264,7 +275,7 @@ def _regex_applied(function: str, arguments: Sequence[_Size]) -> tuple[_Size, fl
         return _NOTHING, _matching(text, pattern)
     # Every match may scan the rest of the text again.
     steps = _PYTHON_CALL + _matching(text, pattern) * (1 + text.text / 64) + 10 * text.text
-    result = _replaced(text, replacement, 2) if function == "regex.replace" else _parts(text)
+    result = _replaced(text, replacement, factor=2) if function == "regex.replace" else _parts(text)
     return result, steps
 
 
@@ -274,6 +285,7 @@ def _quantity_applied(function: str, arguments: Sequence[_Size]) -> tuple[_Size,
     if function in _READ_QUANTITIES:
         return _computed(0), steps
     first, _, _ = _first_three(arguments)
+    # Normalizing can add 4 characters to a version, as from `1` to `1.0.0`.
     return _computed(max(first.text + 4, _QUANTITY_TEXT)), steps
 
 
@@ -305,7 +317,7 @@ def _built_from_text(function: str, arguments: Sequence[_Size]) -> _Size:
     first, second, third = _first_three(arguments)
     match function:
         case "replace":
-            return _replaced(first, third, 1)
+            return _replaced(first, third, factor=1)
         case "split":
             return _parts(first)
         case "join":
@@ -313,6 +325,7 @@ def _built_from_text(function: str, arguments: Sequence[_Size]) -> _Size:
         case "format":
             return _computed(first.text + _NUMBER_TEXT * second.weight)
         case "string" | "quote":
+            # An escape lengthens a character, and a number or a time becomes a short text.
             return _computed(4 * arguments[-1].text + 40)
     # No other function of the library returns more than it was given.
     return replace(_union(arguments), number=inf, pattern=inf)
@@ -380,7 +393,7 @@ def _instructions(pattern: str) -> float:
         if text == "(":
             groups.append(0)
         elif token["least"]:
-            last *= max(int(token["most"] or token["least"]), 1)
+            last *= max(int(token["most"] or token["least"]), 1)  # a repetition such as {3} or {2,5}
         elif text == ")" and len(groups) > 1:
             last = groups.pop() + 1
         elif text in "*+?":

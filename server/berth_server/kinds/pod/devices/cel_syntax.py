@@ -68,8 +68,8 @@ Node = Constant | Name | CallNode | Collection | Loop
 
 def tree_of(serialized: bytes) -> Node:
     """Decode a ParsedExpr that is wrapped in an Any."""
-    parsed = _fields(serialized)[2][0]
-    return _node(_fields(parsed)[2][0])
+    parsed = _fields(serialized)[2][0]  # Any.value
+    return _node(_fields(parsed)[2][0])  # ParsedExpr.expr
 
 
 def with_lenient_domains(expression: str) -> str:
@@ -92,7 +92,9 @@ def _lenient_insertions(expression: str) -> list[tuple[int, str]]:
     """The variables that `cel.bind` has bound to one of the two maps."""
 
     def is_map(at: int) -> bool:
-        return words[at] in (_MAPS if words[at - 1] == "." else aliases)
+        """Whether `words[at]` is the field `attributes` or `capacity`, or a variable that stands for one of them."""
+        is_field = words[at - 1] == "."
+        return words[at] in (_MAPS if is_field else aliases)
 
     insertions: list[tuple[int, str]] = []
     # For each bracket that is open, the text to insert after its closing bracket.
@@ -104,9 +106,9 @@ def _lenient_insertions(expression: str) -> list[tuple[int, str]]:
                 end = at + (6 if words[at + 5] == "." else 4)
                 if is_map(end) and words[end + 1] == ",":
                     aliases.add(name)
-            case ["[", "?", _] if is_map(at - 1):
+            case ["[", "?", _] if is_map(at - 1):  # `attributes[?"x"]`, which is optional already
                 closings.append(_OR_SOME_EMPTY)
-            case ["[", _, _] if is_map(at - 1):
+            case ["[", _, _] if is_map(at - 1):  # `attributes["x"]`
                 closings.append(_OR_EMPTY)
                 insertions.append((token.end(), "?"))
             case ["[", _, _]:
@@ -114,7 +116,8 @@ def _lenient_insertions(expression: str) -> list[tuple[int, str]]:
             case ["]", _, _]:
                 insertions.append((token.end(), closings.pop()))
             case [".", _, "." | "["] if is_map(at - 1):  # a domain without dots can be written as a field
-                insertions += [(token.end(), "?"), (tokens[at].end(), _OR_EMPTY)]
+                domain = tokens[at]  # the token after the dot
+                insertions += [(token.end(), "?"), (domain.end(), _OR_EMPTY)]
     return insertions
 
 
@@ -136,11 +139,13 @@ def _node(data: bytes) -> Node:
             return Collection((), tuple(map(_node, fields[1])))
         case 8:  # struct_expr: a map or a message
             entries = [_fields(entry) for entry in fields[2]]
+            # In an entry, field 3 is the key of a map, and field 4 is the value.
             keys = tuple(_node(entry[3][0]) if entry[3] else None for entry in entries)
             return Collection(keys, tuple(_node(entry[4][0]) for entry in entries))
     # The remaining kind is comprehension_expr.
     over, start, condition, step, result = (_node(fields[number][0]) for number in (2, 4, 5, 6, 7))
-    return Loop(_text(fields[1]), _text(fields[8]), _text(fields[3]), over, start, condition, step, result)
+    variable, second_variable, accumulator = (_text(fields[number]) for number in (1, 8, 3))
+    return Loop(variable, second_variable, accumulator, over, start, condition, step, result)
 
 
 def _fields(data: bytes) -> defaultdict[int, list[Any]]:

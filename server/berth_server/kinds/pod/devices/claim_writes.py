@@ -63,19 +63,21 @@ def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int
     if row is None:
         return Fail(f"Node {node} is gone")
     by_key = {pod_claim.claim.key: pod_claim for pod_claim in own}
-    # An assumption without a UID, about a claim that the Pod's spec does not list, is for extended resources.
-    steps = [
-        _extended_step(item, row, assumption, view, wall, timeout)
-        if assumption.claim not in by_key and not devices_of(assumption).uid
-        else _step(item, row, by_key.get(assumption.claim), assumption, view, wall, timeout)
-        for assumption in assumed
-    ]
+    steps: list[PreBindStep] = []
+    for assumption in assumed:
+        # An assumption without a UID, about a claim that the Pod's spec does not list, is for extended resources.
+        if assumption.claim not in by_key and not devices_of(assumption).uid:
+            steps.append(_extended_step(item, row, assumption, view, wall, timeout))
+        else:
+            steps.append(_step(item, row, by_key.get(assumption.claim), assumption, view, wall, timeout))
     sends = [step for step in steps if isinstance(step, Send)]
     writes = [write for step in sends for write in step.writes]
     failure = next((step for step in steps if isinstance(step, Fail)), None)
     if failure is not None:
         return failure
-    return Send(writes) if writes else next((step for step in steps if step is not None), None)
+    if writes:
+        return Send(writes)
+    return next((step for step in steps if step is not None), None)  # the first claim that must be awaited
 
 
 def roll_back(item: Item, assumed: Assumptions, view: View) -> Iterator[ObjectWrite]:
@@ -87,9 +89,10 @@ def roll_back(item: Item, assumed: Assumptions, view: View) -> Iterator[ObjectWr
     for assumption in assumed:
         claim = view.index(DeviceIndex).claims.get(assumption.claim)
         if claim is None or not claim.is_meant_by(devices_of(assumption).uid):
-            continue
+            continue  # the claim is gone, or another of the same name has replaced it
         if claim.stored.extended and claim.stored.controller == item.uid:
             yield from deleted(claim)
+        # A scheduler adds the finalizer when it allocates a claim.
         elif is_idle(item, claim, view) and FINALIZER in claim.finalizers:
             yield deallocated(claim)
         elif any(consumer.uid == item.uid for consumer in claim.consumers):
@@ -108,14 +111,16 @@ def is_idle(item: Item, claim: Claim, view: View) -> bool:
     if others and (group := group_of(item, view)) is not None:
         members = view.members(group)
         waiting = {uid for uid in members if not view.is_placed(uid)}
-        others -= waiting | ({group.uid} if waiting == members else set())
+        others -= waiting
+        if waiting == members:
+            others.discard(group.uid)
     return not others
 
 
 def deallocated(claim: Claim) -> ObjectWrite:
     """Return the write that frees a claim's devices."""
-    status = dict.fromkeys(("allocation", "reservedFor", "devices"))
-    return PatchObject(*_target(claim), {"status": status}, "status")
+    status = {"allocation": None, "reservedFor": None, "devices": None}  # in a merge patch, None removes a field
+    return PatchObject(*_target(claim), {"status": status}, subresource="status")
 
 
 def deleted(claim: Claim) -> list[ObjectWrite]:
@@ -135,44 +140,46 @@ def _step(
     claim = pod_claim.claim
     group = pod_claim.group
     consumer = (
-        Consumer("", "pods", item.name, item.uid)
+        Consumer(api_group="", resource="pods", name=item.name, uid=item.uid)
         if group is None
-        else Consumer("scheduling.k8s.io", "podgroups", group.name, group.uid)
+        else Consumer(api_group="scheduling.k8s.io", resource="podgroups", name=group.name, uid=group.uid)
     )
     if claim.allocation is None:
         return _allocate(claim, assumption, consumer, row, view, wall)
     if not selected(claim.allocation.node_selector, view)[row]:
         return Fail(f"{claim.title} was allocated for other Nodes in the meantime")
     if failure := failed_device(claim, claim.allocation, view.index(DeviceIndex)):
+        # After a refusal, the next attempt prefers other devices.
         return Fail(failure, is_refusal=True, devices=unready_devices(claim))
     if not pod_claim.is_reserved(item):
         return Send([_reserved_for(claim, [*claim.consumers, consumer])])
     if awaited := awaited_condition(claim):
-        if wall - (micros(claim.allocation.allocation_timestamp) or wall) > timeout * SECOND:
+        allocated_at = micros(claim.allocation.allocation_timestamp) or wall
+        if wall - allocated_at > timeout * SECOND:
             message = f"device binding timeout: waited {timeout:.0f} s for {awaited}"
             return Fail(message, is_refusal=True, devices=unready_devices(claim))
-        return Await(awaited, [claim.uid], unready_devices(claim), timeout)
+        return Await(awaited, uids=[claim.uid], devices=unready_devices(claim), timeout=timeout)
     return None
 
 
 def _extended_step(item: Item, row: int, assumption: Assumption, view: View, wall: int, timeout: float) -> PreBindStep:
     """Create, allocate and await the claim for extended resources, and then name it in the Pod's status."""
     assumed = devices_of(assumption)
-    named = routing_of(item).extended_claim
+    name_in_status = routing_of(item).extended_claim
     # This Node needs no claim, so remove the name that an earlier attempt has left in the Pod's status.
     if not assumed.extended:
-        return Send([StatusPatch({_POD_STATUS: None})]) if named else None
+        return Send([StatusPatch({_POD_STATUS: None})]) if name_in_status else None
     spec = _specs.decode(assumed.extended)
     claim = view.index(DeviceIndex).claims.get(assumption.claim)
     if claim is None:
         owner = {"apiVersion": "v1", "kind": item.kind, "name": item.name, "uid": item.uid, "controller": True}
         metadata = {"ownerReferences": [owner], "annotations": {EXTENDED_ANNOTATION: "true"}}
         body = {"metadata": metadata, "spec": {"devices": msgspec.to_builtins(spec.devices)}}
-        return Send([CreateObject(ResourceClaim.kind, *assumption.claim, "", 0, body)])
+        return Send([CreateObject(ResourceClaim.kind, *assumption.claim, uid="", version=0, body=body)])
     if claim.stored.controller != item.uid or claim.stored.deleting:
         return Fail(f"{claim.title} is being deleted or belongs to another Pod")
     step = _step(item, row, PodClaim(claim), assumption, view, wall, timeout)
-    if step is None and named != claim.name:
+    if step is None and name_in_status != claim.name:
         status = {"resourceClaimName": claim.name, "requestMappings": msgspec.to_builtins(spec.mappings)}
         return Send([StatusPatch({_POD_STATUS: status})])
     return step
@@ -185,7 +192,8 @@ def _allocate(claim: Claim, assumption: Assumption, consumer: Consumer, row: int
     # The view shows one assumption for each claim, and only the devices of that one are kept from other claims.
     if others.pop(claim.key, assumption) != assumption:
         return Fail(f"{claim.title} is being allocated for another Pod")
-    index.usage.show(others, frozenset())
+    # Switch the shared table of devices in use to everything but this claim's own choice. `_lost` reads the table.
+    index.usage.show(others, released=frozenset())
     allocation = allocation_of(devices_of(assumption).allocation)
     if lost := _lost(claim, allocation, row, view):
         return Fail(f"{lost}, so it cannot be allocated to {claim.title}")
@@ -195,7 +203,7 @@ def _allocate(claim: Claim, assumption: Assumption, consumer: Consumer, row: int
         "reservedFor": [msgspec.to_builtins(consumer)],
     }
     protect = [] if FINALIZER in claim.finalizers else [_with_finalizers(claim, [*claim.finalizers, FINALIZER])]
-    return Send([*protect, PatchObject(*_target(claim), {"status": status}, "status")])
+    return Send([*protect, PatchObject(*_target(claim), {"status": status}, subresource="status")])
 
 
 def _lost(claim: Claim, allocation: Allocation, row: int, view: View) -> str:
@@ -206,14 +214,16 @@ def _lost(claim: Claim, allocation: Allocation, row: int, view: View) -> str:
     index = view.index(DeviceIndex)
     site = index.layout(view).site(row)
     options = {option.name: option for option in chosen_options(claim, allocation)}
-    search = DeviceSearch((), index.classes, site, index.usage.uses, 0)
+    # The search is never run. It only tells what keeps an option from a device that the Node can reach.
+    search = DeviceSearch(claims=(), classes=index.classes, site=site, uses=index.usage.uses, steps=0)
     devices = {device.id: device for device in site.devices}
     for result in allocation.results:
         option = options[result.request]
         device = devices.get(result.device_id)
         if option.device_class not in index.classes:
             return f"device class {option.device_class} is gone"
-        if obstacle := "gone" if device is None else search.obstacle(option, device):
+        obstacle = "gone" if device is None else search.obstacle(option, device)
+        if obstacle:
             return f"device {'/'.join(result.device_id)} is now {obstacle}"
     return ""
 
@@ -221,7 +231,9 @@ def _lost(claim: Claim, allocation: Allocation, row: int, view: View) -> str:
 def _with_finalizers(claim: Claim, finalizers: Sequence[str]) -> ObjectWrite:
     """Return the write that replaces the claim's finalizers."""
     body = {"metadata": {"finalizers": finalizers}}
-    return ExactPatch(*_target(claim), body, "", _FINALIZERS, [finalizer.encode() for finalizer in finalizers])
+    # An ExactPatch also has the list in protobuf, for a claim whose raw JSON a merge patch would change.
+    values = [finalizer.encode() for finalizer in finalizers]
+    return ExactPatch(*_target(claim), body, subresource="", path=_FINALIZERS, values=values)
 
 
 def _reserved_for(claim: Claim, consumers: Sequence[Consumer]) -> ObjectWrite:
@@ -232,7 +244,7 @@ def _reserved_for(claim: Claim, consumers: Sequence[Consumer]) -> ObjectWrite:
         wire.strings({1: consumer.api_group, 3: consumer.resource, 4: consumer.name, 5: consumer.uid})
         for consumer in consumers
     ]
-    return ExactPatch(*_target(claim), body, "status", _RESERVED_FOR, values)
+    return ExactPatch(*_target(claim), body, subresource="status", path=_RESERVED_FOR, values=values)
 
 
 def _target(claim: Claim) -> tuple[str, str, str, str, int]:

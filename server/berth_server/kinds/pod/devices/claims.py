@@ -70,7 +70,10 @@ class Option:
 
     def is_in(self, names: list[str] | None) -> bool:
         """Whether the `requests` of a constraint or a configuration include this option. An empty list includes all."""
-        return not names or self.name in names or self.name.partition("/")[0] in names
+        if not names or self.name in names:
+            return True
+        request, _, _ = self.name.partition("/")  # the name of a request includes all its subrequests
+        return request in names
 
     def tolerates(self, taint: DeviceTaint) -> bool:
         """Whether a toleration matches the taint."""
@@ -100,6 +103,7 @@ class Claim:
     uid: str = ""
     version: int = 0
     stored: StoredClaim = field(default=StoredClaim(DeviceClaim()))
+    """The claim's status, owner and other fields, as the state keeps them. Empty if the claim does not exist."""
     config: str = ""
     """`spec.devices.config` as JSON, or empty."""
     origin: str = ""
@@ -189,6 +193,7 @@ def _parse(data: bytes) -> Requests:
     """Parse `spec.devices` from JSON. The cache gives equal specs the same object, by which searches are cached."""
     spec = _requests.decode(data)
     requests = spec.requests or ()
+    # A constraint without an attribute is of a type that Berth does not know.
     alpha = any(not constraint.attribute for constraint in spec.constraints or ())
     for request in requests:
         for _, raw in _alternatives(request):
@@ -224,14 +229,14 @@ def _option(name: str, raw: ExactRequest, preference: int) -> Option:
     except ValueError as error:
         raise ValueError(f"request {name}: capacity: {error}") from None
     return Option(
-        name,
-        raw.device_class_name,
-        _expressions(raw.selectors),
-        0 if raw.allocation_mode == _ALL else raw.count or 1,
-        bool(raw.admin_access),
-        tuple(raw.tolerations or ()),
-        capacity,
-        preference,
+        name=name,
+        device_class=raw.device_class_name,
+        selectors=_expressions(raw.selectors),
+        count=0 if raw.allocation_mode == _ALL else raw.count or 1,  # an omitted count is 1
+        admin=bool(raw.admin_access),
+        tolerations=tuple(raw.tolerations or ()),
+        capacity=capacity,
+        preference=preference,
     )
 
 

@@ -72,6 +72,7 @@ def _reported(claim: Claim) -> Iterator[tuple[AllocatedDevice, set[str]]]:
         true_conditions: set[str] = set()
         for device in claim.stored.status.devices or ():
             is_same_device = (device.driver, device.pool, device.device) == result.device_id
+            # A shareable device has a status for each share. A status without a share ID applies to all shares.
             if is_same_device and device.share_id in (None, result.share_id):
                 true_conditions |= {found.type for found in device.conditions or () if found.status == "True"}
         yield result, true_conditions

@@ -50,6 +50,7 @@ class SelectorCostLimit:
         expression, problem = self._verdict(selector_lists)
         if not problem:
             return ""
+        # Find the first request that uses the expression, to name it. `of_class` has the selectors of its class.
         claim, option, of_class = next(
             (claim, option, of_class)
             for claim, option, of_class in _requests(claims, classes)
@@ -67,7 +68,9 @@ class SelectorCostLimit:
                 return expression, f"{_TOO_EXPENSIVE}; use fewer loops, and shorter lists, strings and patterns"
 
         devices = self._devices
-        allowed = _BASE_STEPS + devices * (_STEPS_PER_DEVICE - _LOOKUP_STEPS * sum(map(len, selector_lists)))
+        # Even a cached result must be looked up, for each selector on each device. The rest is left for evaluations.
+        lookup_steps = _LOOKUP_STEPS * sum(map(len, selector_lists))
+        allowed = _BASE_STEPS + devices * (_STEPS_PER_DEVICE - lookup_steps)
         if devices * sum(steps_once.values()) <= allowed:
             return "", ""  # the usual case, which needs no look at each device
         steps_in_all = {
@@ -80,7 +83,7 @@ class SelectorCostLimit:
 
     def _evaluations(self, selector: CompiledSelector) -> int:
         """Return the most evaluations that the selector needs: one for each group of devices that look equal to it."""
-        if selector.names is None:
+        if selector.names is None:  # the selector may read any attribute or capacity
             return self._devices
         kinds, values = self._variety
         combinations = kinds * prod(values[name] + 1 for name in selector.names)  # + 1: the name is missing
@@ -93,6 +96,7 @@ class SelectorCostLimit:
     @cached_property
     def _extent(self) -> Extent:
         """The largest size of a device in any pool."""
+        # Take the maximum of each field. `Extent()` is the smallest size, for a cluster without pools.
         return Extent(*map(max, zip(Extent(), *{pool.extent for pool in self._pools}, strict=True)))
 
     @cached_property
@@ -100,7 +104,7 @@ class SelectorCostLimit:
         """The number of different (driver, shareable) pairs, and the number of different values of each full name."""
         different = {device.properties for pool in self._pools for device in pool.devices()}
         kinds = {(device.driver, device.shareable) for device in different}
-        return len(kinds), Counter(entry[0] for entry in entries_of(different))
+        return len(kinds), Counter(name for name, *_ in entries_of(different))
 
 
 def selectors_of(claims: Iterable[Claim], classes: Mapping[str, Class]) -> frozenset[Selectors]:
@@ -111,7 +115,9 @@ def selectors_of(claims: Iterable[Claim], classes: Mapping[str, Class]) -> froze
 def is_oversized(selector_lists: frozenset[Selectors]) -> bool:
     """Whether the selectors are too many or too long to be compiled."""
     expressions: frozenset[str] = frozenset().union(*selector_lists)
-    return max(len(selector_lists), len(expressions)) > MAX_SELECTORS or sum(map(len, expressions)) > MAX_TEXT
+    # A device caches a result for each list and for each expression, so both are limited.
+    are_too_many = max(len(selector_lists), len(expressions)) > MAX_SELECTORS
+    return are_too_many or sum(map(len, expressions)) > MAX_TEXT
 
 
 def first_limitation(selectors: Selectors) -> str:
@@ -119,7 +125,9 @@ def first_limitation(selectors: Selectors) -> str:
 
     Oversized selectors are not compiled to find out, because the filter declines them anyway.
     """
-    return "" if is_oversized(frozenset({selectors})) else next(filter(None, map(limitation, selectors)), "")
+    if is_oversized(frozenset({selectors})):
+        return ""
+    return next(filter(None, map(limitation, selectors)), "")
 
 
 def _requests(claims: Iterable[Claim], classes: Mapping[str, Class]) -> Iterator[tuple[Claim, Option, Selectors]]:

@@ -33,6 +33,7 @@ class Need(Frozen):
         """Return the need of a prioritized list: a need that is satisfied whenever any of its options is."""
         if len(options) == 1:
             return options[0]
+        # Be optimistic: any option's device will do, it consumes no share, and only common constraints apply.
         devices: dict[Device, Amounts] = {device: {} for option in options for device in option.devices}
         distinct = frozenset.intersection(*(option.distinct for option in options))
         return Need(min(option.count for option in options), devices, distinct)
@@ -52,7 +53,8 @@ class Stock(Frozen):
             return True
         # Requests compete if the devices of one are among those of another. Trying every subset would cost too much.
         contested = {frozenset(need.devices) for need in needs}
-        for devices in {*contested, frozenset[Device]().union(*contested)}:
+        all_devices = frozenset[Device]().union(*contested)
+        for devices in {*contested, all_devices}:
             rivals = [need for need in needs if need.devices.keys() <= devices]
             if sum(need.count for need in rivals) > self._most_picks(devices, rivals):
                 return True
@@ -70,11 +72,13 @@ class Stock(Frozen):
                 picks += _most_fitting(shares, self.capacity(device))
             elif device.counters:
                 # Partitions that draw on the same counter set limit each other, so they are counted together below.
-                counter_set, _ = next(iter(device.counters))
-                partitions[device.id[:2], counter_set].append(device)
+                counter_set, _ = next(iter(device.counters))  # a key is (counter set, counter)
+                pool_id = device.id[:2]
+                partitions[pool_id, counter_set].append(device)
             else:
                 picks += 1
         for parts in partitions.values():
+            # All these partitions are in one pool, so any of them gives the pool's counters.
             picks += _most_fitting([part.counters for part in parts], self.counters(parts[0]))
         return picks
 

@@ -116,6 +116,7 @@ class Demand:
     def __post_init__(self) -> None:
         self.index = self.view.index(DeviceIndex)
         self._released = released_claims(self.view)
+        """The claims that count as deallocated, because a what-if has removed all their consumers."""
 
     def add(self, rows: Mask | None, claims: Sequence[Claim], extra: Claim | None, spec: str) -> None:
         """Add the variant for the Nodes `rows`, on which the Pod has `claims`.
@@ -124,13 +125,14 @@ class Demand:
         JSON.
         """
         self._show_usage()
+        # An earlier attempt may have created a claim for the Pod's extended resources.
         existing = extended.existing(self.index, self.item)
         if existing is not None and not _can_reuse(existing, extra):
             self.variants.append(Variant(rows, in_the_way=existing))
             return
         if extra is not None and existing is None and is_hypothetical(self.item):
             # Simulated copies of a Pod have the same name, and each needs a claim of its own.
-            extra = replace(extra, name=unused_name(self.item, "", self._assumed))
+            extra = replace(extra, name=unused_name(self.item, suffix="", assumed=self._assumed))
         extra = existing or extra
         all_claims = claims if extra is None else [*claims, extra]
         allocations = [(claim, self._allocation(claim)) for claim in all_claims]
@@ -139,7 +141,7 @@ class Demand:
         self.refusal = self.refusal or next(filter(None, map(self._refusal_of, pending)), None)
         declined = self.index.layout(self.view).cost_limit.excess(pending, self.index.classes) if pending else ""
         name = "" if extra is None else extra.name
-        self.variants.append(Variant(rows, pending, allocated, (name, spec), declined=declined))
+        self.variants.append(Variant(rows, pending, allocated, extended=(name, spec), declined=declined))
 
     def filter(self, rows: Rows) -> Codes:
         """Return a code for each row.
@@ -165,6 +167,7 @@ class Demand:
             if variant.pending:
                 codes[positions] = self._search_codes(variant, rows[positions])
         if (invalid_positions := np.flatnonzero(codes == DeviceReason.INVALID)).size:
+            # The cache has only codes. Search one of the Nodes again to get the error's text.
             self.invalid = self.solve(int(rows[invalid_positions[0]])).invalid
             codes[:] = DeviceReason.INVALID
         return codes
@@ -182,11 +185,14 @@ class Demand:
             allocated_score = _rank(option for pair in variant.allocated for option in chosen_options(*pair))
             # An entry of a prioritized list is named `request/subrequest`.
             has_prioritized_list = any("/" in alternatives[0].name for alternatives in options)
-            if options and not variant.declined and (allocated_score or has_prioritized_list):
-                positions = slice(None) if variant.rows is None else variant.rows[rows]
-                self._search_codes(variant, rows[positions])
-                layout, results = self._results(variant)
-                scores[positions] = results.scores[layout.site_of[rows[positions]]] + allocated_score
+            if not options or variant.declined:
+                continue  # no search runs on these Nodes
+            if not allocated_score and not has_prioritized_list:
+                continue  # every Node scores 0
+            positions = slice(None) if variant.rows is None else variant.rows[rows]
+            self._search_codes(variant, rows[positions])  # fills in the scores of the Sites that are not cached
+            layout, results = self._results(variant)
+            scores[positions] = results.scores[layout.site_of[rows[positions]]] + allocated_score
         return scores
 
     def reserve(self, row: int) -> Assumptions:
@@ -198,8 +204,11 @@ class Demand:
         refusals = self.view.index(Refusals).of(self.item, self.item.claim_names)
         failed = [device for place in refusals for device in place.devices]
         solution = self.solve(row, first=self.first, last=failed)
-        # In another order, the search may reach its limit where the filter's did not.
-        return self.solve(row) if (self.first or failed) and solution.code else solution
+        is_reordered = bool(self.first or failed)
+        if is_reordered and solution.code:
+            # In another order, the search may reach its limit where the filter's did not.
+            return self.solve(row)
+        return solution
 
     def assumptions(self, row: int, picks: Sequence[Pick]) -> Assumptions:
         """Return an assumption for each of the Pod's claims, given that the pending claims get the devices `picks`."""
@@ -214,12 +223,17 @@ class Demand:
         for claim, allocation in (*variant.allocated, *chosen):
             text = to_json(structs.replace(allocation, allocation_timestamp=None))
             is_extended = claim.name == extended_name
-            value = AssumedDevices("", text, extended_spec) if is_extended else AssumedDevices(claim.uid, text)
+            if is_extended:
+                # PreBind may still have to create this claim, so the assumption has the claim's spec and no UID.
+                value = AssumedDevices(uid="", allocation=text, extended=extended_spec)
+            else:
+                value = AssumedDevices(uid=claim.uid, allocation=text)
             results.append(Assumption(DYNAMIC_RESOURCES, claim.key, value))
         # The Pod's status names a claim for extended resources, but this Node needs none. An assumption without an
         # allocation makes PreBind clear that status.
         if (stale := routing_of(self.item).extended_claim) and not extended_name:
-            results.append(Assumption(DYNAMIC_RESOURCES, (self.item.namespace, stale), AssumedDevices("", "")))
+            no_devices = AssumedDevices(uid="", allocation="")
+            results.append(Assumption(DYNAMIC_RESOURCES, (self.item.namespace, stale), no_devices))
         return tuple(results)
 
     def variant(self, row: int) -> Variant:
@@ -231,6 +245,7 @@ class Demand:
         if failed_device(claim, allocation, self.index):
             return np.zeros(len(self.view.columns), np.bool_)
         nodes = selected(allocation.node_selector, self.view)
+        # A device with `skipNodeOperations` needs a Node whose kubelet supports that.
         skips_operations = any(result.skip_node_operations for result in allocation.results)
         return nodes & skipping_nodes(self.view) if skips_operations else nodes
 
@@ -290,6 +305,7 @@ class Demand:
         """Return why a pending claim cannot be allocated on any Node, or None."""
         if claim.requests.error:
             return DeviceRefusal.invalid(claim.title, claim.requests.error)
+        # The assumption gives this claim no allocation, for example because it is about an earlier claim of this name.
         if claim.key in self._assumed:
             return DeviceRefusal(DeviceReason.FULL, f"{claim.title} is in the process of being allocated")
         for option in (option for options in claim.requests.options for option in options):
@@ -323,6 +339,7 @@ class Demand:
                 results.scores[number] = _rank(option for _, option in chosen)
             if solution.code == DeviceReason.INVALID:
                 break  # the error rejects all Nodes, so the other Sites do not matter
+        # A Site is still UNKNOWN if its search was cut short, or never ran.
         codes = results.codes[sites]
         return np.where(codes == UNKNOWN, DeviceReason.SEARCH_LIMIT, codes).astype(np.uint8)
 
@@ -345,7 +362,8 @@ def _solved(search: DeviceSearch, claims: Sequence[Claim], site: Site) -> Device
         message = f"the search for {', '.join(claim.title for claim in claims)} gave up after {search.steps} steps"
         return DeviceSolution(DeviceReason.SEARCH_LIMIT, message=message, steps=search.spent)
     if picks is not None:
-        return DeviceSolution(0, picks, steps=search.spent)
+        return DeviceSolution(code=0, picks=picks, steps=search.spent)
+    # An invalid pool offers no devices, which may be the cause. A pool that is only being updated is not reported.
     if invalid := next((pool for pool in site.pools if pool.problem not in ("", INCOMPLETE)), None):
         return DeviceSolution(
             DeviceReason.BAD_POOL, message=f"resource pool {'/'.join(invalid.id)} is {invalid.problem}"

@@ -21,6 +21,10 @@ from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
 from berth_server.objects.frozen import Frozen
 from berth_server.state.view import Rows
 
+_NO_ROW: Final = -1
+"""As the row of a `Nearest`: no Node is closer to fitting than another."""
+_FREE: Final = ""
+"""The obstacle of a device that has none."""
 _MAX_EXPRESSION: Final = 120
 _MAX_CHECKS: Final = 100_000
 """The most pairs of a request and a device to compare in finding the nearest Node. That work blocks the event loop."""
@@ -36,7 +40,7 @@ class _Supply(Frozen):
     obstacles: Counter[str]
     """The devices that the request's selectors accept too, counted by `DeviceSearch.obstacle`.
 
-    "" counts the free ones.
+    _FREE counts the free ones.
     """
 
     @property
@@ -50,7 +54,7 @@ class _Supply(Frozen):
     @property
     def missing(self) -> int:
         """How many more free devices the option needs."""
-        return max(self.needs - self.obstacles[""], 0)
+        return max(self.needs - self.obstacles[_FREE], 0)
 
     @property
     def distance(self) -> tuple[int, int, int]:
@@ -59,7 +63,7 @@ class _Supply(Frozen):
 
 
 def detail(demand: Demand, row: int, code: int) -> str:
-    """Explain one Node's rejection."""
+    """Explain one Node's rejection. `demand` has the Pod's claims, and `code` is the filter's DeviceReason."""
     if (refusal := _refusal(demand, code)) is not None:
         return refusal.message
     if code == DeviceReason.UNAVAILABLE:
@@ -67,7 +71,8 @@ def detail(demand: Demand, row: int, code: int) -> str:
     if code == DeviceReason.INSUFFICIENT:
         return _shortage(demand, row)
     if code == DeviceReason.SELECTOR_LIMIT:
-        return demand.variant(row).declined
+        return demand.variant(row).declined  # names the selector that is too expensive
+    # Search the Node again for the message. If that search has none, the filter's had too few steps left for this Node.
     return demand.solve(row).message or "the search used up its steps on other Nodes"
 
 
@@ -79,17 +84,18 @@ def nearest(demand: Demand, rows: Rows, code: int) -> Nearest:
     """
     row = int(rows[0])
     if (refusal := _refusal(demand, code)) is not None:
-        return Nearest(-1, refusal.message, missing_kind=refusal.missing_kind, error=refusal.error)
+        return Nearest(_NO_ROW, refusal.message, missing_kind=refusal.missing_kind, error=refusal.error)
     if code == DeviceReason.SELECTOR_LIMIT:
-        return Nearest(-1, detail(demand, row, code))
+        return Nearest(_NO_ROW, detail(demand, row, code))
     if code == DeviceReason.INSUFFICIENT:
-        # Nodes that reach the same devices have the same result, so compare only the first of each Site.
+        # Nodes that reach the same devices share a Site and have the same result, so compare the first of each Site.
         _, firsts = np.unique(demand.index.layout(demand.view).site_of[rows], return_index=True)
         row = _least_short(demand, np.sort(rows[firsts]).tolist())
     return Nearest(row, detail(demand, row, code))
 
 
 def _refusal(demand: Demand, code: int) -> DeviceRefusal | None:
+    """Return the rejection that applies to every Node, if there is one."""
     return demand.refusal or (demand.invalid if code == DeviceReason.INVALID else None)
 
 
@@ -99,7 +105,8 @@ def _least_short(demand: Demand, rows: list[int]) -> int:
     checks = 0
     for row, (claims, site, search) in zip(rows, demand.searches(rows), strict=True):
         distances[row] = _distance(_supplies(claims, site, search))
-        checks += (len(site.devices) + 1) * sum(len(options) for claim in claims for options in claim.requests.options)
+        option_count = sum(len(options) for claim in claims for options in claim.requests.options)
+        checks += (len(site.devices) + 1) * option_count  # + 1: a Node without devices takes some work too
         if checks > _MAX_CHECKS:
             break
     return min(distances, key=distances.__getitem__)
@@ -107,15 +114,16 @@ def _least_short(demand: Demand, rows: list[int]) -> int:
 
 def _unavailable(demand: Demand, row: int) -> str:
     """Explain why a claim that exists already rules out the Node."""
-    variant = demand.variant(row)
+    variant = demand.variant(row)  # the claims that the Pod has on this Node
     if variant.in_the_way is not None:
         return f"{variant.in_the_way.title} is left from an earlier attempt and has to be deleted"
     claim, allocation = next(pair for pair in variant.allocated if not demand.available(*pair)[row])
     if failure := failed_device(claim, allocation, demand.index):
         return failure
     if selected(allocation.node_selector, demand.view)[row]:
+        # The allocation does select this Node, which leaves only one cause.
         return f"{claim.title} has a device that needs the Node feature {SKIPS_OPERATIONS}"
-    pools = ", ".join(dict.fromkeys("/".join(result.device_id[:2]) for result in allocation.results))
+    pools = ", ".join(dict.fromkeys(f"{result.driver}/{result.pool}" for result in allocation.results))
     return f"{claim.title} is allocated from pool {pools}, for other Nodes"
 
 
@@ -146,7 +154,7 @@ def _shortage(demand: Demand, row: int) -> str:
     supplies = _supplies(claims, site, search)
     worst = max(supplies, key=lambda supply: supply.missing)
     option = worst.option
-    free = worst.obstacles[""]
+    free = worst.obstacles[_FREE]
     wanted = _many(option.count, "device") if option.count else "all devices"
     text = f"{worst.claim.title}, request {option.name}: needs {wanted} of class {option.device_class}, {free} free"
     notes = [f"{count} {obstacle}" for obstacle, count in sorted(worst.obstacles.items()) if obstacle]

@@ -77,11 +77,15 @@ def delegated(item: Item, view: View) -> Mapping[str, Class]:
 
     NodeResourcesFit leaves these resources to DynamicResources on the Nodes that lack them.
     """
+    # `allocates` is False for Berth's own Pods if the configuration turns device allocation off.
     if not needs_of(item).extended or not routing_of(item).allocates:
         return {}
     backing = backed(item, view)
-    if not backing or unlisted(view) or unavailable(view):
+    if not backing:
         return {}
+    if unlisted(view) or unavailable(view):
+        return {}  # Berth cannot list the devices, or the cluster cannot take such a claim
+    # Leave out the classes that Berth cannot evaluate, because of an unknown field or a selector.
     return {
         name: device_class
         for name, device_class in backing.items()
@@ -133,7 +137,8 @@ def _claim(asked: Sequence[ExtendedRequest], classes: Collection[tuple[str, str]
         needed, uses = _shared_between_containers(of_resource)
         requests += [
             DeviceRequest(
-                _name(request), ExactRequest("", class_name, allocation_mode="ExactCount", count=request.count)
+                _name(request),
+                ExactRequest(device_class_name=class_name, allocation_mode="ExactCount", count=request.count),
             )
             for request in needed
         ]
@@ -153,6 +158,7 @@ def _shared_between_containers(
     need more than they can borrow share one extra request, for the largest shortfall. For example, if an init container
     asks for 3 GPUs and the main container for 2, the claim has one request for 2 and one for 1.
     """
+    # `exits` is True for an init container, unless it is a sidecar.
     lasting = [request for request in asked if not request.exits]
     uses = [(request, request) for request in lasting]
     borrowed = {request: _borrowed(request, lasting) for request in asked if request.exits}
@@ -160,7 +166,7 @@ def _shared_between_containers(
         request: request.count - sum(lender.count for lender in lenders) for request, lenders in borrowed.items()
     }
     extra = [replace(request, count=count) for request, count in shortfall.items() if count > 0]
-    largest = [max(extra, key=lambda request: request.count)] if extra else []
+    largest = [max(extra, key=lambda request: request.count)] if extra else []  # one request at most
     for borrower, lenders in borrowed.items():
         uses += [(borrower, lender) for lender in lenders]
         if shortfall[borrower] > 0:
@@ -178,4 +184,5 @@ def _borrowed(init: ExtendedRequest, lasting: Sequence[ExtendedRequest]) -> list
 
 
 def _name(request: ExtendedRequest) -> str:
+    """Name a request by the index of its container, and of the resource among that container's requests."""
     return f"container-{request.position}-request-{request.rank}"

@@ -53,7 +53,8 @@ class DeviceIndex:
         self.classes: dict[str, Class] = {}
         self.claims: dict[ClaimKey, Claim] = {}
         self._layout = Layout()
-        self.usage = Usage(self.claims, self._layout.outdate)
+        self.usage = Usage(self.claims, changed=self._layout.outdate)
+        """Which devices are in use. Views differ in that, so a reader first selects its own with `usage.show`."""
         self._linked: dict[str, set[ClaimKey]] = {}
         """For the UID of a Pod or PodGroup, the claims that it controls or that are reserved for it."""
         self._slices: dict[PoolId, dict[str, SliceSpec]] = {}
@@ -90,7 +91,7 @@ class DeviceIndex:
     def build_pools(self) -> Iterator[None]:
         """Build the pools that have changed, and yield after each. The index may change at each yield."""
         if len(self._pools) == len(self._slices):
-            return
+            return  # every pool is built
         for name in self._slices.keys() - self._pools.keys():
             # During an earlier yield, the pool may have been removed, or built by another caller.
             if name in self._slices and name not in self._pools:
@@ -107,7 +108,7 @@ class DeviceIndex:
 
     def allocated(self, pool: PoolId) -> set[str]:
         """Return the names of the pool's devices that are in a stored allocation. Reservations do not count."""
-        self.usage.show({}, frozenset())
+        self.usage.show(assumed={}, released=frozenset())
         return {name for _, _, name in self.usage.uses.in_pool(pool)}
 
     def taints(self, device: DeviceId) -> list[DeviceTaint]:
@@ -127,6 +128,7 @@ class DeviceIndex:
         if resource.startswith(_IMPLICIT):
             return self.classes.get(resource.removeprefix(_IMPLICIT))
         backers = [device_class for device_class in self.classes.values() if device_class.extended_resource == resource]
+        # Of equal keys, `max` returns the first.
         return max(
             sorted(backers, key=lambda device_class: device_class.name),
             key=lambda device_class: device_class.created,
@@ -135,7 +137,8 @@ class DeviceIndex:
 
     def conflicts(self) -> dict[DeviceId, list[Claim]]:
         """Return the devices that several stored allocations use, at least one exclusively, with their claims."""
-        self.usage.show({}, frozenset())
+        self.usage.show(assumed={}, released=frozenset())
+        # `uses` lists a share for each shared allocation of the device, and None for an exclusive one.
         users: dict[DeviceId, list[Claim]] = {
             device: [] for device, uses in self.usage.uses.items() if len(uses) > 1 and None in uses
         }

@@ -70,7 +70,7 @@ class Capacity(Frozen):
             return next((value for value in self.values if value >= requested), None)
         rounded = max(requested, self.minimum)
         if self.step:
-            rounded += (self.minimum - rounded) % self.step
+            rounded += (self.minimum - rounded) % self.step  # up to the next multiple of `step` above the minimum
         return rounded if self.maximum is None or rounded <= self.maximum else None
 
 
@@ -101,6 +101,7 @@ class Properties:
 
     def only(self, names: frozenset[str]) -> "Properties":
         """Return the properties with only the attributes and capacities whose full names are in `names`."""
+        # The first element of each entry is its full name.
         attributes = tuple(attribute for attribute in self.attributes if attribute[0] in names)
         capacity = tuple(entry for entry in self.capacity if entry[0] in names)
         return _properties(self.driver, self.shareable, attributes, capacity)
@@ -175,6 +176,7 @@ def build_pool(
     An incomplete or invalid pool is returned with a `problem` and without devices.
     """
     current = newest_slices(slices)
+    # Each part is (the object whose fields say which Nodes reach the devices, the devices, their slice).
     parts: list[tuple[Reach, list[DeviceSpec], SliceSpec]] = []
     for slice_spec in current:
         if slice_spec.per_device_node_selection:
@@ -183,6 +185,7 @@ def build_pool(
             parts.append((slice_spec, slice_spec.devices or [], slice_spec))
     # A pool with a problem keeps its reach, so that the search on those Nodes can report the problem.
     unusable = tuple((reach, ()) for reach, _, _ in parts)
+    # Each slice announces how many slices its generation has.
     if len(current) != current[0].pool.resource_slice_count:
         return DevicePool(pool, unusable, problem=INCOMPLETE)
     counter_sets = [counters for slice_spec in current for counters in slice_spec.shared_counters or ()]
@@ -247,13 +250,14 @@ def _consumption(pool: DevicePool, kept: Mapping[str, Counters]) -> dict[DeviceI
 def _extent(pool: DevicePool) -> Extent:
     different = {device.properties for device in pool.devices()}
     entries = entries_of(different)
-    names = {entry[0] for entry in entries}
-    texts = (pool.id[0], *names, *(str(item) for entry in entries for item in items_of(entry[-1])))
+    names = {name for name, *_ in entries}
+    driver, _ = pool.id
+    texts = (driver, *names, *(str(item) for *_, value in entries for item in items_of(value)))
     return Extent(
-        len({name.partition("/")[0] for name in names}),
-        max((len(device.attributes) + len(device.capacity) for device in different), default=0),
-        max(len(text.encode(errors="replace")) for text in texts),
-        max(map(_list_items, different), default=0),
+        domains=len({name.partition("/")[0] for name in names}),
+        names=max((len(device.attributes) + len(device.capacity) for device in different), default=0),
+        text=max(len(text.encode(errors="replace")) for text in texts),
+        items=max(map(_list_items, different), default=0),
     )
 
 
@@ -265,14 +269,14 @@ def _list_items(device: Properties) -> int:
 def _validate(pool: DevicePool, sets: list[CounterSet]) -> None:
     """Raise ValueError for a duplicate name, or for a device that consumes a counter that the pool lacks."""
     for what, names in (
-        ("device", [device.id[2] for device in pool.devices()]),
+        ("device", [device.spec.name for device in pool.devices()]),
         ("counter set", [counter_set.name for counter_set in sets]),
     ):
         if len(set(names)) < len(names):
             raise ValueError(f"two of its {what}s are named {next(name for name in names if names.count(name) > 1)}")
     for device in pool.devices():
         for counter in device.counters.keys() - pool.counters.keys():
-            raise ValueError(f"device {device.id[2]} consumes the unknown counter {'/'.join(counter)}")
+            raise ValueError(f"device {device.spec.name} consumes the unknown counter {'/'.join(counter)}")
 
 
 def _device(
@@ -289,9 +293,9 @@ def _device(
     consumed = spec.consumes_counters or []
     unsupported = (
         len(attributes) < len(values)  # an attribute has a type that Berth does not know
-        or any((spec.beta_resources, spec.alpha_mappings))
+        or any((spec.beta_resources, spec.alpha_mappings))  # fields that are not GA
         # The pool's counter sets matter only to a device that consumes counters.
-        or any(map(_is_alpha, consumed and (*consumed, *counter_sets)))
+        or (bool(consumed) and any(map(_is_alpha, (*consumed, *counter_sets))))
     )
     return Device(
         identity,
@@ -335,6 +339,7 @@ def _capacity(name: str, raw: Value) -> Capacity:
 
 def counters_of(sets: Iterable[CounterSet]) -> Counters:
     """Parse counter sets, or a device's use of them. Raises ValueError."""
+    # A set has its own name in `name`. A device's use of a set names the set in `counter_set`.
     return {
         (counter_set.name or counter_set.counter_set, name): amount_of(counter.value)
         for counter_set in sets
@@ -343,11 +348,13 @@ def counters_of(sets: Iterable[CounterSet]) -> Counters:
 
 
 def _is_alpha(counters: CounterSet) -> bool:
+    """Whether a counter set, or a device's use of one, has a field that is not GA."""
     values = (counters.counters or {}).values()
     return bool(counters.alpha_groups) or any(value.alpha_policy or value.alpha_source for value in values)
 
 
 def _selects(rule: RuleSpec, device: DeviceId) -> bool:
+    """Whether a rule taints the device. A field that its selector omits matches all, but no selector matches none."""
     selector = rule.device_selector
     return selector is not None and all(
         wanted in (None, actual)

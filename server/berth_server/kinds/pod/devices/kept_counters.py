@@ -32,20 +32,22 @@ def remember_counters(state: ClusterState, before: Related | None, after: Relate
         # Adding a slice can remove devices too: it may start a new generation of the pool.
         spec = slice_of(changed)
         pool = spec.driver, spec.pool.name
+        # Reconstruct the pool's slices as they were before the change.
         earlier = {name: other for name, other in _index(state).slices(pool).items() if name != changed.name}
         if before is not None:
             earlier[changed.name] = spec
         _update(state, pool, earlier)
     elif before is not None and before.kind == ResourceClaim.kind and _index(state).kept:
         # The claim may have been deallocated, and then its devices need not be remembered any longer.
-        for pool in sorted({device[:2] for device, _ in uses_of(claim_of(before).allocation)}):
-            _update(state, pool, {})
+        devices = (device for device, _ in uses_of(claim_of(before).allocation))
+        for pool in sorted({(driver, pool_name) for driver, pool_name, _ in devices}):
+            _update(state, pool, earlier_slices={})
 
 
 def _update(state: ClusterState, pool: PoolId, earlier_slices: Mapping[str, SliceSpec]) -> None:
     """Store what the pool's allocated devices consumed, if that is more than the driver publishes now."""
     index = _index(state)
-    stored = index.kept.get(pool, {})
+    stored = index.kept.get(pool, {})  # what is remembered so far, by device name
     had_counters = any(device.consumes_counters for spec in earlier_slices.values() for device in spec.devices or ())
     if not stored and not had_counters:
         return
@@ -55,6 +57,7 @@ def _update(state: ClusterState, pool: PoolId, earlier_slices: Mapping[str, Slic
     kept = {}
     for name in sorted(allocated & {*stored, *earlier}):
         counters = larger_counters(stored.get(name, {}), earlier.get(name, {}))
+        # Remember a device that is no longer published, or that is published with less of some counter.
         if name not in published or larger_counters(counters, published[name]) != published[name]:
             kept[name] = counters
     related = kept_object(pool, kept)
@@ -74,6 +77,7 @@ def _consumption(slices: Mapping[str, SliceSpec], names: Container[str]) -> dict
     for spec in newest_slices(slices):
         for device in spec.devices or ():
             if device.name in names:
+                # A device with a malformed amount counts as not published.
                 with suppress(ValueError):
                     consumption[device.name] = counters_of(device.consumes_counters or ())
     return consumption

@@ -28,7 +28,8 @@ from berth_server.state.view import Rows, View
 
 UNKNOWN: Final = -1
 """As a filter code: the Site has no cached result. As a Site's number: the Site did not exist before."""
-# The values of `SiteResults.warmth`.
+# The values of `SiteResults.warmth`. Selectors were evaluated on none of a Site's devices, on its first free ones, or
+# on all.
 COLD = 0
 FIRST_FREE = 1
 ALL_DEVICES = 2
@@ -83,6 +84,8 @@ class Layout:
             for part, (reach, devices) in enumerate(pool.parts):
                 for row in _rows(reach, view):
                     reached[row].append((pool, part))
+                    # A device with `skipNodeOperations` needs a kubelet that supports that, so such Nodes get another
+                    # Site.
                     if devices and devices[0].skipped_operations:  # the devices of a part are of one slice
                         skips[row] = bool(skipping_nodes(view)[row])
 
@@ -113,7 +116,7 @@ class Layout:
         if cached is None:
             cached = SiteResults.unknown(len(self.sites))
             if len(self._results) >= _MAX_SHAPES:
-                del self._results[next(iter(self._results))]
+                del self._results[next(iter(self._results))]  # the least recently used shape
         self._results[shape] = cached
         return cached
 
@@ -122,7 +125,7 @@ class Layout:
         if numbers := self._reaching.get(pool):
             for results in self._results.values():
                 results.codes[numbers] = UNKNOWN
-                # FIRST_FREE becomes COLD, because other devices are the first free ones now. ALL_DEVICES stays.
+                # This bit mask keeps ALL_DEVICES, and turns FIRST_FREE into COLD: other devices are the first free now.
                 results.warmth[numbers] &= ALL_DEVICES
 
     def outdate_all(self) -> None:
@@ -137,6 +140,7 @@ def selected(selector: Any, view: View) -> NDArray[np.bool_]:
     """
     if selector is None:
         return np.ones(len(view.columns), np.bool_)
+    # The parser's complaints are discarded. Without any term, no Node is selected.
     return any_term(view, compile_node_selector(selector, "nodeSelector", Faults()) or ())
 
 

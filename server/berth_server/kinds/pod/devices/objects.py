@@ -167,6 +167,7 @@ class DeviceToleration(Fields, frozen=True):
     def matches(self, taint: DeviceTaint) -> bool:
         """Whether this toleration matches the taint. `toleration_seconds` plays no part."""
         has_value = self.operator == "Exists" or (self.operator in ("", "Equal") and self.value == taint.value)
+        # An empty effect or key matches every taint.
         return has_value and self.effect in ("", taint.effect) and self.key in ("", taint.key)
 
 

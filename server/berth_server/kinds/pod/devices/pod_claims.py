@@ -37,6 +37,7 @@ class PodClaim(Frozen):
 
 def group_of(item: Item, view: View) -> Group | None:
     """Return the Pod's PodGroup, or None."""
+    # A simulation can give the group as a manifest too. The state may lack such a draft.
     return item.draft_group or (view.group(item.namespace, item.group) if item.group else None)
 
 
@@ -70,6 +71,7 @@ def pod_claims(item: Item, view: View) -> list[PodClaim] | DeviceRefusal:
 
 def released_claims(view: View) -> frozenset[ClaimKey]:
     """Return the claims that count as deallocated in a what-if, because the what-if removes all their consumers."""
+    # `removed` has what the what-if takes away. `departed` has the Pods that have ended, but that claims still name.
     return freed_by(view.index(DeviceIndex), view.departed.union(view.removed) if view.departed else view.removed)
 
 
@@ -82,6 +84,7 @@ def freed_by(index: DeviceIndex, removed: Collection[str]) -> frozenset[ClaimKey
 
 def unused_name(item: Item, suffix: str, assumed: Mapping[ClaimKey, Assumption]) -> str:
     """Return a name for an imagined claim of the Pod. Copies of a Pod have the same name, so it includes a number."""
+    # Start at the number of assumptions, where the first try is nearly always unused.
     names = (f"pod/{item.name}/{suffix}/{number}" for number in count(len(assumed)))
     return next(name for name in names if (item.namespace, name) not in assumed)
 
@@ -106,6 +109,7 @@ def _from_template(
     `group` is the PodGroup that shares the claim, if any. Return None if the Pod's status says that the entry needs no
     claim, or if the claim would have to be imagined from a template that Berth may not read.
     """
+    # The name of the claim in the Pod's status: None if the controller has not answered yet, "" if none is needed.
     name = dict(routing_of(item).made_claims).get(entry.name)
     if name == "":
         return None
@@ -127,10 +131,12 @@ def _from_template(
         return None if is_unreadable else missing
     if isinstance(claim, Claim):
         return DeviceRefusal(DeviceReason.NOT_OWNED, f"{claim.title} was not created for this Pod or its PodGroup")
+    if isinstance(claim, DeviceRefusal):
+        return claim
+    if template is None and not is_unreadable:
+        return missing
     waits = f'waiting for the resourceclaim controller to create a claim from template "{entry.template}"'
-    if claim is not None:
-        return claim  # the refusal from `_named`
-    return missing if template is None and not is_unreadable else DeviceRefusal(DeviceReason.NOT_FOUND, waits)
+    return DeviceRefusal(DeviceReason.NOT_FOUND, waits)
 
 
 def _imagined(
@@ -145,4 +151,5 @@ def _imagined(
         for claim in index.linked(group.uid)
         if (claim.stored.controller, claim.stored.entry) == (group.uid, entry.name)
     )
+    # Otherwise all members get the same made-up name, so that they share one imagined claim.
     return next(of_group, replace(claim, name=f"{OF_GROUP}{group.name}/{entry.name}"))

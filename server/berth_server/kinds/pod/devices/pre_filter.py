@@ -27,11 +27,12 @@ def demand_of(item: Item, view: View, assumed: Assumed | None = None) -> Demand 
     chosen. By default those are the allocations of all reservations, and of the holds that count against this Pod.
     """
     index = view.index(DeviceIndex)
-    classes = extended.delegated(item, view)
+    classes = extended.delegated(item, view)  # the classes that provide extended resources such as example.com/gpu
     routing = routing_of(item)
+    # If Berth cannot list a resource that allocation needs, the claims are skipped and the Pod gets a caveat.
     own = pod_claims(item, view) if needs_of(item).resource_claims and not unlisted(view) else []
     if isinstance(own, DeviceRefusal):
-        return Demand(item, view, {}, own)
+        return Demand(item, view, {}, refusal=own)
     skipped = unevaluable(index, (pod_claim.claim for pod_claim in own))
     claims = [pod_claim.claim for pod_claim in own if pod_claim.claim not in skipped]
     # An earlier attempt may have left a claim for extended resources, or its name in the Pod's status. That must be
@@ -39,9 +40,15 @@ def demand_of(item: Item, view: View, assumed: Assumed | None = None) -> Demand 
     has_leftovers = routing.allocates and (routing.extended_claim or extended.existing(index, item))
     if not claims and not classes and not has_leftovers:
         return None
-    demand = Demand(item, view, _held(item, view, {claim.key for claim in claims}) if assumed is None else assumed)
-    for rows, extra, spec in extended.variants(item, view, classes) if classes else [(None, None, "")]:
-        demand.add(rows, claims, extra, spec)
+    if assumed is None:
+        assumed = _held(item, view, {claim.key for claim in claims})
+    demand = Demand(item, view, assumed)
+    if classes:
+        # The Nodes that do not advertise an extended resource need an extra claim for it.
+        for rows, extra, spec in extended.variants(item, view, classes):
+            demand.add(rows, claims, extra, spec)
+    else:
+        demand.add(rows=None, claims=claims, extra=None, spec="")  # the same claims on all Nodes
     return demand
 
 
@@ -52,6 +59,7 @@ def _held(item: Item, view: View, own_claims: set[ClaimKey]) -> Assumed:
     """
 
     def choose(owner: Item, row: int, assumed: Assumed) -> Assumptions:
+        # Devices are kept only for an owner whose claims this server allocates.
         demand = demand_of(owner, view, assumed) if routing_of(owner).holds_devices else None
         chosen = () if demand is None else held_devices(demand, row)
         return tuple(assumption for assumption in chosen if assumption.claim not in own_claims)
@@ -69,10 +77,12 @@ def held_devices(demand: Demand, row: int) -> Assumptions:
     if demand.refusal is not None:
         return ()
     variant = demand.variant(row)
-    if not variant.pending or variant.declined:
-        return ()
+    if not variant.pending:
+        return ()  # no claim needs an allocation on this Node
+    if variant.declined:
+        return ()  # the selectors are too expensive to evaluate
     solution = demand.preferred(row)
-    if solution.code:
+    if solution.code:  # any code but 0 means that the search has failed
         solution = _as_pods_end(demand, row)
     return () if solution.code else demand.assumptions(row, solution.picks)
 
@@ -82,6 +92,7 @@ def _as_pods_end(demand: Demand, row: int) -> DeviceSolution:
     index = demand.index
     view = demand.view
     in_use = [device.id for device in index.layout(view).site(row).devices if device.id in index.usage.uses]
+    # The claims whose consumers are all terminating, or are removed by a what-if.
     leaving = freed_by(index, {*view.leaving(row), *view.removed})
     solution = demand.solve(row, last=in_use, released=leaving)
     if solution.code:

@@ -82,7 +82,7 @@ WORDS: Final = {
 A remedy is a noun phrase that says what the Pod would need in order to fit.
 """
 REASONS: Final = tuple(name for name, _, _ in WORDS.values())
-INVALID_REQUEST: Final = WORDS[DeviceReason.INVALID][0]
+INVALID_REQUEST: Final = REASONS[DeviceReason.INVALID - 1]  # the codes count from 1
 REMEDIES: Final = {name: remedy for name, _, remedy in WORDS.values()}
 
 

@@ -23,11 +23,18 @@ def release(demand: Demand, reached: Callable[[], Rows]) -> Sequence[ObjectWrite
     Nodes.
     """
     item = demand.item
-    if not routing_of(item).allocates or unwritable(demand.view):
-        return ()
+    if not routing_of(item).allocates:
+        return ()  # the configuration turns device allocation off
+    if unwritable(demand.view):
+        return ()  # the cluster serves claims only in an API version that Berth does not write
+    # `deleted` returns no writes once the claim is being deleted and has lost the scheduler's finalizer.
     if (extended_claim := extended.existing(demand.index, item)) and (writes := deleted(extended_claim)):
         return writes
+    # A variant has the claims that the Pod needs on one subset of the Nodes.
     for claim, allocation in (pair for variant in demand.variants for pair in variant.allocated):
-        if is_idle(item, claim, demand.view) and not demand.available(claim, allocation)[reached()].all():
+        if not is_idle(item, claim, demand.view):
+            continue  # a placed Pod depends on the allocation
+        is_usable_by_row = demand.available(claim, allocation)
+        if not is_usable_by_row[reached()].all():
             return [deallocated(claim)]
     return ()

@@ -44,7 +44,8 @@ def reserve_preferring(cycle: Cycle, row: int, devices: Sequence[ReservedDevice]
 
     The search checks them like any other, so they may be stale.
     """
+    # Of the prepared results of the plugins that choose something, the Demand is the one for devices.
     for _, _, prepared in cycle.reservers():
         if isinstance(prepared, Demand):
-            prepared.first = [device.id for device in devices]
+            prepared.first = [device.id for device in devices]  # its search tries these before all others
     return cycle.reserve(row)

@@ -35,6 +35,7 @@ def _followed(
 ) -> Followed:
     """Declare one optional resource. `limitation` says what Berth cannot do if it may not list the resource."""
     api = Api(struct.kind, "resource.k8s.io", _VERSION, plural, namespaced=namespaced, has_status=status)
+    # An `addon` is an API that the cluster may lack.
     return Followed(api, struct, Role.RELATED, addon=True, limitation=limitation, older_versions=older)
 
 
@@ -54,7 +55,10 @@ _WRITES: Final = (
     *((verb, "") for verb in ("get", "create", "update", "patch", "delete")),
     *((verb, part) for part in ("status", "binding") for verb in ("update", "patch")),
 )
-"""The (verb, subresource) rights on claims that allocation needs. ExactPatch says why `get` and `update` are there."""
+"""The (verb, subresource) rights on claims that allocation needs.
+
+`get` and `update` are there because a patch that is refused for changing a claim's raw JSON is repeated as an update.
+"""
 
 
 def device_resources(*, allocates: bool) -> tuple[Followed, ...]:
@@ -67,10 +71,11 @@ def unlisted(view: View) -> str:
     """Name the first resource that an allocation needs and that Berth cannot list, such as `resourceslices`, or ""."""
     for followed in (*_INVENTORY, _CLAIMS):
         if view.is_forbidden(followed.kind):
+            # The cause may be that the cluster serves only an old version, which Berth cannot decode.
             older = view.older_api(followed.kind)
             if older is not None and not followed.reads(older.version):
                 return f"{followed.api.plural} of {older.version}"
-            return followed.api.plural + view.why_unlisted(followed.kind)
+            return followed.api.plural + view.why_unlisted(followed.kind)  # "", or ", because ..."
     return ""
 
 

@@ -113,13 +113,14 @@ def _remember(device: Properties, key: str | Selectors, result: object) -> None:
 def _names_read(expression: str) -> frozenset[str] | None:
     """Return the full names of the attributes and capacities that an expression reads, or None if it may read any."""
     reads = _PLAIN_READ.findall(expression)
+    # The list is complete only if every occurrence of the word `device` is such a read.
     is_plain = len(reads) == len(re.findall(r"\bdevice\b", expression))
     return frozenset(f"{domain}/{name}" for domain, name in reads) if is_plain else None
 
 
 def _compile(expression: str) -> CompiledSelector:
     if not has_library():
-        return _failing(NO_LIBRARY, NO_LIBRARY)
+        return _failing(NO_LIBRARY, limitation=NO_LIBRARY)
     if len(expression.encode(errors="replace")) > _MAX_BYTES:
         return _failing(f"the expression is longer than {_MAX_BYTES} bytes")
     from berth_server.kinds.pod.devices import cel, cel_cost  # noqa: PLC0415 -- optional, and large
@@ -127,9 +128,9 @@ def _compile(expression: str) -> CompiledSelector:
     try:
         program = cel.Program(expression)
     except cel.UnsupportedError as error:
-        return _failing(str(error), UNKNOWN_FUNCTION)
+        return _failing(str(error), limitation=UNKNOWN_FUNCTION)
     except cel_cost.TooExpensiveError:
-        return CompiledSelector(lambda _: "the expression is too expensive", lambda _: inf)
+        return CompiledSelector(evaluate=lambda _: "the expression is too expensive", steps=lambda _: inf)
     except ValueError as error:
         return _failing(f"it does not compile: {error}")
     return CompiledSelector(program.evaluate, program.steps, _names_read(expression))
@@ -141,4 +142,4 @@ _long_selectors: Final = lru_cache(maxsize=64)(_compile)
 
 def _failing(message: str, limitation: str = "") -> CompiledSelector:
     """Return a selector that gives this error on every device."""
-    return CompiledSelector(lambda _: message, lambda _: 0, limitation=limitation)
+    return CompiledSelector(evaluate=lambda _: message, steps=lambda _: 0, limitation=limitation)

@@ -33,11 +33,13 @@ class Version(NamedTuple):
 def parse_version(text: str, *, normalize: bool = False) -> Version:
     """Parse a version, or raise ValueError. `normalize` accepts a leading v, leading zeros and missing numbers."""
     if normalize and (loose := _LOOSE.fullmatch(text)):
-        numbers = [(number or "").lstrip("0") or "0" for number in loose.groups()[:3]]
-        text = ".".join(numbers) + (loose[4] or "")
+        *given, suffix = loose.groups()  # `v1.02` gives the numbers "1", "02" and None, and no suffix
+        numbers = [(number or "").lstrip("0") or "0" for number in given]
+        text = ".".join(numbers) + (suffix or "")
     match = _VERSION.fullmatch(text)
     if match is None:
         raise ValueError(f"{text!r} is not a semantic version, such as 1.2.3")
-    parts = match[4].split(".") if match[4] else ()
+    major, minor, patch, identifiers = match.groups()
+    parts = identifiers.split(".") if identifiers else ()
     prerelease = tuple((False, int(part), "") if part.isdigit() else (True, 0, part) for part in parts)
-    return Version(int(match[1]), int(match[2]), int(match[3]), not prerelease, prerelease)
+    return Version(int(major), int(minor), int(patch), released=not prerelease, prerelease=prerelease)

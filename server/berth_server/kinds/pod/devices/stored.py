@@ -169,6 +169,7 @@ def device_related_of(resource: Resource) -> Related | None:
             stored = StoredClass(replace(resource.spec, config=None), metadata.creation_timestamp or "")
         case _:
             return None
+    # NODES is the pool of candidates that the object affects.
     value = DeviceObject(to_json(stored), to_json(config) if config else "")
     return Related(NODES, resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
 
@@ -182,6 +183,7 @@ def unreadable_claim(claim: ResourceClaim, *, knows_shares: bool) -> Related:
     allocation = claim.status.allocation if claim.status else None
     results = allocation.results if allocation else []
     if not knows_shares:
+        # A result without a share ID is exclusive.
         results = [AllocatedDevice(result.request, *result.device_id) for result in results]
     status = DeviceClaimStatus(Allocation(AllocatedDevices(results)) if allocation else None)
     value = DeviceObject(to_json(StoredClaim(DeviceClaim(), status, unreadable=True)))
@@ -197,9 +199,8 @@ def slice_of(related: Related) -> SliceSpec:
 def kept_object(pool: PoolId, kept: Mapping[str, Counters]) -> Related:
     """Return the related object that stores what `kept_counters` remembers of a pool. `kept` is by device name."""
     devices = {name: [(*counter, str(amount)) for counter, amount in sorted(kept[name].items())] for name in kept}
-    return Related(
-        NODES, KEPT_COUNTERS, "", "/".join(pool), "", 0, DeviceObject(to_json(StoredCounters(pool, devices)))
-    )
+    value = DeviceObject(to_json(StoredCounters(pool, devices)))
+    return Related(NODES, KEPT_COUNTERS, namespace="", name="/".join(pool), uid="", version=0, value=value)
 
 
 def kept_of(related: Related) -> tuple[PoolId, dict[str, Counters]]:
@@ -221,13 +222,13 @@ def _stored_claim(claim: ResourceClaim) -> StoredClaim:
     annotations = metadata.annotations or {}
     controller = next((reference.uid for reference in metadata.owner_references or () if reference.controller), "")
     return StoredClaim(
-        claim.spec.devices.current(translate=claim.may_be_v1beta1),
-        claim.status or DeviceClaimStatus(),
-        controller,
-        metadata.finalizers,
-        metadata.deletion_timestamp is not None,
-        annotations.get(EXTENDED_ANNOTATION) == "true",
-        annotations.get(_ENTRY_ANNOTATION, ""),
+        devices=claim.spec.devices.current(translate=claim.may_be_v1beta1),
+        status=claim.status or DeviceClaimStatus(),
+        controller=controller,
+        finalizers=metadata.finalizers,
+        deleting=metadata.deletion_timestamp is not None,
+        extended=annotations.get(EXTENDED_ANNOTATION) == "true",
+        entry=annotations.get(_ENTRY_ANNOTATION, ""),
     )
 
 
@@ -239,6 +240,9 @@ def replica_slices(node: str, name: str, related: Iterable[Related]) -> Iterator
         if stored.kind == ResourceSlice.kind and node_field in stored.value.json:
             spec = slice_of(stored)
             if spec.node_name == node:
+                # A pool that is named after its Node is named after the copy. Any other gets the copy as a prefix.
                 pool = replace(spec.pool, name=name if spec.pool.name == node else f"{name}/{spec.pool.name}")
                 value = DeviceObject(to_json(replace(spec, node_name=name, pool=pool)))
-                yield Related(NODES, stored.kind, "", f"{name}/{stored.name}", "", 0, value)
+                yield Related(
+                    NODES, stored.kind, namespace="", name=f"{name}/{stored.name}", uid="", version=0, value=value
+                )

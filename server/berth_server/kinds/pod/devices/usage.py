@@ -56,10 +56,11 @@ class Usage:
         """Switch to a view that has these assumptions, and in which the claims `released` count as deallocated."""
         before = self._assumed
         changed = [key for key, assumption in assumed.items() if before.get(key) is not assumption]
+        # If no assumption is new and the counts are equal, none has ended either.
         if changed or len(before) != len(assumed):
             changed += before.keys() - assumed.keys()
             self._assumed = dict(assumed)
-        changed += released ^ self._released
+        changed += released ^ self._released  # released in only one of the two views
         self._released = released
         for key in changed:
             self.recount(key)
@@ -81,7 +82,8 @@ class Usage:
         if assumption is not None:
             assumed = devices_of(assumption)
             # An assumption about an earlier claim of the same name counts beside the new claim's allocation.
-            if assumed.allocation and (claim is None or stored is None or not claim.is_meant_by(assumed.uid)):
+            is_overridden = claim is not None and stored is not None and claim.is_meant_by(assumed.uid)
+            if assumed.allocation and not is_overridden:
                 now += uses_of(allocation_of(assumed.allocation))
         before = self._counted.pop(key, [])
         if now:
@@ -96,6 +98,7 @@ class Usage:
         for device, share in now:
             self.uses.begin(device, share)
             self._users.setdefault(device, set()).add(key)
+        # A device's ID is (driver, pool, name), and a pool's is (driver, pool).
         for pool in {device[:2] for device, _ in (*before, *now)}:
             self._changed(pool)
 

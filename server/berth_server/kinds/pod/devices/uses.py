@@ -21,7 +21,7 @@ class Uses(dict[DeviceId, list[Share | None]]):
     def begin(self, device: DeviceId, share: Share | None) -> None:
         """Record one allocation of a device."""
         self.setdefault(device, []).append(share)
-        pool = device[:2]
+        pool = device[:2]  # a device's ID is (driver, pool, name), and a pool's is (driver, pool)
         self._by_pool.setdefault(pool, set()).add(device)
 
     def end(self, device: DeviceId, share: Share | None) -> None:

@@ -31,6 +31,7 @@ class BetaSliceSpec(objects.SliceSpec, frozen=True):
         """
         if not translate or not self.devices:
             return self
+        # In v1beta1 only the name is outside `basic`.
         devices = [replace(device.basic, name=device.name) if device.basic else device for device in self.devices]
         return replace(self, devices=devices)
 
@@ -43,6 +44,7 @@ class Request(ExactRequest, frozen=True):
 
     def current(self, *, translate: bool) -> DeviceRequest:
         """Return the request in the current layout. Without `translate`, the fields of v1beta1 are dropped."""
+        # Only in v1beta1 does the request itself name a class. Its fields move into `exactly`, which has no name.
         if translate and self.device_class_name:
             fields = {name: value for name, value in asdict(self).items() if name in ExactRequest.__struct_fields__}
             return DeviceRequest(self.name, ExactRequest(**fields | {"name": ""}))

@@ -46,12 +46,15 @@ def warm_up(item: Item, current_view: Callable[[], View]) -> Iterator[None]:
     if isinstance(own, DeviceRefusal):
         return
     claims = [pod_claim.claim for pod_claim in own if pod_claim.claim.allocation is None]
+    # An extended resource such as `example.com/gpu` needs a further claim on the Nodes that do not advertise it. Each
+    # subset of the Nodes has its own such claim, or None.
     backed = extended.delegated(item, view)
     extended_claims = (
         [extended_claim for _, extended_claim, _ in extended.variants(item, view, backed)] if backed else [None]
     )
     for extended_claim in extended_claims:
-        if pending := claims if extended_claim is None else [*claims, extended_claim]:
+        pending = claims if extended_claim is None else [*claims, extended_claim]
+        if pending:
             yield from _of_claims(pending, current_view)
 
 
@@ -63,11 +66,13 @@ def _of_claims(claims: Sequence[Claim], current_view: Callable[[], View]) -> Ite
     layout = index.layout(view)
     classes = dict(index.classes)
     sites = layout.sites
+    # `warmth` records for each Site how far these requests have been evaluated. COLD means not at all.
     cold_sites = np.flatnonzero(layout.results(shape).warmth == COLD).tolist()
     if not cold_sites:
         return
     options = [option for requests in shape for options in requests.options for option in options]
     selector_lists = selectors_of(claims, classes)
+    # The cycle rejects too many or too long selectors, and a missing class, without evaluating anything.
     if is_oversized(selector_lists) or any(option.device_class not in classes for option in options):
         return
     cost_limit = layout.cost_limit
@@ -78,11 +83,12 @@ def _of_claims(claims: Sequence[Claim], current_view: Callable[[], View]) -> Ite
         yield
         compiled(expression)
     if cost_limit.excess(claims, classes):
-        return
+        return  # the selectors are too expensive, so the cycle will not evaluate them either
 
     enough = _devices_that_end_the_search(shape, options)
     for number in cold_sites:
         site = sites[number]
+        # The search is never run. It only evaluates single devices.
         search = DeviceSearch(shape, classes, site, index.usage.uses, steps=0)
         wanted = enough if len(site.devices) <= _FEW_DEVICES else inf
         for option in options:
@@ -98,6 +104,7 @@ def _devices_that_end_the_search(shape: Sequence[Requests], options: Sequence[Op
     """
     if not all(option.count for option in options) or any(requests.spec.constraints for requests in shape):
         return inf
+    # Each request counts with its first choice.
     return sum(alternatives[0].count for requests in shape for alternatives in requests.options)
 
 
