@@ -76,6 +76,7 @@ def interpolated(name: str, shape: Sequence[ShapePoint]) -> Int64s:
     """
     if not shape or any(left.utilization >= right.utilization for left, right in pairwise(shape)):
         raise ArgumentError(f"{name}: needs points with rising utilization")
+    # The index is the percentage. The factor 10 scales a point's score from 0..10 to 0..100.
     scores = np.full(MAX_NODE_SCORE + 1, 10 * shape[0].score, np.int64)
     for left, right in pairwise(shape):
         width = right.utilization - left.utilization

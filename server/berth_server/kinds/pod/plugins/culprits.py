@@ -32,8 +32,8 @@ def culprit(needs: PodNeeds, view: View, rows: Rows, reason: str) -> Nearest | N
         case "NodeAffinity":
             row, text = _missing_labels(needs, view, rows)
         case "PortsTaken":
-            text = listed(_ports_in_use(needs.host_ports, view, row))
-            text = text and f"host port {text} is in use"
+            if ports := listed(_ports_in_use(needs.host_ports, view, row)):
+                text = f"host port {ports} is in use"
         case "MissingTopologyLabel" if needs.spreads:  # otherwise a default constraint of the profile rejects it
             keys = (
                 spread.topology_key for spread in needs.spreads if not view.domains(spread.topology_key).present[row]
@@ -44,7 +44,7 @@ def culprit(needs: PodNeeds, view: View, rows: Rows, reason: str) -> Nearest | N
             text = f"would exceed {listed(limits, ' or ')}"
         case "PodAffinity":
             text = f"needs {listed(map(_neighbour, needs.affinities.required), ' and ')}"
-        case "PodAntiAffinity":
+        case "PodAntiAffinity":  # `repelled` has the required anti-affinity terms
             text = f"must avoid {listed(map(_neighbour, needs.affinities.repelled), ' and ')}"
     if len(text) > _LONGEST:
         text = f"{text[:_LONGEST]}..."
@@ -58,21 +58,28 @@ def _missing_labels(needs: PodNeeds, view: View, rows: Rows) -> tuple[int, str]:
     one of those conditions, the row is -1 and the text says so.
     """
     selector = [NodeTerm((NodeRequirement(key, NodeOperator.IN, (value,)),)) for key, value in needs.selector]
-    # The best row so far, and its unmet conditions, each with the mask of the Nodes that do meet it.
-    best: tuple[int, list[tuple[NodeTerm, Mask]]] | None = None
-    for alternative in [[]] if needs.nodes is None else filter(None, map(_conditions, needs.nodes)):
+    best_row = int(rows[0])
+    # The conditions that `best_row` does not meet, each with the mask of the Nodes that do meet it.
+    fewest_unmet: list[tuple[NodeTerm, Mask]] | None = None
+    # Each term of the required node affinity, as a list of conditions. An empty term matches no Node and is skipped.
+    # Without an affinity there is one alternative, which adds no condition to the selector.
+    alternatives: Iterable[list[NodeTerm]] = (
+        [[]] if needs.nodes is None else filter(None, map(_conditions, needs.nodes))
+    )
+    for alternative in alternatives:
         masks = [(requirement, term_rows(view, requirement)) for requirement in (*selector, *alternative)]
-        row = int(rows[np.argmax(sum(mask[rows].astype(np.int64) for _, mask in masks))])
+        conditions_met = sum(mask[rows].astype(np.int64) for _, mask in masks)
+        row = int(rows[np.argmax(conditions_met)])
         unmet = [(requirement, mask) for requirement, mask in masks if not mask[row]]
-        if best is None or len(unmet) < len(best[1]):
-            best = row, unmet
-    if best is None or not best[1]:
+        if fewest_unmet is None or len(unmet) < len(fewest_unmet):
+            best_row = row
+            fewest_unmet = unmet
+    if not fewest_unmet:
         return int(rows[0]), ""
-    row, unmet = best
-    if met_nowhere := [requirement for requirement, mask in unmet if not mask.any()]:
+    if met_nowhere := [requirement for requirement, mask in fewest_unmet if not mask.any()]:
         others = _other_values(met_nowhere[0], view) if len(met_nowhere) == 1 else ""
         return -1, f"no Node has {listed(map(_text, met_nowhere), ' or ')}{others}"
-    return row, f"lacks {listed(_text(requirement) for requirement, _ in unmet)}"
+    return best_row, f"lacks {listed(_text(requirement) for requirement, _ in fewest_unmet)}"
 
 
 def term_text(term: NodeTerm) -> str:
@@ -94,7 +101,7 @@ def _text(condition: NodeTerm) -> str:
         name, equal = condition.names[0]
         return f"the name {name}" if equal else f"a name other than {name}"
     rule = condition.requirements[0]
-    if rule.operator not in _SIGNS:
+    if rule.operator not in _SIGNS:  # Exists or DoesNotExist
         return f"the label {rule.key}" if rule.operator is NodeOperator.EXISTS else f"!{rule.key}"
     if len(rule.values) == 1:
         return f"{rule.key}{_SIGNS[rule.operator]}{rule.values[0]}"
@@ -108,6 +115,7 @@ def _other_values(condition: NodeTerm, view: View) -> str:
 
 
 def _ports_in_use(wanted: Sequence[HostPort], view: View, row: int) -> Iterator[str]:
+    # Each conflicting port of a placed Pod, with the number of Pods that have the port on each row.
     used = view.terms(HostPort, lambda port: any(map(port.conflicts, wanted)))
     return (f"{port.port}/{port.protocol}" for port, counts in used if counts[row])
 

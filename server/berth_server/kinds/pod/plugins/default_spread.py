@@ -15,7 +15,10 @@ from berth_server.objects.item import Item
 from berth_server.objects.selectors import EVERYTHING, NOTHING, Selector
 from berth_server.state.view import View
 
-SYSTEM_DEFAULTS: Final = (Spread(HOSTNAME, 3, EVERYTHING), Spread("topology.kubernetes.io/zone", 5, EVERYTHING))
+SYSTEM_DEFAULTS: Final = (
+    Spread(HOSTNAME, max_skew=3, selector=EVERYTHING),
+    Spread("topology.kubernetes.io/zone", max_skew=5, selector=EVERYTHING),
+)
 """kube-scheduler's built-in ScheduleAnyway constraints. `default_selector` replaces their selectors."""
 
 
@@ -24,6 +27,7 @@ def default_selector(item: Item, view: View) -> Selector | None:
     selecting = view.selecting(ServiceResource.kind, item.namespace, item.labels)
     controller = needs_of(item).controller
     if controller is not None:
+        # A controller from a manifest brings its selector. For one in the cluster, the view stores the selector.
         selector = controller.selector or view.related(controller.kind, item.namespace, controller.name)
         if selector is not None:
             selecting.append(selector)
@@ -60,7 +64,7 @@ def spread_caveats(item: Item, view: View) -> Iterator[str]:
 def _forbidden(item: Item, view: View) -> list[str]:
     """Return the resources that `default_selector` needs and Berth may not list."""
     needs = needs_of(item)
-    kinds = [ServiceResource.kind] if item.labels else []
+    kinds = [ServiceResource.kind] if item.labels else []  # no Service selects a Pod without labels
     if needs.controller is not None and needs.controller.selector is None:
         kinds.append(needs.controller.kind)
     return [f"{kind.lower()}s" for kind in kinds if view.is_forbidden(kind)]

@@ -42,6 +42,10 @@ _EVENTS: Final = CHANGED | {
 """A Node or its capacity changed, or a related object such as a claim, a class or a ResourceSlice."""
 
 
+_INSUFFICIENT: Final = REASONS[DeviceReason.INSUFFICIENT - 1]  # the codes count from 1
+"""The reason for too few free devices. The end or eviction of another Pod can resolve it."""
+
+
 class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
     """Filter: Nodes on which all claims can be allocated. Score: Nodes with earlier entries of prioritized lists."""
 
@@ -50,10 +54,8 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
     DEFAULT_WEIGHT: ClassVar[int] = 2
     REASONS: ClassVar[tuple[str, ...]] = REASONS
     MESSAGES: ClassVar[tuple[str, ...]] = tuple(message for _, message, _ in WORDS.values())
-    RESOLVABLE: ClassVar[tuple[str, ...]] = (WORDS[DeviceReason.INSUFFICIENT][0],)
-    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, _EVENTS) | {
-        WORDS[DeviceReason.INSUFFICIENT][0]: _EVENTS | GONE
-    }
+    RESOLVABLE: ClassVar[tuple[str, ...]] = (_INSUFFICIENT,)
+    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, _EVENTS) | {_INSUFFICIENT: _EVENTS | GONE}
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"bindingTimeout": ()}
 
     def __init__(self, *, bindingTimeout: object = "10m") -> None:  # noqa: N803 -- kube-scheduler's name and default
@@ -95,12 +97,16 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
             return None
         found = pod_claims(item, view)
         routing = routing_of(item)
-        if isinstance(found, DeviceRefusal) or (item.group and found):
-            return self.class_key(item)
+        if isinstance(found, DeviceRefusal):
+            return self.class_key(item)  # one of the claims is missing or unusable
+        if item.group and found:
+            return self.class_key(item)  # the group may share the claims
         claims = [pod_claim.claim for pod_claim in found]
         is_allocated_or_shared = any(claim.allocation or claim.stored.controller != item.uid for claim in claims)
-        if is_allocated_or_shared or extended.existing(view.index(DeviceIndex), item):
+        if is_allocated_or_shared:
             return self.class_key(item)
+        if extended.existing(view.index(DeviceIndex), item):
+            return self.class_key(item)  # an earlier attempt has created a claim for the extended resources
         return tuple(claim.requests for claim in claims), needs.extended, routing.allocates
 
     @override
@@ -147,6 +153,7 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
 
     @override
     def may_release(self, item: Item) -> bool:
+        # Berth frees only the claims of the Pods whose devices it allocates.
         return routing_of(item).holds_devices
 
     @override

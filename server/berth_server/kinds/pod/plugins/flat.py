@@ -20,8 +20,8 @@ class Flat:
 
     def words(self, prepared: Any, view: View, row: int, code: int) -> tuple[str, ...]:
         """Return kube-scheduler's messages for one row. Only NodeResourcesFit can return more than one."""
-        del prepared, view, row
-        return (self.MESSAGES[code - 1],)
+        del prepared, view, row  # only the overrides need them
+        return (self.MESSAGES[code - 1],)  # code 0 means feasible, so the reasons count from 1
 
     def detail(self, prepared: Any, view: View, row: int, code: int) -> str:
         """Return the messages in one line."""

@@ -9,6 +9,7 @@ from typing import Final
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.events import ADDED, QueueingHint, Scope
 
+# ADDED is the hint for a new Node.
 CHANGED: Final = frozenset({ADDED, QueueingHint(ChangeKind.CANDIDATE_CHANGED, Scope.POOL)})
 """A Node was added, or its labels, taints or cordon changed."""
 READABLE: Final = CHANGED | {QueueingHint(ChangeKind.CANDIDATE_AVAILABLE, Scope.POOL)}

@@ -30,6 +30,7 @@ class ImageLocality(IncrementalScore):
     NAME: ClassVar[str] = "ImageLocality"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
     DEFAULT_WEIGHT: ClassVar[int] = 1
+    # The scores do not depend on resource usage (FIXED), and need no scaling to 0..100 (SCALED).
     FIXED: ClassVar[bool] = True
     SCALED: ClassVar[bool] = False
 
@@ -37,7 +38,7 @@ class ImageLocality(IncrementalScore):
     def prepare(self, item: Item, view: View) -> Int64s | None:
         """Compute the score of every row, or return None if no Node has any of the images."""
         wanted = needs_of(item).images
-        # Cache the scores, because Pods from one template have the same images.
+        # Pods from one template have the same images, so `image_facet` caches the scores.
         return view.pool.image_facet("scores", wanted, lambda: _scores(view.pool, wanted))
 
     @override
@@ -73,8 +74,8 @@ def _scores(pool: Pool, wanted: Sequence[str]) -> Int64s | None:
     if not any(len(rows) for rows, _ in images):
         return None
     sums = np.zeros(len(pool.columns()), np.int64)
-    for rows, scaled in images:
-        sums[rows] += scaled
+    for rows, weighted_sizes in images:
+        sums[rows] += weighted_sizes
     most = _MOST * len(wanted)
     # Integer division is slow, so skip the many Nodes that score 0.
     rows = np.flatnonzero(sums > _LEAST)
@@ -87,4 +88,5 @@ def _holders(nodes: Sequence[Candidate], name: str) -> tuple[Rows, Int64s]:
     """Return the rows that have an image, and its size on each times the fraction of all Nodes that have it."""
     rows = [row for row, node in enumerate(nodes) if name in (node.status.images or ())]
     sizes = np.array([nodes[row].images[name] for row in rows], np.float64)
-    return np.array(rows, np.intp), (sizes * (len(rows) / max(len(nodes), 1))).astype(np.int64)
+    fraction_of_nodes = len(rows) / max(len(nodes), 1)
+    return np.array(rows, np.intp), (sizes * fraction_of_nodes).astype(np.int64)

@@ -37,6 +37,7 @@ from berth_server.state.holds import HeldRow
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
+# The filter's codes: the positions in REASONS, counted from 1. A feasible row has the code 0.
 _AFFINITY = 1
 _ANTI_AFFINITY = 2
 _EXISTING_ANTI_AFFINITY = 3
@@ -86,6 +87,7 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
     def prepare(self, item: Item, view: View) -> _Prepared | None:
         """Find the Pods that match this Pod's terms, and the terms of existing Pods that match this Pod."""
         own = needs_of(item).affinities
+        # `bears_anywhere` is False if no placed Pod has any term, which saves the search.
         existing_terms = _terms_matching(item, view) if view.bears_anywhere else []
         repelling = _repelling_holds(item, view)
         if own == _NO_TERMS and not existing_terms and not repelling:
@@ -95,7 +97,7 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
         for key, holds in repelling.items():
             codes[held_domains(view, key, holds)] = _EXISTING_ANTI_AFFINITY
         for placed, counts in existing_terms:
-            if placed.role is TermRole.REPELS:
+            if placed.role is TermRole.REPELS:  # required anti-affinity
                 codes[_in_domains(placed.term.topology_key, counts, view)] = _EXISTING_ANTI_AFFINITY
         for term in own.repelled:
             codes[_in_domains(term.topology_key, _count((term,), view), view)] = _ANTI_AFFINITY
@@ -119,10 +121,12 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
     @override
     def signature(self, item: Item, view: View) -> Hashable:
         """Return the class key, or None if the Pod has no terms and no other Pod's term selects it."""
-        is_unaffected = needs_of(item).affinities == _NO_TERMS and not (
-            view.bears_anywhere and _terms_matching(item, view)
-        )
-        return None if is_unaffected and not _repelling_holds(item, view) else self.class_key(item)
+        if needs_of(item).affinities != _NO_TERMS:
+            return self.class_key(item)
+        is_selected_by_placed = view.bears_anywhere and _terms_matching(item, view)
+        if is_selected_by_placed or _repelling_holds(item, view):
+            return self.class_key(item)
+        return None
 
     @override
     def exclusions(self, item: Item, view: View) -> list[tuple[Term, str]]:
@@ -136,6 +140,7 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
         So the Pods of an indexed Job are copies of each other, although each has a label with its own index.
         """
         own = needs_of(item).affinities
+        # `bearings` has all the Pod's terms, in the form in which they affect other Pods once this Pod is placed.
         matches_itself = tuple(_selects(placed.term, item, view) for placed in own.bearings)
         existing_terms = frozenset(placed for placed, _ in _terms_matching(item, view))
         held = tuple((key, row) for key, holds in _repelling_holds(item, view).items() for row, _ in holds)
@@ -153,7 +158,7 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
             if _selects(placed.term, item, view):
                 domains = view.domains(placed.term.topology_key)
                 is_mutual = placed.role is TermRole.REPELS and _covers_namespace(placed.term, item.namespace, view)
-                if not (is_mutual and domains.are_rows):
+                if not (is_mutual and domains.are_rows):  # `are_rows`: each domain is a single Node
                     return None
                 with_copy[domains.present] = _ANTI_AFFINITY
         return prepared.codes, with_copy
@@ -231,6 +236,7 @@ def _sums(own: Affinities, existing_terms: Iterable[tuple[PlacedTerm, Int64s]], 
         if placed.role is not TermRole.REPELS
     ]
     for term, weight, counts in weighted:
+        # `around` gives each row the total of its domain.
         sums += view.domains(term.topology_key).around(counts) * weight
     return sums
 
@@ -248,14 +254,14 @@ def _satisfying(terms: tuple[Term, ...], item: Item, view: View) -> np.ndarray[t
     counts = _count(terms, view)
     labelled = np.ones(len(view.columns), np.bool_)
     met = np.ones(len(view.columns), np.bool_)
-    is_found = False
+    has_match = False
     for term in terms:
         domains = view.domains(term.topology_key)
-        sums = domains.sums(counts)
-        is_found = is_found or bool(sums.any())
+        sums = domains.sums(counts)  # the matching Pods in each domain
+        has_match = has_match or bool(sums.any())
         labelled &= domains.present
-        met &= domains.spread(sums) > 0
-    if not is_found and all(
+        met &= domains.spread(sums) > 0  # `spread` gives each row the sum of its domain
+    if not has_match and all(
         _covers_namespace(term, item.namespace, view) and term.selector.matches(item.labels) for term in terms
     ):
         return labelled

@@ -47,6 +47,7 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
 
     NAME: ClassVar[str] = "NodeAffinity"
     ROW_LOCAL: ClassVar[bool] = True
+    # The results do not depend on resource usage (FIXED). Scores are relative to the best Node's (SCALED).
     FIXED: ClassVar[bool] = True
     SCALED: ClassVar[bool] = True
     DEFAULT_WEIGHT: ClassVar[int] = 2
@@ -85,11 +86,13 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
         """Evaluate the selector and all terms on every Node. Return None if there are none."""
         needs = needs_of(item)
         preferred = needs.preferred_nodes + self._preferred
+        # `needs.selector` is the nodeSelector, and `needs.nodes` has the terms of the required node affinity.
         if not needs.selector and needs.nodes is None and not preferred and self._required is None:
             return None
         weights = np.zeros(len(view.columns), np.int64)
         for weight, term in preferred:
             weights += weight * term_rows(view, term)
+        # As a code, True becomes 1, which is the reason NodeAffinity.
         if self._only_names:
             return _Prepared((~_named(view, needs.nodes or ())).astype(np.uint8), weights)
         codes = (~selected(view, needs)).astype(np.uint8)
@@ -104,7 +107,9 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
         """
         needs = needs_of(item)
         is_tied = HOSTNAME in dict(needs.selector) or names_its_nodes(needs.nodes, HOSTNAME)
-        if self._only_names or not is_tied or selected(view, needs).any():
+        if self._only_names:
+            return None  # the filter ignores labels
+        if not is_tied or selected(view, needs).any():
             return None
         return Refusal("NodeAffinity", "no Node has the name and the labels that it selects")
 
@@ -140,6 +145,7 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
 
 def _named(view: View, terms: Sequence[NodeTerm]) -> Mask:
     """Return the Nodes that the terms name with `matchFields`. If some term names no Node, return all Nodes."""
+    # An entry of `names` is (name, True for In or False for NotIn). Keep only the In entries.
     by_name = [NodeTerm(names=tuple((name, True) for name, equal in term.names if equal)) for term in terms]
     if by_name and all(term.names for term in by_name):
         return any_term(view, by_name)

@@ -29,6 +29,7 @@ class NodeDeclaredFeatures(Flat, Filter):
 
     NAME: ClassVar[str] = "NodeDeclaredFeatures"
     ROW_LOCAL: ClassVar[bool] = True
+    # The result does not depend on resource usage.
     FIXED: ClassVar[bool] = True
     REASONS: ClassVar[tuple[str, ...]] = ("MissingFeature",)
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't match Pod's required features",)
@@ -40,6 +41,7 @@ class NodeDeclaredFeatures(Flat, Filter):
         features = needs_of(item).features
         if not features:
             return None
+        # The code is 1 for a Node that lacks a feature, and else 0. `facet` caches the codes until a Node changes.
         codes = view.facet(
             ("features", features),
             lambda nodes: np.array([not features <= facts_of(node).features for node in nodes], np.uint8),
@@ -59,4 +61,5 @@ class NodeDeclaredFeatures(Flat, Filter):
     def detail(self, prepared: _Prepared, view: View, row: int, code: int) -> str:
         """Name the missing features."""
         missing = prepared.features - facts_of(view.pool.candidates()[row]).features
-        return f"{self.MESSAGES[code - 1]} {{{', '.join(sorted(missing))}}}"
+        names = ", ".join(sorted(missing))
+        return f"{self.MESSAGES[code - 1]} {{{names}}}"  # the codes count from 1

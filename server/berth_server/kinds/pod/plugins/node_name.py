@@ -18,10 +18,11 @@ class NodeName(Flat, Filter):
 
     NAME: ClassVar[str] = "NodeName"
     ROW_LOCAL: ClassVar[bool] = True
+    # The result does not depend on resource usage.
     FIXED: ClassVar[bool] = True
     REASONS: ClassVar[tuple[str, ...]] = ("OtherNode",)
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't match the requested node name",)
-    HINTS: ClassVar[QueueingHints] = {"OtherNode": frozenset({ADDED})}
+    HINTS: ClassVar[QueueingHints] = {"OtherNode": frozenset({ADDED})}  # retry the Pod when a Node is added
 
     @override
     def prepare(self, item: Item, view: View) -> str | None:
@@ -35,6 +36,7 @@ class NodeName(Flat, Filter):
 
     @override
     def filter(self, prepared: str, view: View, rows: Rows | slice) -> Codes:
+        # Reject every Node with code 1, OtherNode, except the Node that has the name `prepared`.
         codes = np.ones(len(view.columns), np.uint8)
         row = view.columns.row_of_name.get(prepared)
         if row is not None:

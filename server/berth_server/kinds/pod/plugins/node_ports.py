@@ -24,8 +24,8 @@ class NodePorts(Flat, Filter, Excluding):
     ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = ("PortsTaken",)
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't have free ports for the requested pod ports",)
-    RESOLVABLE: ClassVar[tuple[str, ...]] = ("PortsTaken",)
-    HINTS: ClassVar[QueueingHints] = {"PortsTaken": GONE}
+    RESOLVABLE: ClassVar[tuple[str, ...]] = ("PortsTaken",)  # an eviction can free a port
+    HINTS: ClassVar[QueueingHints] = {"PortsTaken": GONE}  # retry when a Pod is removed or a Node is added
 
     @override
     def prepare(self, item: Item, view: View) -> Mask | None:
@@ -43,8 +43,9 @@ class NodePorts(Flat, Filter, Excluding):
     @override
     def exclusions(self, item: Item, view: View) -> list[tuple[HostPort, str]]:
         """Return the host ports. Two Pods with an equal host port never share a Node."""
+        # The second value is the label of the domains that such Pods never share. "" means single Nodes.
         return [(port, "") for port in needs_of(item).host_ports]
 
     @override
     def filter(self, prepared: Mask, view: View, rows: Rows | slice) -> Codes:
-        return prepared[rows].astype(np.uint8)
+        return prepared[rows].astype(np.uint8)  # True becomes code 1, PortsTaken

@@ -41,6 +41,7 @@ class NodeResourcesBalancedAllocation(RowScore):
     NAME: ClassVar[str] = "NodeResourcesBalancedAllocation"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"resources": ()}
     DEFAULT_WEIGHT: ClassVar[int] = 1
+    # The scores depend on resource usage (not FIXED), and are from 0 to 100 already (not SCALED).
     FIXED: ClassVar[bool] = False
     SCALED: ClassVar[bool] = False
 
@@ -59,7 +60,7 @@ class NodeResourcesBalancedAllocation(RowScore):
         """
         amounts = dict(item.requests)
         if self._resources != CPU_AND_MEMORY:
-            scored = scored_resources(self._resources, amounts, view, {})
+            scored = scored_resources(self._resources, amounts, view, tallied_as={})
             return scored if scored.requested.any() else None
         cpu = amounts.get(CPU, 0)
         memory = amounts.get(MEMORY, 0)
@@ -81,11 +82,12 @@ class NodeResourcesBalancedAllocation(RowScore):
         node_capacity = capacities(view)
         # float64 represents any usage up to the capacity exactly. Higher usage may be rounded, which is harmless
         # because utilization is capped at 1.
+        # `by_use` caches each row's value until the row's usage changes.
         now = by_use(view, "used", _used_now, rows) if node_capacity.exact else used(view, node_capacity.indexes, rows)
         # 50 + (50 + after - before) / 2, computed as (after + (150 - before)) / 2.
         score = _balance(now + prepared.astype(now.dtype), node_capacity, rows)
         score += by_use(view, "balance", _offset_now, rows)
-        score >>= 1
+        score >>= 1  # halve, rounding down
         return score
 
     @override
@@ -96,7 +98,8 @@ class NodeResourcesBalancedAllocation(RowScore):
         cpu, memory = (used_of(view, index, row) for index in node_capacity.indexes)
         asked_cpu, asked_memory = prepared[:, 0].tolist()
         after = _balance_of_row(cpu + asked_cpu, memory + asked_memory, node_capacity, row)
-        return _HALF + ((_HALF + after - _balance_of_row(cpu, memory, node_capacity, row)) >> 1)
+        before = _balance_of_row(cpu, memory, node_capacity, row)
+        return _HALF + (_HALF + after - before) // 2
 
     @override
     def normalize(self, keys: Int64s) -> Int64s:
@@ -148,7 +151,7 @@ def _offset_now(view: View, rows: Rows | slice) -> Int64s:
 def _balance(taken: Int64s | Float64s, node_capacity: Capacities, rows: Rows | slice) -> Int64s:
     """Return (1 - standard deviation of the two utilizations) * 100, with kube-scheduler's float64 operations."""
     amounts = of_rows(node_capacity.amounts, rows)
-    if node_capacity.complete:
+    if node_capacity.complete:  # every Node has both cpu and memory
         # The standard deviation of two values is half their difference.
         shares: Float64s = taken / amounts
         np.minimum(shares, 1.0, out=shares)
@@ -157,7 +160,9 @@ def _balance(taken: Int64s | Float64s, node_capacity: Capacities, rows: Rows | s
         np.abs(deviation, out=deviation)
     else:
         shares = np.minimum(np.divide(taken, amounts, out=np.zeros(taken.shape), where=amounts > 0), 1.0)
+        # `weights` counts how many of the two resources a Node has. With fewer than two, nothing is out of balance.
         deviation = np.where(node_capacity.weights[rows] > 1, np.abs((shares[0] - shares[1]) / 2), 0.0)
+    # Turn the deviation into the balance in place, to save two arrays.
     np.subtract(1.0, deviation, out=deviation)
     deviation *= MAX_NODE_SCORE
     score: Int64s = deviation.astype(np.int64)

@@ -61,7 +61,7 @@ Any other resource has the code _OTHER.
 _OTHER: Final = 5
 _TALLIED_AS: Final = {CPU: ASSUMED_CPU, MEMORY: ASSUMED_MEMORY}
 """For scoring, the usage of cpu and memory is read from the columns that add up the assumed requests."""
-_LINEAR: Final = (ShapePoint(0, 0), ShapePoint(100, 10))
+_LINEAR: Final = (ShapePoint(utilization=0, score=0), ShapePoint(utilization=100, score=10))
 
 
 class _Wanted(Frozen):
@@ -93,6 +93,7 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
         "ignoredResourceGroups": (),
     }
     ROW_LOCAL: ClassVar[bool] = True
+    # The results depend on resource usage (not FIXED), and scores are from 0 to 100 already (not SCALED).
     FIXED: ClassVar[bool] = False
     SCALED: ClassVar[bool] = False
     DEFAULT_WEIGHT: ClassVar[int] = 1
@@ -133,27 +134,29 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
     @override
     def ignores(self, resource: str) -> bool:
         """Whether the profile turns off the check of a resource. As in kube-scheduler, it must be an extended one."""
-        if resource not in self._ignored and resource.partition("/")[0] not in self._ignored_groups:
+        group, _, _ = resource.partition("/")
+        if resource not in self._ignored and group not in self._ignored_groups:
             return False
         return "/" in resource and "kubernetes.io/" not in resource
 
     @override
     def prepare(self, item: Item, view: View) -> _Wanted:
         """Look up the array index of each requested resource."""
+        # A request is (name, amount). Sort by the order of the checks, and then by name.
         requests = sorted(item.requests, key=lambda request: (_ORDER.get(request[0], _OTHER), request[0]))
         if self._ignored or self._ignored_groups:
-            requests = [request for request in requests if not self.ignores(request[0])]
+            requests = [(name, units) for name, units in requests if not self.ignores(name)]
         known = view.columns.resources
         indexes = [known.get(name, -1) for name, _ in requests]
         codes = [_ORDER.get(name, _OTHER) for name, _ in requests]
         return _Wanted(
-            tuple(requests),
-            indexes,
-            np.array([[units] for _, units in requests], np.int64),
-            list(zip(requests, indexes, codes, strict=True)),
-            np.array([[units] for units in needs_of(item).asked.assumed], np.int64),
-            delegated(item, view),
-            None if self._is_default else self._scored(item.requests, needs_of(item).asked.assumed, view),
+            requests=tuple(requests),
+            indexes=indexes,
+            amounts=np.array([[units] for _, units in requests], np.int64),
+            asked=list(zip(requests, indexes, codes, strict=True)),
+            assumed=np.array([[units] for units in needs_of(item).asked.assumed], np.int64),
+            delegated=delegated(item, view),
+            scored=None if self._is_default else self._scored(item.requests, needs_of(item).asked.assumed, view),
         )
 
     def _scored(self, requests: Requests, assumed: Sequence[int], view: View) -> ScoredResources:
@@ -168,9 +171,9 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
     @override
     def filter(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Codes:
         """Compare the requests with the free capacity. Adding them to the usage instead could overflow int64."""
-        free = by_use(view, "free", _free_now, rows)
+        free = by_use(view, "free", _free_now, rows)  # `by_use` caches each row until its usage changes
         if view.nominated is not None:
-            free = free - view.nominated[:, rows]
+            free = free - view.nominated[:, rows]  # the capacity that is held for nominated Pods
         codes = np.zeros(free.shape[-1], np.uint8)
         # Iterate in reverse, so that the first insufficient resource sets the code.
         for (name, needs), index, code in reversed(prepared.asked):
@@ -178,7 +181,7 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
                 # Check only the Nodes that advertise the resource. On the others, it comes from devices.
                 if index >= 0:
                     np.putmask(codes, (free[index] < needs) & (view.columns.capacity[index, rows] > 0), code)
-            elif index < 0:
+            elif index < 0:  # no Node has the resource
                 codes[:] = code
             else:
                 short = free[index] < needs
@@ -192,7 +195,7 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
         taken = view.used
         for (name, needs), index, code in prepared.asked:
             if name in prepared.delegated and (index < 0 or capacity.item(index, row) <= 0):
-                continue
+                continue  # on this Node, the resource comes from devices
             if index < 0:
                 return code
             nominated = 0 if view.nominated is None else view.nominated.item(index, row)
@@ -220,6 +223,7 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
         short = self._short(prepared, view, rows)
         asked = prepared.amounts.astype(np.float64)
         lack = np.where(short, 1.0 - self._free(prepared, view, rows) / asked, 0.0)
+        # `lexsort` sorts by its last key first.
         row = int(rows[np.lexsort((lack.sum(axis=0), short.sum(axis=0)))[0]])
         return Nearest(row, lacks=tuple(self._lacks(prepared, view, row)))
 
@@ -236,8 +240,9 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
             scores *= MAX_NODE_SCORE
             scores /= amounts
             result: Int64s = scores.astype(np.int64)
-            mean: Int64s = (result[0] + result[1]) >> 1
+            mean: Int64s = (result[0] + result[1]) >> 1  # of cpu and memory, rounded down
             return mean
+        # The default strategy has no `scored`, and gets here only if the Nodes rule out its fast path.
         scored = prepared.scored or self._scored((), prepared.assumed[:, 0].tolist(), view)
         return self._weighted_mean(scored, view, rows)
 
@@ -247,6 +252,7 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
         weights = np.where(capacity > 0, scored.weights, 0)  # a resource that the Node lacks does not count
         capacity = np.maximum(capacity, 1)
         taken = np.minimum(scored.used(view, rows) + scored.requested, capacity)
+        # The percentage that stays free for LeastAllocated, and the percentage in use for the other strategies.
         scores = quotient(capacity - taken if self._strategy == LEAST else taken, capacity)
         if self._strategy == RATIO:
             scores = self._score_by_utilization[scores]
@@ -269,7 +275,7 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
                 capacity.amounts[:, row].tolist(), capacity.assumed, prepared.assumed[:, 0].tolist(), strict=True
             )
         ]
-        return sum(scores) >> 1
+        return sum(scores) // 2  # the mean of cpu and memory
 
     @override
     def normalize(self, keys: Int64s) -> Int64s:

@@ -17,6 +17,7 @@ from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View
 
+# The filter's codes: the positions in REASONS, counted from 1. A feasible row has the code 0.
 _INVALID = 1
 _UNSCHEDULABLE = 2
 
@@ -26,9 +27,11 @@ class NodeUnschedulable(Flat, Filter):
 
     NAME: ClassVar[str] = "NodeUnschedulable"
     ROW_LOCAL: ClassVar[bool] = True
+    # The result does not depend on resource usage.
     FIXED: ClassVar[bool] = True
     REASONS: ClassVar[tuple[str, ...]] = ("InvalidNode", "NodeUnschedulable")
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) can't be read", "node(s) were unschedulable")
+    # A rejected Pod is retried when a Node is added or changed, and for InvalidNode also when one becomes readable.
     HINTS: ClassVar[QueueingHints] = {"InvalidNode": READABLE, "NodeUnschedulable": CHANGED}
 
     @override

@@ -133,6 +133,7 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
 
         for reason, rows, cause in _out_of_reach(item, view):
             reject(reason, rows, cause)
+        # The Pod's volumes that count against an attach limit, including those of claims that would be created for it.
         wanted = slots_of(view, (*uses, *needs.disks)) | planned_slots(item, view)
         if "NodeVolumeLimits" not in self.disabled_checks:
             codes[crowded(view, wanted)] = _CODES["TooManyVolumes"]
@@ -149,7 +150,7 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
         if refused := refusal(item, view):
             return Refusal(refused.reason, refused.message)
         for reason, rows, _ in _used_by_others(item, view):
-            is_everywhere = rows.any() and rows.all()
+            is_everywhere = rows.any() and rows.all()  # `all` alone would be True without any Node
             if reason == "ClaimInUse" and is_everywhere and _CHECK_OF[reason] not in self.disabled_checks:
                 return Refusal(reason, _MESSAGES[reason])
         if _CHECK_OF["VolumeNodeAffinity"] not in self.disabled_checks and (stranded := _stranded_claim(item, view)):
@@ -178,6 +179,7 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
         """Return kube-scheduler's message, followed by the claim if the message does not name it."""
         (message,) = self.words(prepared, view, row, code)
         cause = prepared.cause(row, code)
+        # `words` has put the name of a missing driver in front of the message already.
         return f"{message}: {cause}" if cause and code != _CODES["DriverNotInstalled"] else message
 
     @override
@@ -214,7 +216,7 @@ def _reachable(view: View, volume: VolumeFacts) -> Mask:
     """
     fits = reaching(view, volume.nodes)
     if volume.plugin and volume.migrated_nodes != volume.nodes:
-        migrated = by_csi_node(view, _has_migrated, volume.plugin, default=0)
+        migrated = by_csi_node(view, _has_migrated, volume.plugin, default=0)  # 0 for a Node without a CSINode
         return np.where(migrated, reaching(view, volume.migrated_nodes), fits)
     return fits
 
@@ -223,6 +225,7 @@ def _stranded_claim(item: Item, view: View) -> ClaimUse | None:
     """Return a claim whose volume is local to a Node that does not exist."""
     for use in existing_claims(item):
         volume = volume_of(view, claim_of(view, use))
+        # Only an affinity that selects Nodes by name counts: a new Node could satisfy any other.
         if volume and names_its_nodes(volume.nodes, HOSTNAME) and not _reachable(view, volume).any():
             return use
     return None
@@ -240,6 +243,7 @@ def _zoned(view: View, volume: VolumeFacts) -> Mask:
     for beta, stable in _GA_LABELS.items():
         labelled |= view.domains(beta).present | view.domains(stable).present
     for key, values in volume.zones:
+        # `values` maps each value of a label to a number, and `codes` has that number for each Node.
         exact = view.domains(key)
         # If the volume has a beta label that a Node lacks, the Node's stable label counts in its place.
         fallback = view.domains(_GA_LABELS.get(key, key))

@@ -83,7 +83,7 @@ def conflicting(view: View, term_type: type[T], conflicts: Callable[[T], bool]) 
     taken = np.zeros(len(view.columns), np.bool_)
     for _, counts in view.terms(term_type, conflicts):
         taken |= counts > 0
-    for row, other in view.holds:
+    for row, other in view.holds:  # the waiting Pods for which a Node is kept
         taken[row] |= any(isinstance(term, term_type) and conflicts(term) for term in other.terms)
     return taken
 

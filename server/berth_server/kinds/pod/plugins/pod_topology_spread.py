@@ -38,6 +38,7 @@ from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
+# The filter's codes: the positions in REASONS, counted from 1. A feasible row has the code 0.
 _MISSING_LABEL = 1
 _SKEWED = 2
 _IGNORED = -1
@@ -111,6 +112,7 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
         self._hard, self._soft = (
             ((), SYSTEM_DEFAULTS) if defaultConstraints is None else _configured(defaultConstraints)
         )
+        # With hard defaults, a later Pod can invalidate the place of a Pod that has no constraints of its own.
         self.couples_items = bool(self._hard)
 
     @override
@@ -123,13 +125,16 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
         needs = needs_of(item)
         if needs.spreads or needs.preferred_spreads:
             counts = tuple(_count(spread.selector, item, view) for spread in needs.preferred_spreads)
-            return _Spreading(_filter_codes(needs, item, view), needs, needs.preferred_spreads, True, counts)
+            codes = _filter_codes(needs, item, view)
+            return _Spreading(codes, needs, soft=needs.preferred_spreads, needs_every_key=True, counts=counts)
+        # The Pod has no constraints of its own. The defaults apply if a Service or a controller gives them a selector.
         selector = default_selector(item, view) if self._hard or self._soft else None
         if selector is None:
             return None
         if self._hard:
             needs = replace(needs, spreads=tuple(replace(spread, selector=selector) for spread in self._hard))
         soft = self._soft
+        # All default constraints have the same selector, and so the same counts.
         counts = (_count(selector, item, view),) * len(soft) if soft else ()
         needs_every_key = soft is not SYSTEM_DEFAULTS
         return _Spreading(_filter_codes(needs, item, view), needs, soft, needs_every_key, counts)
@@ -144,6 +149,7 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
         if not needs.spreads and not needs.preferred_spreads and not self._hard:
             return None
         own = (needs.spreads, needs.preferred_spreads, item.namespace, frozenset(item.labels.items()))
+        # The controller matters only as the source of the default constraints' selector.
         return own, needs.selector, needs.nodes, needs.tolerations, needs.controller if self._hard else None
 
     @override
@@ -203,6 +209,7 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
             return scores
         if low == high:
             return np.full(len(keys), MAX_NODE_SCORE, np.int64)
+        # kube-scheduler's formula: the smallest penalty scores 100, and the largest 100 * low / high.
         return (high + low - keys) * MAX_NODE_SCORE // high
 
     @override
@@ -211,7 +218,7 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
         return sum(
             int(view.domains(spread.topology_key).sums(counts)[code])
             for spread, counts in zip(prepared.soft, prepared.counts, strict=True)
-            if (code := int(view.domains(spread.topology_key).codes[row])) >= 0
+            if (code := int(view.domains(spread.topology_key).codes[row])) >= 0  # the Node has the label
         )
 
 
@@ -242,9 +249,11 @@ def _filter_codes(needs: PodNeeds, item: Item, view: View) -> Codes:
                 # evaluated. They can also raise the minimum, which is subtracted from this row's count.
                 raised = sums.copy()
                 raised[domains.codes[row]] += count
-                counts[row] += count - (_least(raised, scope) - least if has_min_domains else 0)
+                rise_of_least = _least(raised, scope) - least if has_min_domains else 0
+                counts[row] += count - rise_of_least
         # The Pod itself adds 1 to its domain if it matches the selector.
-        np.putmask(codes, counts > spread.max_skew + least - spread.selector.matches(item.labels), _SKEWED)
+        own_count = 1 if spread.selector.matches(item.labels) else 0
+        np.putmask(codes, counts > spread.max_skew + least - own_count, _SKEWED)
         codes[scope.unlabelled] = _MISSING_LABEL
     return codes
 
@@ -258,6 +267,7 @@ def _scope(spread: Spread, needs: PodNeeds, view: View) -> _Scope:
         return _Scope(included, np.unique(domains.codes[included]).astype(np.intp), np.flatnonzero(~domains.present))
 
     keys = tuple(spread.topology_key for spread in needs.spreads)
+    # The cache key has a field of the Pod only if the constraint's policy reads that field.
     policies = spread.honors_affinity and (needs.selector, needs.nodes), spread.honors_taints and needs.tolerations
     return view.facet(("spread scope", spread.topology_key, keys, policies), compute)
 
@@ -293,6 +303,7 @@ def _included(spread: Spread, needs: PodNeeds, view: View) -> Mask:
     """Return the Nodes whose Pods are counted under the constraint's node inclusion policies."""
     mask = selected(view, needs) if spread.honors_affinity else np.ones(len(view.columns), np.bool_)
     if spread.honors_taints:
+        # The taint with which Berth guards a Node during a preemption does not remove the Node from the counts.
         mask &= tolerated(view, (*needs.tolerations, IGNORES_PREEMPTING))
     return mask
 
@@ -302,9 +313,16 @@ def _scored_domains(view: View, key: str) -> _ScoredDomains:
         domains = view.domains(key)
         present = domains.present
         size = len(domains.values)
+        # A Node without the label joins the domain of the empty value. If there is none, such Nodes get a new code.
         codes = np.where(present, domains.codes, domains.values.get("", size)).astype(np.intp)
-        nodes = np.unique(codes, return_counts=True)[1].tolist()
-        return _ScoredDomains(codes, size + 1, None if present.all() else present, len(nodes), min(nodes, default=0))
+        _, nodes_per_domain = np.unique(codes, return_counts=True)
+        return _ScoredDomains(
+            codes,
+            size=size + 1,
+            present=None if present.all() else present,
+            count=len(nodes_per_domain),
+            smallest=min(nodes_per_domain.tolist(), default=0),
+        )
 
     return view.facet(("scored domains", key), compute)
 
@@ -314,7 +332,7 @@ def _by_domain(
 ) -> NDArray[np.floating[Any]]:
     """Return the penalty of each of `rows`, from the matching Pods on the `counted` Nodes of its domain."""
     occupied = ((counts != 0) & counted).nonzero()[0]
-    sums = np.bincount(domains.codes[occupied], counts[occupied], domains.size)
+    sums = np.bincount(domains.codes[occupied], weights=counts[occupied], minlength=domains.size)
     row_domains = domains.codes.take(rows)
     weight = math.log(domains.count_among(row_domains) + 2)
     return (sums * weight + (spread.max_skew - 1)).take(row_domains)
@@ -323,6 +341,7 @@ def _by_domain(
 def _configured(raw: object) -> tuple[tuple[Spread, ...], tuple[Spread, ...]]:
     """Parse the argument `defaultConstraints` into its hard and its soft constraints. Raises ArgumentError."""
     faults = Faults()
+    # Default constraints belong to no Pod, so their owner has neither a namespace nor labels.
     hard, soft = parse_spreads(raw, TermOwner("", {}), faults, "defaultConstraints")
     if fault := faults.first():
         raise ArgumentError(f"{fault.path}: not a valid topology spread constraint ({fault.message})")

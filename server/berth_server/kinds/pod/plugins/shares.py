@@ -80,11 +80,13 @@ def by_use(view: View, name: str, compute: Callable[[View, Rows | slice], NDArra
         return compute(view, rows)
     pool = view.pool
     cached: _CachedRows | None = pool.derived.get(name)
+    # `changed` lists the rows that have changed. It is None if the log no longer reaches back that far.
     changed = None if cached is None else pool.changed_since(cached.position)
     if cached is None or changed is None:
         cached = pool.derived[name] = _CachedRows(compute(view, slice(None)), pool.position())
     elif changed:
         first = changed[0]
+        # A single row is the usual case, and a slice is faster than an index array.
         changed_rows = slice(first, first + 1) if len(changed) == 1 else np.array(sorted(set(changed)), np.intp)
         cached.values[..., changed_rows] = compute(view, changed_rows)
         cached.position = pool.position()
@@ -112,8 +114,9 @@ class ScoredResources(Frozen):
     """The resources that count in a score of one Pod, in the order of the profile."""
 
     capacity_indexes: list[int]
+    """The index of each resource in the capacity matrix, or -1 if it has no column."""
     used_indexes: list[int]
-    """The index of each resource in the usage matrix, as above in the capacity matrix. -1 if it has no column."""
+    """The index of each resource in the usage matrix, or -1 if it has no column."""
     requested: Int64s
     """int64[resources, 1]: what the Pod requests."""
     weights: Int64s
@@ -135,7 +138,8 @@ def scored_resources(
 
     `tallied_as` maps a resource to another column from which its usage is read, such as CPU to ASSUMED_CPU.
     """
-    # As in kube-scheduler, a Pod without GPUs is not drawn to, or kept from, the Nodes whose GPUs are in use.
+    # As in kube-scheduler, three resources always count, `pods` never does, and any other only if the Pod requests it.
+    # So a Pod without GPUs is not drawn to, or kept from, the Nodes whose GPUs are in use.
     counted = [
         resource
         for resource in resources
@@ -143,7 +147,7 @@ def scored_resources(
     ]
     names = [resource.name for resource in counted]
     indexes = view.columns.resources
-    weights = [resource.weight or 1 for resource in counted]
+    weights = [resource.weight or 1 for resource in counted]  # as in kube-scheduler, 0 counts as 1
     return ScoredResources(
         [indexes.get(name, -1) for name in names],
         [indexes.get(tallied_as.get(name, name), -1) for name in names],
@@ -166,16 +170,18 @@ def quotient(amounts: Int64s, whole: Int64s) -> Int64s:
     """Return amounts * 100 // whole without overflow, for amounts in 0..whole."""
     if int(whole.max(initial=0)) <= 2**63 // (MAX_NODE_SCORE + 1):
         return amounts * MAX_NODE_SCORE // whole
+    # The product could overflow int64, so use Python's integers.
     exact = [int(amount) * MAX_NODE_SCORE // int(size) for amount, size in zip(amounts.flat, whole.flat, strict=True)]
     return np.array(exact, np.int64).reshape(amounts.shape)
 
 
 def _capacities(view: View) -> Capacities:
     columns = view.columns
-    index = tuple(columns.resources.get(name, -1) for name in (CPU, MEMORY))
-    assumed = tuple(columns.resources.get(name, -1) for name in (ASSUMED_CPU, ASSUMED_MEMORY))
+    index = columns.resources.get(CPU, -1), columns.resources.get(MEMORY, -1)
+    assumed = columns.resources.get(ASSUMED_CPU, -1), columns.resources.get(ASSUMED_MEMORY, -1)
     size = len(columns)
     amounts = np.array([columns.capacity[column] if column >= 0 else np.zeros(size, np.int64) for column in index])
+    # A Node that lacks a resource has the capacity -1, which `np.maximum` below turns into 0.
     present = amounts > 0
     return Capacities(
         amounts=np.maximum(amounts, 0).astype(np.float64),
@@ -184,6 +190,6 @@ def _capacities(view: View) -> Capacities:
         complete=bool(present.all()),
         exact=bool((amounts <= _EXACT).all()),
         weights=present.sum(axis=0),
-        indexes=(index[0], index[1]),
-        assumed=(assumed[0], assumed[1]),
+        indexes=index,
+        assumed=assumed,
     )

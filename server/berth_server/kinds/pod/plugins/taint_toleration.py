@@ -42,6 +42,7 @@ class TaintToleration(Flat, Filter, IncrementalScore):
 
     NAME: ClassVar[str] = "TaintToleration"
     ROW_LOCAL: ClassVar[bool] = True
+    # The results do not depend on resource usage (FIXED). Scores are relative to the worst Node's (SCALED).
     FIXED: ClassVar[bool] = True
     SCALED: ClassVar[bool] = True
     DEFAULT_WEIGHT: ClassVar[int] = 3
@@ -55,6 +56,7 @@ class TaintToleration(Flat, Filter, IncrementalScore):
         tolerations = tolerations_of(item)
         # Only these tolerations can match a PreferNoSchedule taint. Without the others, more Pods share a cache key.
         soft = tuple(toleration for toleration in tolerations if toleration.effect in ("", PREFER_NO_SCHEDULE))
+        # `by_taints` gives each row the result for its list of taints, and `facet` caches that until a Node changes.
         penalties = view.facet(("disliked", soft), lambda _: by_taints(view, lambda taints: _penalty(taints, soft)))
         return _Prepared(tolerations, tolerated_rows(view, tolerations), penalties)
 
@@ -65,7 +67,7 @@ class TaintToleration(Flat, Filter, IncrementalScore):
 
     @override
     def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
-        return (~prepared.tolerated[rows]).astype(np.uint8)
+        return (~prepared.tolerated[rows]).astype(np.uint8)  # True becomes code 1, UntoleratedTaint
 
     @override
     def detail(self, prepared: _Prepared, view: View, row: int, code: int) -> str:
@@ -82,11 +84,14 @@ class TaintToleration(Flat, Filter, IncrementalScore):
     @override
     def normalize(self, keys: Int64s) -> Int64s:
         """Scale the counts linearly: a count of 0 scores 100 and the highest scores 0. If all are 0, all score 100."""
-        return self.scale(keys, 0, int(keys.max()))
+        return self.scale(keys, low=0, high=int(keys.max()))
 
     @override
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        return MAX_NODE_SCORE - keys * MAX_NODE_SCORE // high if high else np.full(len(keys), MAX_NODE_SCORE, np.int64)
+        """Like `normalize`, for some of the rows. `high` is the highest count of all rows."""
+        if not high:
+            return np.full(len(keys), MAX_NODE_SCORE, np.int64)
+        return MAX_NODE_SCORE - keys * MAX_NODE_SCORE // high
 
     @override
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:

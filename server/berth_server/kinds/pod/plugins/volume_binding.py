@@ -52,14 +52,17 @@ class VolumeBinding(Flat, Reserve, Score):
         By default, less is better.
         """
         points = argument("shape", shape or [], tuple[ShapePoint, ...])
-        self._score_by_utilization = interpolated("shape", points or (ShapePoint(0, 10), ShapePoint(100, 0)))
+        default_points = (ShapePoint(utilization=0, score=10), ShapePoint(utilization=100, score=0))
+        self._score_by_utilization = interpolated("shape", points or default_points)
 
     @override
     def prepare(self, item: Item, view: View) -> VolumePlan | None:
         """Plan the waiting claims on all Nodes."""
         needs = needs_of(item)
-        if not (needs.claims or needs.claim_templates) or view.is_forbidden(VOLUME):
+        if not (needs.claims or needs.claim_templates):
             return None
+        if view.is_forbidden(VOLUME):
+            return None  # Berth cannot list volumes, so the Pod gets a caveat instead
         return plan_volumes(item, view)
 
     @override
@@ -75,7 +78,7 @@ class VolumeBinding(Flat, Reserve, Score):
     @override
     def detail(self, prepared: VolumePlan, view: View, row: int, code: int) -> str:
         """Return kube-scheduler's message, followed by the claim and its class."""
-        return f"{self.MESSAGES[code - 1]}: {prepared.explain(row)}"
+        return f"{self.MESSAGES[code - 1]}: {prepared.explain(row)}"  # the codes count from 1
 
     @override
     def nearest(self, prepared: VolumePlan, view: View, rows: Rows, code: int) -> Nearest | None:

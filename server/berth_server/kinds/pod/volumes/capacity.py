@@ -27,7 +27,9 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 NO_REPORT: Final = -1
+"""In place of a report's number, for a row that has fewer reports than another row."""
 NOT_STATED: Final = MAX_UNITS
+"""The capacity of a report that states none. It is so large that it limits nothing."""
 NEW_VOLUME_SECONDS: Final = 120
 """How long a new volume is subtracted from a report that has not been renewed.
 
@@ -69,6 +71,7 @@ class ClassCapacity:
 
     def __init__(self, view: View, storage_class: str, unreported: Iterable[Unreported]) -> None:
         index = view.index(StorageIndex)
+        # The arrays are cached until a report changes, which raises this count.
         stamp = index, index.changes[CSIStorageCapacity.kind]
         by_name = index.reports.get(storage_class, {})
         reports = cached(view, ("reports", storage_class), stamp, lambda: _reports(view, by_name))
@@ -133,6 +136,7 @@ def replica_reports(own: Mapping[str, str], name: str, related: Iterable[Related
         report = original.value
         if not isinstance(report, CapacityReport) or not report.nodes:
             continue
+        # A report's `nodeTopology` is a single term.
         rules = report.nodes[0].requirements
         if renamed.keys().isdisjoint(rules):
             continue  # a new Node shares the report of its zone, and adds no capacity to it
@@ -147,6 +151,7 @@ def _charge(reports: _Reports, used: Int64s, row: int, taken: Unreported) -> Non
         # The volume exists, so only a report from before its creation still shows its storage as free. Both times are
         # whole seconds. A prompt driver renews its report in the second in which it creates the volume, often just
         # before it, so an equal time counts as renewed.
+        # A report whose time is unknown (0) is not charged.
         of_node = [report for report in of_node if 0 < reports.renewed[report] < taken.created]
     if not of_node:
         return
@@ -164,6 +169,7 @@ def _charge(reports: _Reports, used: Int64s, row: int, taken: Unreported) -> Non
 def _reports(view: View, by_name: Mapping[tuple[str, str], CapacityReport]) -> _Reports:
     reports = [by_name[name] for name in sorted(by_name)]
     capacity = [NOT_STATED if report.capacity is None else report.capacity for report in reports]
+    # Without `maximumVolumeSize`, the free capacity is the limit for one volume.
     largest = [(report.capacity or 0) if report.largest_volume is None else report.largest_volume for report in reports]
     renewed = [report.renewed for report in reports]
     return _Reports(
@@ -176,11 +182,13 @@ def _reports(view: View, by_name: Mapping[tuple[str, str], CapacityReport]) -> _
 
 def _by_row(view: View, reports: Iterable[CapacityReport]) -> Rows:
     """Return `_Reports.of_row`: for each row, the numbers of the reports that select it."""
+    # Entry i of these arrays says that the report numbers[i] selects the row rows[i].
     numbers, rows = pairs(view, [report.nodes for report in reports])
     # A stable sort puts the reports of each row side by side, and keeps them in name order.
     order = np.argsort(rows, kind="stable")
     numbers = numbers[order]
     rows = rows[order]
+    # For the rows [2, 2, 5], the starts are [0, 0, 2] and the places are [0, 1, 0].
     start_of_row = np.searchsorted(rows, rows)
     place_in_row = np.arange(len(rows)) - start_of_row
     of_row = np.full((place_in_row.max(initial=0) + 1, len(view.columns)), NO_REPORT, np.intp)

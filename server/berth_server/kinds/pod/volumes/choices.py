@@ -46,7 +46,7 @@ def next_step(assumed: Assumptions, view: View) -> PreBindStep:
     if failure := next((step for step in steps if isinstance(step, Fail)), None):
         return failure
     if writes := [step for step in steps if isinstance(step, PatchObject)]:
-        writes.sort(key=lambda write: write.kind == CLAIM)
+        writes.sort(key=lambda write: write.kind == CLAIM)  # False sorts first, so volumes come before claims
         return Send(writes)
     return next((step for step in steps if isinstance(step, Await)), None)
 
@@ -65,19 +65,19 @@ def _step(use: ClaimUse, choice: Any, view: View) -> PatchObject | Await | Fail 
             return None
         if choice.volume == claim.volume and volume_of(view, claim) is None:
             return Fail(f"{VOLUME} {choice.volume} was deleted")
-        return Await(f"{title} to be bound to {VOLUME} {claim.volume}", [stored.uid])
+        return Await(f"{title} to be bound to {VOLUME} {claim.volume}", uids=[stored.uid])
     return _bind(use, stored, choice, view) if choice.volume else _provision(stored, title, choice)
 
 
 def _bind(use: ClaimUse, claim: Related, choice: VolumeChoice, view: View) -> PatchObject | Await | Fail:
     """Return the next step in binding an existing volume to the claim."""
-    stored = view.related_object(VOLUME, "", choice.volume)
+    stored = view.related_object(VOLUME, namespace="", name=choice.volume)
     title = f"{VOLUME} {choice.volume}"
     if stored is None:
         return Fail(f"{title} was deleted")
     volume: VolumeFacts = stored.value
-    if volume.claim == use and volume.claim_uid == claim.uid:
-        return Await(f"{CLAIM} {use.namespace}/{use.name} to be bound to {title}", [claim.uid, stored.uid])
+    if volume.claim == use and volume.claim_uid == claim.uid:  # the volume's `claimRef` is written already
+        return Await(f"{CLAIM} {use.namespace}/{use.name} to be bound to {title}", uids=[claim.uid, stored.uid])
     if stored.version != choice.version:
         what = "was changed" if volume.claim in (None, use) else "was given to another claim"
         return Fail(f"{title} {what} after it was chosen for {CLAIM} {use.namespace}/{use.name}")
@@ -86,18 +86,18 @@ def _bind(use: ClaimUse, claim: Related, choice: VolumeChoice, view: View) -> Pa
     if volume.claim is None:
         # With this annotation, the volume controller frees the volume again if the claim gets another one.
         body["metadata"] = {"annotations": {_BOUND_BY_CONTROLLER: "yes"}}
-    return PatchObject(VOLUME, "", stored.name, stored.uid, stored.version, body)
+    return PatchObject(VOLUME, namespace="", name=stored.name, uid=stored.uid, version=stored.version, body=body)
 
 
 def _provision(stored: Related, title: str, choice: VolumeChoice) -> PatchObject | Await | Fail:
     """Return the next step in having a volume provisioned for the claim `stored`."""
     selected = stored.value.selected_node
     if selected == choice.node:
-        return Await(f"{title} to be provisioned", [stored.uid])
+        return Await(f"{title} to be provisioned", uids=[stored.uid])
     if selected is not None:
         return Fail(f"{title} is being provisioned for another Node")
     if stored.version != choice.version:
-        # A provisioner that cannot serve a Node removes the annotation.
+        # A provisioner that cannot serve a Node removes the annotation. After a refusal, the Pod prefers other Nodes.
         return Fail(f"{title} was changed, or its provisioner has refused Node {choice.node}", is_refusal=True)
     body = {"metadata": {"annotations": {SELECTED_NODE: choice.node}}}
     return PatchObject(CLAIM, stored.namespace, stored.name, stored.uid, stored.version, body)

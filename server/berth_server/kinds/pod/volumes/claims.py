@@ -41,7 +41,7 @@ class VolumeRefusal(NamedTuple):
 def refusal(item: Item, view: View) -> VolumeRefusal | None:
     """Return the first problem with the Pod's claims, in the order in which kube-scheduler looks for them."""
     if view.is_forbidden(CLAIM):
-        return None
+        return None  # Berth cannot list claims, which `binding_caveats` reports
     uses = [(use, claim_of(view, use)) for use in existing_claims(item)]
     for use, claim in uses:
         if problem := _unusable_claim(item, use, claim):
@@ -71,7 +71,7 @@ def binding_caveats(item: Item, view: View) -> Iterator[str]:
     A Pod that has a `refusal` gets no caveat, because it is known to fit nowhere.
     """
     uses = existing_claims(item)
-    planned = planned_claims(item, view).values()
+    planned = planned_claims(item, view).values()  # the claims that would be created for a Pod that does not exist yet
     if not (uses or planned) or refusal(item, view):
         return
     if view.is_forbidden(CLAIM):
@@ -79,10 +79,12 @@ def binding_caveats(item: Item, view: View) -> Iterator[str]:
     elif view.is_forbidden(VOLUME):
         yield f"{VOLUME_BINDING} (cannot list persistentvolumes)"
     else:
-        unbound = [*planned, *(claim for use in uses if (claim := claim_of(view, use)) and not volume_of(view, claim))]
+        existing = filter(None, (claim_of(view, use) for use in uses))
+        unbound = [*planned, *(claim for claim in existing if not volume_of(view, claim))]
         if unlisted := next(filter(None, (_unlisted(view, claim) for claim in unbound)), ""):
             yield f"{VOLUME_BINDING} (cannot list {unlisted})"
         elif count := sum(waiting_class(view, claim) is None for claim in unbound):
+            # Berth chooses volumes only for claims that wait for their first consumer, and these claims do not.
             yield f"{VOLUME_BINDING} ({count} unbound claim{'' if count == 1 else 's'})"
 
 
@@ -98,7 +100,7 @@ def _unlisted(view: View, claim: ClaimFacts) -> str:
         return "storageclasses"
     storage_class = waiting_class(view, claim)
     if storage_class is None or storage_class.provisioner in NO_PROVISIONER:
-        return ""
+        return ""  # Berth has no volume provisioned for this claim, so drivers and their capacity do not matter
     if view.is_forbidden(CSIDriver.kind):
         return "csidrivers"
     is_reported = driver_named(view, storage_class.provisioner).reports_capacity
@@ -116,6 +118,7 @@ def _unusable_claim(item: Item, use: ClaimUse, claim: ClaimFacts | None) -> Volu
         return VolumeRefusal("ClaimLost", f'{named} bound to non-existent persistentvolume "{claim.volume}"')
     if claim.is_deleting:
         return VolumeRefusal("ClaimDeleting", f"{named} is being deleted")
+    # The owner of a provisional claim, which comes from a manifest or an old dump, is not checked.
     if is_ephemeral and not claim.is_provisional and claim.controller != item.uid:
         pod = f"{item.namespace}/{item.name}"
         return VolumeRefusal(

@@ -116,6 +116,7 @@ class VolumeFacts:
     is_attachable: bool = False
     """Whether the volume is attached to Nodes although it has no CSI driver: iSCSI, Fibre Channel or vSphere."""
     is_released: bool = False
+    """Whether the phase is Released: the volume's claim was deleted."""
 
 
 class NodeDrivers(Frozen):
@@ -183,12 +184,17 @@ def storage_value(resource: Resource) -> object | None:
         case StorageClass():
             return _class(resource)
         case CSIDriver(spec=driver) if driver:
-            attaches = driver.attach_required is not False
-            return DriverFacts(bool(driver.prevent_pod_scheduling_if_missing), bool(driver.storage_capacity), attaches)
+            return DriverFacts(
+                must_be_installed=bool(driver.prevent_pod_scheduling_if_missing),
+                reports_capacity=bool(driver.storage_capacity),
+                attaches=driver.attach_required is not False,  # the field defaults to true
+            )
         case CSIStorageCapacity():
             return _report(resource)
         case VolumeAttachment(spec=spec) if spec and spec.attacher and spec.source:
-            return Attachment(spec.node_name or "", spec.attacher, spec.source.persistent_volume_name or "")
+            return Attachment(
+                target=spec.node_name or "", driver=spec.attacher, volume=spec.source.persistent_volume_name or ""
+            )
     return None
 
 
@@ -236,6 +242,7 @@ def claim_facts(claim: PersistentVolumeClaim) -> ClaimFacts:
         (reference.uid or "" for reference in metadata.owner_references or () if reference.controller), ""
     )
     requests = spec.resources.get("requests") if isinstance(spec.resources, dict) else None
+    # A malformed selector matches no volume.
     selector = EVERYTHING if spec.selector is None else compile_selector(spec.selector, "", Faults()) or NOTHING
     is_lost = claim.status is not None and claim.status.phase == "Lost"
     deletion = deletion_of(metadata.finalizers) if metadata.deletion_timestamp else None
@@ -267,6 +274,7 @@ def _volume(volume: PersistentVolume) -> VolumeFacts:
         driver = spec.csi.driver
         handle = spec.csi.volume_handle
     elif (migrated := disks.migrated(spec, labels)) is not None:
+        # An in-tree volume, such as `awsElasticBlockStore`, whose plugin a CSI driver replaces.
         migration, handle = migrated
         driver = migration.driver
         plugin = migration.plugin
@@ -331,14 +339,14 @@ def _class(storage_class: StorageClass) -> ClassFacts:
         requirements = (NodeRequirement(label.key, NodeOperator.IN, tuple(label.values or ())) for label in labels)
         terms.append(NodeTerm(tuple(requirements)))
     annotations = storage_class.metadata.annotations or {}
-    default_marks = (f"storageclass.{beta}kubernetes.io/is-default-class" for beta in ("", "beta."))
+    default_marks = ("storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class")
     is_default = any(annotations.get(mark) == "true" for mark in default_marks)
     return ClassFacts(
-        storage_class.provisioner or "",
-        storage_class.volume_binding_mode == "WaitForFirstConsumer",
-        tuple(terms) or None,
-        is_default,
-        storage_class.metadata.creation_timestamp or "",
+        provisioner=storage_class.provisioner or "",
+        waits=storage_class.volume_binding_mode == "WaitForFirstConsumer",
+        nodes=tuple(terms) or None,
+        is_default=is_default,
+        created=storage_class.metadata.creation_timestamp or "",
     )
 
 
@@ -355,6 +363,7 @@ def _report(report: CSIStorageCapacity) -> CapacityReport | None:
         for requirement in selector.requirements
     )
     nodes = (NodeTerm(rules),) if rules else None
+    # Only `managedFields` records when the report was last written.
     renewed = max((micros(entry.time) or 0 for entry in report.metadata.managed_fields or ()), default=0)
     return CapacityReport(
         report.storage_class_name or "", nodes, _bytes(report.capacity), _bytes(report.maximum_volume_size), renewed

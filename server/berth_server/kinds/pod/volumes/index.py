@@ -122,14 +122,14 @@ class StorageIndex:
 
     def _add(self, related: Related) -> None:
         match value := related.value:
-            case VolumeFacts(claim=ClaimUse() as claim):
+            case VolumeFacts(claim=ClaimUse() as claim):  # a volume with a `claimRef`
                 self.named_by.setdefault(claim, {})[related.name] = value
-                if value.new_since:
+                if value.new_since:  # nonzero while capacity reports may not include the volume yet
                     self.new_volumes.setdefault(value.storage_class, {})[related.name] = value
             case VolumeFacts(is_available=True, is_deleting=False):
                 self._free.setdefault(value.storage_class, {})[related.name] = value
                 self._arrays.pop(value.storage_class, None)
-            case ClaimFacts(volume="", selected_node=str()):
+            case ClaimFacts(volume="", selected_node=str()):  # an unbound claim with a selected Node
                 self.provisioning.setdefault(value.storage_class, {})[related.namespace, related.name] = value
             case CapacityReport():
                 self.reports.setdefault(value.storage_class, {})[related.namespace, related.name] = value
@@ -138,7 +138,7 @@ class StorageIndex:
 
     def _remove(self, related: Related) -> None:
         match value := related.value:
-            case VolumeFacts(claim=ClaimUse() as claim):
+            case VolumeFacts(claim=ClaimUse() as claim):  # a volume with a `claimRef`
                 _discard(self.named_by, claim, related.name)
                 if value.new_since:
                     _discard(self.new_volumes, value.storage_class, related.name)
@@ -149,7 +149,7 @@ class StorageIndex:
                 elif arrays := self._arrays.get(value.storage_class):
                     # Each binding takes a volume. Marking the volume is cheaper than building the arrays again.
                     arrays.is_free[arrays.position[related.name]] = False
-            case ClaimFacts(volume="", selected_node=str()):
+            case ClaimFacts(volume="", selected_node=str()):  # an unbound claim with a selected Node
                 _discard(self.provisioning, value.storage_class, (related.namespace, related.name))
             case CapacityReport():
                 _discard(self.reports, value.storage_class, (related.namespace, related.name))

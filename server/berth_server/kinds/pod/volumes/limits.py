@@ -57,6 +57,7 @@ def crowded(view: View, wanted: dict[Slot, bool]) -> Mask:
         return exceeds
 
     # 1. Assume the worst: each term that a trial or a hold adds is another volume, and nothing is released.
+    # A term is an entry of `Item.terms`, such as a claim or an inline disk. `added` counts them for each row.
     taken = view.index(TakenSlots)
     placed = view.placed_terms()
     added = placed.added_by_row(VOLUME_TERMS)
@@ -74,8 +75,11 @@ def crowded(view: View, wanted: dict[Slot, bool]) -> Mask:
     released = _terms_of_removed(view)
     row_of = view.columns.row_of_name
     differs = (added > 0) | (placed.left_out_by_row(VOLUME_TERMS) > 0)
-    detaching = [] if view.departed is None else taken.nodes_with_unused()
-    differs[[row_of[node] for node in (*released, *detaching, *taken.nodes_using(wanted)) if node in row_of]] = True
+    # A what-if that has `departed` assumes that every volume that no Pod uses has been detached by now.
+    unused_are_detached = view.departed is not None
+    detaching = taken.nodes_with_unused() if unused_are_detached else []
+    nodes = (*released, *detaching, *taken.nodes_using(wanted))
+    differs[[row_of[node] for node in nodes if node in row_of]] = True
 
     # 3. Count those exactly.
     for row, terms in placed.on(np.flatnonzero(exceeds & differs).tolist()).items():
@@ -83,7 +87,7 @@ def crowded(view: View, wanted: dict[Slot, bool]) -> Mask:
         used = slots_of(view, (*terms, *held.get(row, ()))).keys()
         new = [slot.driver for slot in wanted if slot not in used]
         # A removed Pod's volumes are detached, unless another Pod uses them.
-        attached = set(attached_slots(view, node) if view.departed is None else ())
+        attached = set(() if unused_are_detached else attached_slots(view, node))
         attached.difference_update(slots_of(view, released.get(node, ())))
         # As in kube-scheduler, a new volume takes a slot even if a VolumeAttachment already holds one for it.
         total = Counter([*new, *(slot.driver for slot in attached.union(used))])
@@ -102,6 +106,7 @@ def by_csi_node(view: View, value: Callable[[NodeDrivers, str], int], name: str,
         return np.array([default if node is None else value(node, name) for node in nodes], np.int64)
 
     index = view.index(StorageIndex)
+    # The array is computed again after a CSINode has changed, which raises the count in `changes`.
     return cached(view, (value, name, default), (index, index.changes[CSI_NODE]), compute)
 
 
@@ -111,6 +116,7 @@ def limit_blockers(item: Item, view: View) -> Iterator[str]:
     They are unknown if Berth cannot list CSINodes, or if a failure (not a missing right) hides a kind that it counts.
     """
     counted_from = CSIDriver.kind, VolumeAttachment.kind, CLAIM, VOLUME
+    # `is_forbidden` means that a kind cannot be listed for any cause, and `is_unavailable` that a failure is the cause.
     unknown = CSI_NODE if view.is_forbidden(CSI_NODE) else next(filter(view.is_unavailable, counted_from), "")
     if unknown and slots_of(view, needs_of(item).terms):
         yield f"{_PLUGIN} (cannot list {unknown.lower()}s{view.why_unlisted(unknown)})"

@@ -127,7 +127,8 @@ def waiting_claims(item: Item, view: View) -> Iterator[WaitingClaim]:
             # Each copy of the Pod gets its own claim. No real claim has such a name.
             assumed = view.assumed(VOLUME_BINDING)
             keys = ((item.namespace, f"{name}#{number}") for number in count(len(assumed)))
-            yield WaitingClaim(name, next(key for key in keys if key not in assumed), "", 0, claim, storage_class)
+            unused_key = next(key for key in keys if key not in assumed)
+            yield WaitingClaim(name, unused_key, uid="", version=0, facts=claim, storage_class=storage_class)
 
 
 class VolumePlan:
@@ -163,6 +164,7 @@ class VolumePlan:
 
     def nearest(self, rows: Rows) -> int:
         """Return the rejected row that fits the most claims, and among those the one with the most capacity left."""
+        # The claims were checked in order, so the rows of a later rejection have fitted more of them.
         for rejected, _, available in reversed(self._rejections):
             if available is not None and len(short_rows := rows[rejected[rows]]):
                 return int(short_rows[available[short_rows].argmax()])
@@ -197,6 +199,7 @@ class VolumePlan:
                 for name, sizes in self._provisioned.items()
             ]
             by_reports = _summed(reported, len(rows), by_utilization)
+            # Use the reports only on the rows on which no claim gets an existing volume.
             total, class_count = np.where(class_count > 0, (total, class_count), by_reports)
         # Divide, and round to the nearest integer.
         mean: Int64s = (2 * total + class_count) // np.maximum(2 * class_count, 1)
@@ -219,10 +222,13 @@ class VolumePlan:
         """
         view = self._view
         facts = claim.facts
-        assumed = claim.assumed = self._assumed[claim.key].value if claim.key in self._assumed else None
-        node = claim.selected_node = facts.selected_node if assumed is None else assumed.node or None
+        assumed = self._assumed[claim.key].value if claim.key in self._assumed else None
+        # Another Pod's choice overrides the claim's annotation. The choice of an existing volume has no Node.
+        node = facts.selected_node if assumed is None else assumed.node or None
+        claim.assumed = assumed
+        claim.selected_node = node
         if assumed is not None and assumed.claim_uid != claim.uid:
-            self._reject(reaching(view, None), NO_MATCH, f"{claim.title} replaces a claim that is still being written")
+            self._reject(self._all_rows(), NO_MATCH, f"{claim.title} replaces a claim that is still being written")
         elif node is not None:
             elsewhere = ~self._row_named(node)
             gone = ", which does not exist" if elsewhere.all() else ""
@@ -243,16 +249,21 @@ class VolumePlan:
             claim.positions = smallest(view, free, facts, taken, earlier.setdefault(free, []))
             earlier[free].append(claim.positions)
 
+    def _all_rows(self) -> Mask:
+        return np.ones(len(self._view.columns), np.bool_)
+
     def _row_named(self, node: str) -> Mask:
+        """Return the mask of the Node with this name. No row is set if the Node does not exist."""
         columns = self._view.columns
         is_named: Mask = np.arange(len(columns)) == columns.row_of_name.get(node, -1)
         return is_named
 
     def _give_volume(self, claim: WaitingClaim, name: str, volume: VolumeFacts | None) -> Mask:
         """Give the claim one particular volume, and return the rows that reach it."""
+        # No Node reaches a volume that is gone: () has no term that could match.
         reached = reaching(self._view, () if volume is None else volume.nodes)
         claim.names = [name]
-        claim.positions = np.where(reached, 0, NO_VOLUME)
+        claim.positions = np.where(reached, 0, NO_VOLUME)  # 0 is the only index in `names`
         claim.sizes = np.array([0 if volume is None else volume.offer.size], np.int64)
         return reached
 
@@ -262,7 +273,8 @@ class VolumePlan:
         storage_class = claim.storage_class
         name = claim.facts.storage_class
         size = claim.facts.request.size
-        rows = reaching(view, None) if claim.positions is None else claim.positions == NO_VOLUME
+        # The rows on which the claim has no existing volume.
+        rows = self._all_rows() if claim.positions is None else claim.positions == NO_VOLUME
         if storage_class.provisioner in NO_PROVISIONER:
             self._reject(rows, NO_MATCH, f"no free volume for {claim.title}, and no provisioner")
             return
@@ -293,6 +305,7 @@ class VolumePlan:
         for key, assumption in self._assumed.items():
             if assumption.value.storage_class == storage_class:
                 claim = self._view.related(CLAIM, *key)
+                # Once the claim is bound, its storage counts below, as a new volume.
                 if claim is None or not claim.volume:
                     taken.setdefault(key, Unreported(assumption.value.node, assumption.value.size))
         for name, volume in self._index.new_volumes.get(storage_class, {}).items():
@@ -311,7 +324,9 @@ class VolumePlan:
         if claim.positions is None or claim.positions[row] == NO_VOLUME:
             node = claim.selected_node or self._view.columns.names[row]
             facts = claim.facts
-            return VolumeChoice(claim.uid, claim.version, "", node, facts.storage_class, facts.request.size)
+            return VolumeChoice(
+                claim.uid, claim.version, node=node, storage_class=facts.storage_class, size=facts.request.size
+            )
         volume = self._view.related_object(VOLUME, "", claim.names[claim.positions[row]])
         assert volume is not None
         return VolumeChoice(claim.uid, volume.version, volume=volume.name)
@@ -327,6 +342,7 @@ def _summed(classes: Sequence[Any], size: int, by_utilization: Int64s) -> tuple[
     class_count = np.zeros(size, np.int64)
     for requested, capacity, counts in classes:
         used = np.minimum(MAX_NODE_SCORE * requested // np.maximum(capacity, 1), MAX_NODE_SCORE).astype(np.int64)
+        # Storage without a known capacity counts as full.
         utilization = np.where(capacity > 0, np.maximum(used, 0), MAX_NODE_SCORE)
         total += np.where(counts > 0, by_utilization[utilization], 0)
         class_count += counts > 0
@@ -340,6 +356,7 @@ def pre_bound(index: StorageIndex, use: ClaimUse, uid: str, claim: ClaimFacts) -
     """
     for name, volume in sorted(index.named_by.get(use, {}).items()):
         is_usable = volume.storage_class == claim.storage_class and serves(volume.offer, claim.request)
+        # A `claimRef` without a UID matches any claim of that name.
         if is_usable and volume.claim_uid in ("", uid) and not volume.is_deleting:
             return name, volume
     return None
@@ -351,7 +368,7 @@ def _next_of_site(free: FreeVolumes, positions: Rows) -> Rows:
     The last position of a site, and every position that is not listed, maps to NO_VOLUME.
     """
     by_site = positions[np.argsort(free.site_of[positions], kind="stable")]
-    has_next = np.diff(free.site_of[by_site]) == 0
+    has_next = np.diff(free.site_of[by_site]) == 0  # the next entry has the same site
     following = np.full(len(free.site_of), NO_VOLUME, np.intp)
     following[by_site[:-1][has_next]] = by_site[1:][has_next]
     return following
@@ -378,5 +395,6 @@ def smallest(view: View, free: FreeVolumes, claim: ClaimFacts, assumed: Iterable
         for taken in np.sort(earlier, axis=0):  # in rising order, so that one pass skips all of them
             is_taken = (offers == taken[rows]) & (offers != NO_VOLUME)
             offers[is_taken] = following[offers[is_taken]]
+    # Each row takes the smallest offer of the sites that it reaches.
     np.minimum.at(best, rows, offers)
     return best

@@ -20,14 +20,18 @@ _MAX_CACHED: Final = 256
 
 def cached(view: View, name: Hashable, stamp: object, compute: Callable[[], T]) -> T:
     """Return `compute()`, cached under `name`. It is computed again if `stamp` differs or a Node's labels change."""
+    # The cache itself is a facet, so the view drops it when a Node's labels change.
     cache: dict[Hashable, tuple[object, Any]] = view.facet("storage", lambda _: {})
-    # An entry is (stamp, value).
-    if name not in cache or cache[name][0] != stamp:
-        if len(cache) >= _MAX_CACHED:
-            cache.clear()
-        cache[name] = stamp, compute()
-    known: T = cache[name][1]
-    return known
+    value: T
+    if name in cache:
+        cached_stamp, value = cache[name]
+        if cached_stamp == stamp:
+            return value
+    if len(cache) >= _MAX_CACHED:
+        cache.clear()
+    value = compute()
+    cache[name] = stamp, value
+    return value
 
 
 def reaching(view: View, site: Site) -> Mask:
@@ -41,6 +45,7 @@ def pairs(view: View, sites: Sequence[Site]) -> tuple[Rows, Rows]:
     If site 0 has the rows 2 and 5, and site 1 has row 3, the result is [0, 0, 1] and [2, 5, 3].
     """
     of_sites = [_rows(view, site) for site in sites]
+    # The empty array is there because `concatenate` needs at least one. An empty list needs the unsafe cast.
     rows = np.concatenate([np.zeros(0, np.intp), *of_sites], dtype=np.intp, casting="unsafe")
     return np.repeat(np.arange(len(of_sites)), [len(site_rows) for site_rows in of_sites]), rows
 

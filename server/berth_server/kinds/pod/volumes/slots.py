@@ -46,20 +46,22 @@ def attached_slots(view: View, node: str) -> Iterator[Slot]:
     """Yield the volumes of a Node's VolumeAttachments. kube-scheduler skips those of in-tree volumes."""
     for attachment in view.referring(VolumeAttachment.kind, node):
         volume = view.related(VOLUME, "", attachment.volume)
-        if volume is not None and volume.driver and not volume.plugin:
+        if volume is not None and volume.driver and not volume.plugin:  # only an in-tree volume has a plugin
             yield Slot(attachment.driver, volume.handle)
 
 
 def _slot(view: View, term: Hashable, index: int) -> tuple[Slot, bool] | None:
     """Return a term's slot and whether its volume is in-tree, or None. `index` keeps equal new claims apart."""
-    if isinstance(term, NewClaim):
+    if isinstance(term, NewClaim):  # a claim that would be created for a Pod that does not exist yet
         return _future_slot(view, f"new {index}", new_claim(view, term))
     if isinstance(term, InlineDisk):
+        # An inline disk is always in-tree. It has a driver only if CSI migration covers its plugin.
         return (Slot(term.driver, term.handle), True) if term.driver else None
     if not isinstance(term, ClaimUse) or (claim := claim_of(view, term)) is None:
         return None
     if (volume := volume_of(view, claim)) is not None:
-        return (Slot(volume.driver, volume.handle), bool(volume.plugin)) if volume.driver else None
+        is_in_tree = bool(volume.plugin)
+        return (Slot(volume.driver, volume.handle), is_in_tree) if volume.driver else None
     return _future_slot(view, f"claim {term.namespace}/{term.name}", claim)
 
 
@@ -68,4 +70,5 @@ def _future_slot(view: View, handle: str, claim: ClaimFacts) -> tuple[Slot, bool
     if (storage_class := class_of(view, claim)) is None:
         return None
     driver = DRIVER_OF_PLUGIN.get(storage_class.provisioner, storage_class.provisioner)
-    return Slot(driver, handle), driver != storage_class.provisioner
+    is_in_tree = driver != storage_class.provisioner  # the provisioner is a plugin that a CSI driver replaces
+    return Slot(driver, handle), is_in_tree

@@ -68,13 +68,15 @@ class TakenSlots:
 
     def apply(self, before: Related | None, after: Related | None) -> None:
         """Forget the counts that depend on an object."""
-        if not self._counts or (before is not None and after is not None and before.value == after.value):
-            return
+        if not self._counts:
+            return  # nothing is counted yet
+        if before is not None and after is not None and before.value == after.value:
+            return  # no field that placement reads has changed
         for changed in filter(None, (before, after)):
             if changed.kind == StorageClass.kind:
-                nodes = list(self._counts)
+                nodes = list(self._counts)  # a class decides the driver of unbound claims on any Node
             elif changed.kind == VolumeAttachment.kind:
-                nodes = [changed.value.target]
+                nodes = [changed.value.target]  # the attachment's Node
             else:
                 nodes = list(self._nodes.get((changed.kind, changed.namespace, changed.name), ()))
             for node in nodes:
@@ -125,6 +127,7 @@ class TakenSlots:
     def _refresh(self, view: View, node: str) -> None:
         """Update the Node's entries in `_by_row`. Its volumes are counted again unless its cached count still holds."""
         row = view.columns.row_of_name[node]
+        # The claims and inline disks of the Node's Pods. `in_state` ignores the changes of a trial.
         terms: list[Hashable] = [term for term in view.placed_terms().in_state(row) if isinstance(term, VOLUME_TERMS)]
         if node not in self._counts or self._counts[node].terms != terms:
             self._forget(node)
@@ -159,12 +162,13 @@ def _count(view: View, node: str, terms: list[Hashable]) -> _Count:
     taken = used | set(attached_slots(view, node))
     unused = [_UNUSED] if len(taken) > len(used) else []
     by_driver = Counter(slot.driver for slot in taken)
-    return _Count(terms, by_driver, (*used, *unused, *set(_objects_read(view, node, terms))))
+    return _Count(terms, by_driver, keys=(*used, *unused, *set(_objects_read(view, node, terms))))
 
 
 def _objects_read(view: View, node: str, terms: Iterable[Hashable]) -> Iterator[tuple[str, str, str]]:
     """Yield the claims and volumes that a Node's count depends on, whether they exist or not."""
     for term in terms:
+        # The new claim of a simulated Pod may be modelled on an existing claim, `like`.
         use = term.like if isinstance(term, NewClaim) else term
         if isinstance(use, ClaimUse):
             yield CLAIM, use.namespace, use.name

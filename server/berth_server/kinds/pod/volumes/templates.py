@@ -31,7 +31,7 @@ def existing_claims(item: Item) -> tuple[ClaimUse, ...]:
 def planned_claims(item: Item, view: View) -> dict[str, ClaimFacts]:
     """Return the claims that would be created for a manifest or for the copy of a Pod, by name."""
     needs = needs_of(item)
-    claims = {name: new_claim(view, NewClaim(template)) for name, template in needs.claim_templates}
+    claims = {name: new_claim(view, NewClaim(template=template)) for name, template in needs.claim_templates}
     if item.uid:  # a controller creates the ephemeral claims of a Pod that exists
         return claims
     return claims | {use.name: new_claim(view, NewClaim(like=use)) for use in needs.ephemeral}
@@ -43,8 +43,8 @@ def new_claim(view: View, new: NewClaim) -> ClaimFacts:
     As the API server does, give the default class to a template that names none.
     """
     if new.like is not None:
-        like = claim_of(view, new.like) or ClaimFacts("")
-        return ClaimFacts("", storage_class=like.storage_class, request=like.request, selector=like.selector)
+        like = claim_of(view, new.like) or ClaimFacts(volume="")
+        return ClaimFacts(volume="", storage_class=like.storage_class, request=like.request, selector=like.selector)
     claim, has_class = _parsed(new.template)
     return claim if has_class else replace(claim, storage_class=default_class(view.index(StorageIndex).classes))
 
@@ -65,6 +65,8 @@ def _parsed(template: bytes) -> tuple[ClaimFacts, bool]:
     try:
         claim = msgspec.json.decode(template, type=PersistentVolumeClaim)
     except msgspec.ValidationError:
-        return ClaimFacts(""), True
+        return ClaimFacts(volume=""), True
     facts = claim_facts(claim)
-    return facts, bool(facts.storage_class) or (claim.spec is not None and claim.spec.storage_class_name is not None)
+    # `storageClassName: ""` asks for no class, so only a missing field gets the default.
+    has_class_field = claim.spec is not None and claim.spec.storage_class_name is not None
+    return facts, bool(facts.storage_class) or has_class_field
