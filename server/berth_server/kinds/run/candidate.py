@@ -33,6 +33,7 @@ def candidate_of(pod: BasePod) -> Candidate | None:
     is_ready, heartbeat = _health(pod.status or BasePodStatus())
     annotations = metadata.annotations or {}
     capacity = _capacity(*[(key, text) for key, text in annotations.items() if key.startswith(CAPACITY_PREFIX)])
+    # Why the Pod accepts no Runs whatever its heartbeat is, or None.
     down_code = None if is_ready else Availability.NOT_READY
     if metadata.deletion_timestamp is not None:
         down_code = Availability.TERMINATING
@@ -41,7 +42,7 @@ def candidate_of(pod: BasePod) -> Candidate | None:
     return Candidate(
         uid=metadata.uid,
         kind=pod.kind,
-        pool=shared_pool(RUN, metadata.namespace, runtime),
+        pool=shared_pool(RUN, metadata.namespace, runtime),  # equal pools share one key object
         name=metadata.name,
         version=metadata.version,
         capacity=capacity,
@@ -64,7 +65,8 @@ def _health(status: BasePodStatus) -> tuple[bool, int | None]:
             runtimed = condition
         elif condition.type == "Ready":
             ready = condition
-    return status.phase == "Running" and ready.status == runtimed.status == "True", micros(runtimed.last_probe_time)
+    is_ready = status.phase == "Running" and ready.status == "True" and runtimed.status == "True"
+    return is_ready, micros(runtimed.last_probe_time)
 
 
 @lru_cache(maxsize=256)  # every heartbeat repeats the annotations

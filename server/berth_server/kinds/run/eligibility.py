@@ -36,14 +36,15 @@ class RunEligibility(KindEligibility):
 
     @override
     def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:
-        return (
-            self.settled(item)
-            or (Member(item.group) if item.group is not None else None)
-            or self.delayed(item, wall=wall, monotonic=monotonic)
-        )
+        if lasting_reason := self.settled(item):
+            return lasting_reason
+        if item.group is not None:
+            return Member(item.group)  # the Run is placed with its group, never alone
+        return self.delayed(item, wall=wall, monotonic=monotonic)
 
     @override
     def settled(self, item: Item) -> Settled | None:
+        """Return why the Run cannot be scheduled until the Run itself changes, or None."""
         spec = parsed(item)
         stage = item.stage
         fault = spec.fault
@@ -82,6 +83,7 @@ class RunEligibility(KindEligibility):
 
     @override
     def unevaluable(self, item: Item) -> tuple[str, str] | None:
+        """Return the reason and the detail why the filters cannot run, or None. A pool is named after its runtime."""
         if item.fault is None and not item.pool.name:
             return IneligibleReason.NO_RUNTIME.value, "spec.runtime is empty"
         return super().unevaluable(item)
@@ -98,7 +100,7 @@ class RunEligibility(KindEligibility):
 
     @override
     def is_unclaimed(self, item: Item) -> bool:
-        """A Run has started once runtimed, the agent in its Runtime Pod, sets the phase to Running."""
+        """Whether the Run is assigned, but runtimed, the agent in its Runtime Pod, has not started it yet."""
         return item.phase == "Scheduled"
 
     @override
@@ -121,7 +123,8 @@ def retry_ends(item: Item, *, wall: int, monotonic: float) -> float | None:
     doublings = min(item.attempt - 2, 62)  # the power would overflow for a huge attempt number
     delay = min(spec.retry_backoff_seconds * 2.0**doublings, MAX_RETRY_DELAY_SECONDS)
     end_by_condition = monotonic + (retry.since - wall) / SECOND + delay
-    return min(end_by_condition, retry.seen + delay)
+    end_by_first_sight = retry.seen + delay
+    return min(end_by_condition, end_by_first_sight)
 
 
 def _names_a_runtime(spec: ParsedSpec) -> bool:

@@ -56,7 +56,7 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
     """Translate a Run. `before` is the previous version of the item with the same UID, if any."""
     metadata = run.metadata
     status = run.status or RunStatus()
-    attempt = 1 if status.attempt is None else status.attempt
+    attempt = 1 if status.attempt is None else status.attempt  # kruntimes counts executions from 1
     spec = _spec_of(run, before)
     phase = status.phase or ""
     conditions = b"" if status.conditions is None else bytes(status.conditions)
@@ -65,10 +65,10 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
     retry = _retry(conditions, attempt, monotonic, before) if stage is Stage.PENDING and attempt > 1 else None
     labels = metadata.labels or {}
     group = (metadata.annotations or {}).get(GROUP_ANNOTATION)
-    # `writes` appends the suffix to a diagnosis. With it, the stored message would never equal a new diagnosis.
+    # Berth appends the suffix when it writes a diagnosis. With it, the stored message would never equal a new one.
     message = (status.message or "").removesuffix(WAITING_SUFFIX)
     arrival = micros(metadata.creation_timestamp) or 0
-    # Until runtimed (the agent in a Runtime Pod) claims the Run, startTime belongs to an earlier execution attempt.
+    # Until runtimed (the agent in a Runtime Pod) starts the Run, startTime belongs to an earlier execution attempt.
     started = micros(status.start_time) if spec.timeout_seconds and phase in ("Running", "Ready") else None
     return Item(
         uid=metadata.uid,
@@ -90,7 +90,7 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
         assigned_name=status.assigned_pod or "",
         assigned_uid=status.assigned_pod_uid or "",
         group=group,
-        terms=spec.required_anti,
+        terms=spec.required_anti,  # the rules through which a placed Run affects other Runs
         message=message,
         conditions=conditions,
         generation=metadata.generation,
@@ -121,7 +121,7 @@ def _retry(raw_conditions: bytes, attempt: int, monotonic: float, before: Item |
         return None
     since = micros(running.last_transition_time)
     # If the condition has no time, the delay counts from when it was first observed.
-    retry = Retry(NEVER if since is None else since, monotonic)
+    retry = Retry(since=NEVER if since is None else since, seen=monotonic)
     known = None if before is None or before.attempt != attempt else retry_of(before)
     # The comparison ignores `seen`. Keep the older value, so that an update of the Run does not restart the delay.
     return known if known == retry else retry

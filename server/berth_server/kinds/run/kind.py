@@ -84,6 +84,7 @@ class _RunSimulation(KindSimulation):
     def admit(
         self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Indexes
     ) -> Admitted:
+        # The manifest is accepted unchanged, unless it is a Run with too many requests.
         match msgspec.json.decode(manifest) if resource == RUN else None:
             case {"spec": {"resources": {"requests": dict(requests)}}} if len(requests) > _MAX_RESOURCES:
                 problem = f"spec.resources.requests has {len(requests):,} entries, and the limit is {_MAX_RESOURCES}"
@@ -94,8 +95,9 @@ class _RunSimulation(KindSimulation):
     def replica(
         self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
     ) -> tuple[Candidate, list[Related]]:
-        """The replica is on the same Node, and therefore in the same topology domains."""
-        return replace(candidate, name=name, labels={**(candidate.labels or {}), TOPOLOGY_KEY: name}), []
+        """Return a copy of a Runtime Pod on the same Node, and so in the same domains. It needs no related objects."""
+        labels = {**(candidate.labels or {}), TOPOLOGY_KEY: name}  # this label has each Runtime Pod's own name
+        return replace(candidate, name=name, labels=labels), []
 
     @override
     def cordoned(self, candidate: Candidate) -> Candidate:
@@ -114,5 +116,13 @@ def node_of(node: BaseNode) -> Related:
     requeue Runs that are outside a group.
     """
     metadata = node.metadata
-    affected_pool = PoolKey(RUN, "", "")
-    return Related(affected_pool, node.kind, "", metadata.name, metadata.uid, metadata.version, metadata.labels or {})
+    affected_pool = PoolKey(RUN, namespace="", name="")
+    return Related(
+        affected_pool,
+        node.kind,
+        namespace="",
+        name=metadata.name,
+        uid=metadata.uid,
+        version=metadata.version,
+        value=metadata.labels or {},
+    )

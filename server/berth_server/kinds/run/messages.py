@@ -58,12 +58,14 @@ REMEDIES: Final = {
 MESSAGES: Final = Messages(
     items="runs",
     candidates="runtime pods",
+    # What messages call a candidate of a pool, without and with its name.
     member="a Runtime Pod of runtime {pool.name}",
     named_member="Runtime Pod {name} of runtime {pool.name} in namespace {pool.namespace}",
     pool_metadata=lambda pool: {"namespace": pool.namespace, "runtime": pool.name},
-    none="NoRuntimePods",
-    rights="runs/status",
-    unavailable=("", *UNAVAILABLE),
+    none="NoRuntimePods",  # the reason for an empty pool
+    rights="runs/status",  # the RBAC resource that an assignment writes
+    unavailable=("", *UNAVAILABLE),  # by Availability, so AVAILABLE has no reason
+    # The label values under which metrics count the changes that wake Runs. `causes` has those that add no capacity.
     wakeups={
         ChangeKind.CANDIDATE_ADDED: "runtime_pod",
         ChangeKind.CANDIDATE_AVAILABLE: "runtime_pod",

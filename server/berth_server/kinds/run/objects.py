@@ -56,7 +56,8 @@ class Run(Resource, frozen=True, rename="camel"):
     def detach(self) -> None:
         """Copies the raw conditions, which would otherwise keep the whole list response in memory."""
         if self.status is not None and (raw := self.status.conditions):
-            check_conditions(raw)
+            check_conditions(raw)  # raises unless the JSON is a list of objects
+            # The struct is frozen, so a plain assignment would fail.
             msgspec.structs.force_setattr(self.status, "conditions", raw.copy())
 
     @override
@@ -96,7 +97,7 @@ def heartbeat_of(pod: BasePod) -> str | None:
 
 FOLLOWS: Final = (
     Followed(Api("Node", plural="nodes", namespaced=False), BaseNode, Role.RELATED, metadata_only=True),
-    # Ten thousand Pods send two thousand heartbeats per second. None is urgent, so `moderation` batches the events.
+    # Ten thousand Pods send two thousand heartbeats per second. None is urgent, so they are batched for 0.04 s.
     Followed(
         Api("Pod", plural="pods"),
         BasePod,

@@ -70,7 +70,7 @@ class ParsedSpec:
     fault: Fault | None
     """The error that prevents the Run from being placed, if any."""
     metadata: tuple[str | int | None, ...] = dataclasses.field(default=(), metadata=PSEUDONYM)
-    """What custom plugins read of the metadata. See `framework.metadata`."""
+    """The values of the Run's metadata that custom plugins read. `framework.metadata` adds them after parsing."""
 
 
 class _AffinityTerms(NamedTuple):
@@ -154,6 +154,7 @@ def _requests(raw: object, faults: Faults) -> tuple[tuple[str, int], ...]:
     counts = {name: count for name, count in units.items() if count}
     if None in units.values():
         return DEFAULT_REQUESTS
+    # A nonzero request for `runs` overrides the default.
     return tuple(sorted({RUNS: 1, **counts}.items()))
 
 
@@ -172,6 +173,7 @@ def _units(raw: object, path: str, faults: Faults) -> int | None:
             amount = raw
         case _:
             amount = parse_quantity(repr(raw))
+    # `parse_quantity` returns a Fraction for an amount such as 500m, and None for a malformed one.
     if isinstance(amount, int) and 0 <= amount <= MAX_REQUEST:
         return amount
     faults.invalid(INVALID_RESOURCES, path, f"{shown(raw)} {_problem(amount)}")
@@ -238,13 +240,14 @@ def _weighted_term(raw: object, path: str, faults: Faults) -> WeightedSelector |
 
 
 def _weight(raw: object, path: str, faults: Faults) -> int | None:
+    # In Python a bool is an int, but `true` is no weight.
     if raw is not None and (isinstance(raw, bool) or not isinstance(raw, int)):
         faults.unsupported(path, raw)
-    elif raw is None or not 1 <= raw <= _MAX_WEIGHT:
+        return None
+    if raw is None or not 1 <= raw <= _MAX_WEIGHT:
         faults.invalid(INVALID_AFFINITY, path, f"a weight is a whole number from 1 to {_MAX_WEIGHT}")
-    else:
-        return raw
-    return None
+        return None
+    return raw
 
 
 def _compiled(terms: list[T | None]) -> tuple[T, ...]:

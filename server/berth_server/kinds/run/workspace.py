@@ -31,5 +31,6 @@ def workspace_of(workspace: PersistentWorkspace) -> Related:
         bound_pod=status.bound_pod or "",
         bound_pod_uid=status.bound_pod_uid or "",
     )
-    near = PoolKey(RUN, metadata.namespace, "")  # a change may affect the Runs of every runtime in the namespace
-    return Related(near, workspace.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
+    # A change may affect the Runs of every runtime in the namespace, so the pool has no name.
+    affected = PoolKey(RUN, metadata.namespace, name="")
+    return Related(affected, workspace.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)

@@ -32,12 +32,12 @@ class RunWrites(KindWrites):
     @override
     def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
         """Writes only the message. `reason` and `nominated` are for Pods: a Run's status has no place for them."""
-        # A new leader learns from the suffix NO_CALLER that no caller waited in line for this Run. So a long message is
+        # The suffix NO_CALLER tells a new leader that no caller waited in line for this Run. So a long message is
         # cut before that suffix.
         ending = NO_CALLER if message.endswith(NO_CALLER) else ""
         text = message.removesuffix(ending)
         if _DIAGNOSIS.match(text):
-            ending += WAITING_SUFFIX
+            ending += WAITING_SUFFIX  # the words that kruntimes' own tests wait for
         return StatusPatch({"phase": "Pending", "message": _cut(text, ending)})
 
     @override
@@ -57,7 +57,10 @@ class RunWrites(KindWrites):
 
     @override
     def invalidate(self, sent: int, message: str = "", cause: str = "") -> StatusPatch:
-        """Changes the Run, so that an assignment that was sent for the resource version `sent` can no longer apply."""
+        """Changes the Run, so that an assignment that was sent for the resource version `sent` can no longer apply.
+
+        `cause` says why that assignment's outcome is unknown. `message` is not used for a Run.
+        """
         # The message includes the version, because a patch that changes nothing would not bump it.
         unknown = f"the outcome of an assignment at version {sent} was unknown" + (f" ({cause})" if cause else "")
         return StatusPatch({"message": f"{unknown}: scheduling again"})
@@ -66,4 +69,5 @@ class RunWrites(KindWrites):
 def _cut(message: str, ending: str = "") -> str:
     """Return `message` plus `ending`, with `message` shortened so that both fit into the limit."""
     bytes_left = _MAX_MESSAGE_BYTES - len(ending.encode())
+    # The cut may split a character, whose remaining bytes are then dropped.
     return message.encode()[:bytes_left].decode(errors="ignore") + ending

@@ -27,6 +27,7 @@ class ExistingRunAntiAffinity(Alike):
     REASONS: ClassVar[tuple[str, ...]] = ("ExistingRunAntiAffinity",)
 
     RESOLVABLE: ClassVar[tuple[str, ...]] = REASONS
+    # A rejected Run is retried when a Runtime Pod is added, or when a Run of the namespace leaves its Pod.
     HINTS: ClassVar[QueueingHints] = {
         "ExistingRunAntiAffinity": frozenset({ADDED, QueueingHint(ChangeKind.TARGET_REMOVED, Scope.NAMESPACE)})
     }
@@ -37,6 +38,7 @@ class ExistingRunAntiAffinity(Alike):
         if not view.bears:
             return None  # no placed Run in the namespace has required anti-affinity
         labels = item.labels
+        # A placed Run "bears" its required anti-affinity terms, each of which is a selector.
         rows = view.bearing(lambda selector: selector.matches(labels)).rows
         return rows if len(rows) else None
 
@@ -53,7 +55,7 @@ class ExistingRunAntiAffinity(Alike):
     @override
     def filter(self, prepared: Rows, view: View, rows: Rows | slice) -> Codes:
         codes = np.zeros(len(view.columns), np.uint8)
-        codes[prepared] = 1
+        codes[prepared] = 1  # the code of the only reason; 0 means feasible
         return codes[rows]
 
     @override

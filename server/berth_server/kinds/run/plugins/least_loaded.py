@@ -76,6 +76,7 @@ class LeastLoaded(Comparable, RowArgmaxScore):
 
     @override
     def measure_row(self, prepared: LoadOrder, view: View, row: int, code: int) -> Sequence[float]:
+        # Like `measure`, for one row. The filters' `code` is 0 for a feasible row.
         return prepared.masked_row(row, feasible=not code)
 
     @override

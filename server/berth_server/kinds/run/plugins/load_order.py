@@ -77,10 +77,11 @@ class LoadOrder:
         They are exact int64 values if the pool's capacities have a small enough common denominator, else float64.
         """
         used = of_rows(self._used, rows)
+        # Try the fast path for integers first. It needs at least one row and one resource.
         if self._scale is not None and used.size and (loads := self._within_limits(used, self._scale, rows)):
             return loads
         asked = np.array(self._asked, np.int64)[:, np.newaxis]
-        units = np.minimum(used, MAX_REQUEST - asked) + asked  # twice MAX_UNITS is one more than an int64 holds
+        units = np.minimum(used, MAX_REQUEST - asked) + asked  # `used + asked`, capped at the largest int64
         if self._scale is None:
             capacity = self._columns.capacity[:, rows]
             ratios = np.divide(units, capacity, out=np.zeros(units.shape), where=capacity > 0)
@@ -102,6 +103,7 @@ class LoadOrder:
         factor = of_rows(scale.factor, rows)
         keys: list[Int64s] = []  # the largest ratio and the sum of ratios of each row, over the resources so far
         for index, asked in enumerate(self._asked):
+            # Here and elsewhere, `item(argmax())` is a faster `max()`.
             if used.item(index, used[index].argmax()) + asked > scale.limit_of_all.item(index):
                 return None
             ratios = used[index] + asked
@@ -142,7 +144,7 @@ class LoadOrder:
             if units <= scale.limit.item(index, row):
                 largest_ratio = max(largest_ratio, units * factor)
                 sum_of_ratios += units * factor
-            elif factor:
+            elif factor:  # the factor is 0 if the row has no such resource
                 is_too_full = True
         if is_too_full:
             largest_ratio = sum_of_ratios = _TOO_FULL
@@ -156,12 +158,15 @@ class LoadOrder:
         leader = int(largest.argmin())
         least = largest.item(leader)
         if self._scale is None:
-            return -1 if least == np.inf else self._settle_first(np.flatnonzero(largest <= least * (1 + _NEAR)))
+            if least == np.inf:
+                return -1
+            return self._settle_first(np.flatnonzero(largest <= least * (1 + _NEAR)))
         if least == _INFEASIBLE:
             return -1
         (ties,) = (largest == least).nonzero()
         if least == _TOO_FULL:
             return self._settle_first(ties)
+        # The sum of utilizations breaks a tie in the largest.
         return int(ties.item(total[ties].argmin())) if len(ties) > 1 else leader
 
     def ranks(self, rows: Rows) -> Int64s:
@@ -186,7 +191,8 @@ class LoadOrder:
         for start, end in _linked_ranges(joined):
             order[start:end], is_step[start : end - 1] = self._settle(rows, order[start:end])
         ranks = np.empty(len(rows), np.int64)
-        ranks[order] = np.concatenate(([0], np.cumsum(is_step))) if len(rows) else order
+        if len(rows):
+            ranks[order] = np.concatenate(([0], np.cumsum(is_step)))  # a rank is the number of steps before the row
         return ranks
 
     def utilizations(self, row: int) -> list[tuple[int, int]]:
@@ -251,9 +257,9 @@ def _dense_ranks(values: NDArray[Any]) -> Int64s:
 def _scale(columns: Columns) -> _Scale | None:
     """Return the integer scale of the pool, or None if the capacities' least common multiple is too large."""
     denominator = 1
-    for row in columns.capacity:
+    for of_resource in columns.capacity:
         # Avoid np.unique: its first call imports numpy.ma, which blocks the event loop for 50 ms.
-        for capacity in sorted(set(row[row > 0].tolist())):
+        for capacity in sorted(set(of_resource[of_resource > 0].tolist())):
             denominator = math.lcm(denominator, capacity)
             if denominator > _DENOMINATOR_BOUND:
                 return None
@@ -266,5 +272,6 @@ def _scale(columns: Columns) -> _Scale | None:
 
 def _linked_ranges(joined: NDArray[np.bool_]) -> list[tuple[int, int]]:
     """Return the ranges [start, end) of linked positions, where `joined[i]` links position i to i + 1."""
+    # The positions at which a stretch of True begins and ends, in turn: [False, True, True] gives [1, 3].
     edges = np.flatnonzero(np.diff(np.concatenate(([False], joined, [False])).astype(np.int8)))
     return [(int(start), int(end) + 1) for start, end in edges.reshape(-1, 2)]

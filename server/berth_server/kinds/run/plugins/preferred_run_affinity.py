@@ -47,7 +47,7 @@ class PreferredRunAffinity(Score):
 
     @override
     def score(self, prepared: Int64s, view: View, rows: Rows) -> Int64s:
-        # `rows` is ascending, so if the lengths are equal it selects the whole array.
+        # `rows` is ascending, so if the lengths are equal it selects the whole array, which then needs no copy.
         return prepared if len(rows) == len(prepared) else prepared[rows]
 
     @override

@@ -40,8 +40,10 @@ def best_beside(loads: Loads, others: Int64s, weight: int) -> int | None:
     unseen = others.copy()
     for tiers_seen in range(count):
         other_score = unseen.item(unseen.argmax())
-        if other_score == _SEEN or other_score + MAX_NODE_SCORE * weight < best_total:
-            break
+        if other_score == _SEEN:
+            break  # no tier is left
+        if other_score + MAX_NODE_SCORE * weight < best_total:
+            break  # not even the best LeastLoaded score would let this tier, or a later one, win
         if tiers_seen == _MAX_TIERS:
             return None
         (tier_rows,) = (unseen == other_score).nonzero()
@@ -52,6 +54,7 @@ def best_beside(loads: Loads, others: Int64s, weight: int) -> int | None:
             winners = []
         if total == best_total:
             winners.append((other_score, tier_rows))
+    # In each winning tier, a row needs the LeastLoaded score that makes up the rest of `best_total`.
     return min(
         _first_with_score(loads, tier_rows, (best_total - other_score) // weight if weight else 0)
         for other_score, tier_rows in winners
@@ -84,8 +87,11 @@ def _first_with_score(loads: Loads, tier: Rows, score: int) -> int:
         return int(tier[0])
     largest, total = loads
     count = len(largest)
-    # (count - 1 - rank) * 100 // (count - 1) >= score, solved for the largest rank. -(-a // b) rounds a / b up.
-    worst_rank = count - 1 - -(-score * (count - 1) // MAX_NODE_SCORE)
+    # `_score` is the percentage of the other rows that a row's rank leaves behind. Find how many rows that must be,
+    # rounded up, and from that the largest rank that still gets `score`.
+    other_rows = count - 1
+    rows_behind = (score * other_rows + MAX_NODE_SCORE - 1) // MAX_NODE_SCORE
+    worst_rank = other_rows - rows_behind
     # Select the load at that rank: first its largest utilization, then its sum among the rows that tie in the first.
     largest_bound = largest.min() if worst_rank == 0 else np.partition(largest, worst_rank)[worst_rank]
     below = largest < largest_bound

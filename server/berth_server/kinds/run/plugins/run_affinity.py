@@ -115,10 +115,12 @@ class RunAffinity(Filter):
         """
         if code == _ANTI_AFFINITY:
             return None
-        selector, targets = min(prepared.targets, key=lambda pair: len(pair[1]))
+        rows_by_term = dict(prepared.targets)
+        selector = min(rows_by_term, key=lambda term: len(rows_by_term[term]))
+        targets = rows_by_term[selector]
         where = (
             f"{view.columns.names[targets[0]]} only"
             if len(targets) == 1
             else f"{len(targets) or 'none'} of the runtime pods"
         )
-        return Nearest(-1, f"target {selector!s:.200} is on {where}")
+        return Nearest(row=-1, note=f"target {selector!s:.200} is on {where}")  # the selector is cut to 200 characters

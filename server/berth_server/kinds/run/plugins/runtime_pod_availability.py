@@ -24,6 +24,7 @@ from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.pool import of_rows
 from berth_server.state.view import Rows, View
 
+# The two codes that follow those of `Availability`.
 _NOT_ADVERTISED = len(Availability)
 _INSUFFICIENT = _NOT_ADVERTISED + 1
 _CAPACITY = QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL)
@@ -51,7 +52,7 @@ class RuntimePodAvailability(CapacityFilter, RowFilter):
 
     RESOLVABLE: ClassVar[tuple[str, ...]] = ("InsufficientCapacity",)
     HINTS: ClassVar[QueueingHints] = {
-        **dict.fromkeys(REASONS[:5], frozenset({ADDED, QueueingHint(ChangeKind.CANDIDATE_AVAILABLE, Scope.POOL)})),
+        **dict.fromkeys(UNAVAILABLE, frozenset({ADDED, QueueingHint(ChangeKind.CANDIDATE_AVAILABLE, Scope.POOL)})),
         "ResourceNotAdvertised": frozenset({ADDED, _CAPACITY}),
         "InsufficientCapacity": frozenset({ADDED, _CAPACITY, QueueingHint(ChangeKind.CAPACITY_RELEASED, Scope.POOL)}),
     }
@@ -74,6 +75,7 @@ class RuntimePodAvailability(CapacityFilter, RowFilter):
         """Return each row's code. Compares requests with free capacity, because usage plus requests may overflow."""
         availability = view.columns.availability[rows]
         if prepared.indexes is None:
+            # `availability` is 0 for an available Pod, and else the code of its reason, which takes precedence.
             return np.where(availability, availability, np.uint8(_NOT_ADVERTISED))
         capacity = of_rows(view.columns.capacity, rows)
         used = of_rows(view.used, rows)
@@ -97,8 +99,10 @@ class RuntimePodAvailability(CapacityFilter, RowFilter):
     def filter_row(self, prepared: _Wanted, view: View, row: int) -> int:
         """Like `filter`, for one row and without numpy's overhead."""
         availability = view.columns.availability.item(row)
-        if availability or prepared.indexes is None:
-            return availability or _NOT_ADVERTISED
+        if availability:
+            return int(availability)
+        if prepared.indexes is None:
+            return _NOT_ADVERTISED
         capacity = view.columns.capacity
         used = view.used
         verdict = 0
@@ -137,6 +141,7 @@ class RuntimePodAvailability(CapacityFilter, RowFilter):
         indexes = prepared.indexes or []
         free = columns.capacity[:, rows].astype(np.float64) - view.used[:, rows]
         lack = np.maximum(asked - free[indexes], 0.0)
+        # `lexsort` sorts by its last key first.
         order = np.lexsort((lack.sum(axis=0), (lack > 0).sum(axis=0)))
         row = int(rows[order[0]])
         return Nearest(row, lacks=tuple(_lacks(prepared, view, row)))

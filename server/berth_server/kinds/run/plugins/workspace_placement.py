@@ -18,13 +18,14 @@ from berth_server.state.view import Rows, View
 
 # A filter returns a code for each row: 0 if the row is feasible, or else the position in REASONS, counted from 1.
 _MISMATCH, _LOST, _PINNED, _NOT_FOUND, _PENDING = range(1, 6)
+_NO_ROW = -1
 _LOST_PHASES = frozenset({"Lost", "Released"})
 
 
 class _Filtered(Frozen):
     """The filter result: every row (Runtime Pod) is rejected with `code`, except the row `pinned_to`.
 
-    `pinned_to` is -1 if all rows are rejected.
+    `pinned_to` is _NO_ROW if all rows are rejected.
     """
 
     code: int
@@ -71,13 +72,13 @@ class WorkspacePlacement(Filter):
             return None
         workspace: Workspace | None = view.related(PersistentWorkspace.kind, item.namespace, name)
         if workspace is None:
-            return _Filtered(_NOT_FOUND, -1, f"workspace {name} does not exist") if self._wait else None
+            return _Filtered(_NOT_FOUND, _NO_ROW, f"workspace {name} does not exist") if self._wait else None
         if workspace.runtime != spec.runtime:
-            return _Filtered(_MISMATCH, -1, f"workspace {name} belongs to runtime {workspace.runtime or '(none)'}")
+            return _Filtered(_MISMATCH, _NO_ROW, f"workspace {name} belongs to runtime {workspace.runtime or '(none)'}")
         if workspace.phase in _LOST_PHASES:
-            return _Filtered(_LOST, -1, f"workspace {name} is {workspace.phase}")
+            return _Filtered(_LOST, _NO_ROW, f"workspace {name} is {workspace.phase}")
         if workspace.phase != "Bound" or not workspace.bound_pod:
-            return _Filtered(_PENDING, -1, f"workspace {name} is not bound yet") if self._wait else None
+            return _Filtered(_PENDING, _NO_ROW, f"workspace {name} is not bound yet") if self._wait else None
         return _bound(workspace, view)
 
     @override
@@ -106,10 +107,10 @@ def _bound(workspace: Workspace, view: View) -> _Filtered:
     """Accept only the Pod to which a bound workspace belongs. If that Pod is gone or replaced, accept none."""
     candidate = view.candidate_named(workspace.bound_pod)
     if candidate is None:
-        return _Filtered(_LOST, -1, f"workspace {workspace.name} is bound to {workspace.bound_pod}, which is gone")
+        return _Filtered(_LOST, _NO_ROW, f"workspace {workspace.name} is bound to {workspace.bound_pod}, which is gone")
     if workspace.bound_pod_uid and workspace.bound_pod_uid != candidate.uid:
         return _Filtered(
-            _LOST, -1, f"workspace {workspace.name} is bound to a previous Pod named {workspace.bound_pod}"
+            _LOST, _NO_ROW, f"workspace {workspace.name} is bound to a previous Pod named {workspace.bound_pod}"
         )
-    row = view.columns.row_of_uid.get(candidate.uid, -1)
+    row = view.columns.row_of_uid.get(candidate.uid, _NO_ROW)  # the Pod may belong to another runtime
     return _Filtered(_PINNED, row, f"workspace {workspace.name} is bound to {workspace.bound_pod}")
