@@ -99,7 +99,7 @@ async def calls_in_each_step(harness, work, slow, monkeypatch):
         pytest.param(None, dry_runs, "kinds.pod.devices.index.build_pool", id="device pools for a caller"),
         pytest.param(None, drive, "kinds.pod.volumes.index.StorageIndex.apply", id="an index on first use"),
         pytest.param(None, drive, "kinds.pod.volumes.taken_slots.attached_slots", id="attached volumes"),
-        pytest.param(add_equal_pods, drive, "queue.class_probe.ClassProbe.joins_its_class", id="joining a class"),
+        pytest.param(add_equal_pods, drive, "queue.class_probe.ClassProbe.try_to_join_class", id="joining a class"),
         pytest.param(add_equal_pods, report, "placement.status.reporter.Reporter._report", id="shared messages"),
         pytest.param(None, list_pods, "api.paging.ListQuery.selects", id="selecting Pods"),
         pytest.param(None, list_pods, "inspection.inspector.Inspector._item", id="a page of Pods"),

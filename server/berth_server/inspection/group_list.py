@@ -38,9 +38,9 @@ async def summaries(reader: Reader, groups: Sequence[Group]) -> list[GroupSummar
 def _summary(reader: Reader, group: Group, faults: dict[str, str]) -> GroupSummary:
     """Describe one group. `faults` caches why each tree is invalid, or "" if it is valid, by the UID of its root."""
     stored = read_conditions(group.conditions)
-    scheduled_once = stored.get(INITIALLY_SCHEDULED[group.kind]) or stored.get(
-        SCHEDULED_IN_V1ALPHA2[group.kind], _NO_CONDITION
-    )
+    # The condition that says whether the group has ever been scheduled. It has another name in v1alpha2.
+    under_old_name = stored.get(SCHEDULED_IN_V1ALPHA2[group.kind], _NO_CONDITION)
+    scheduled_once = stored.get(INITIALLY_SCHEDULED[group.kind]) or under_old_name
     state, message = _of_tree(reader, group, faults) or _of_members(reader, group, scheduled_once)
     since = _since(group, state, scheduled_once)
     # Use a set, because the walk repeats groups whose parents form a cycle.
@@ -63,7 +63,8 @@ def _of_tree(reader: Reader, group: Group, faults: dict[str, str]) -> tuple[Grou
     """Return the state and message of a group whose tree is incomplete or invalid, otherwise None."""
     root = root_of(reader.state, group)
     if isinstance(root, IncompleteTree | InvalidTree):
-        return GroupState.INCOMPLETE if isinstance(root, IncompleteTree) else GroupState.INVALID, root.message
+        state = GroupState.INCOMPLETE if isinstance(root, IncompleteTree) else GroupState.INVALID
+        return state, root.message
     if root.uid not in faults:
         faults[root.uid] = fault_of(reader.state, root)
     return (GroupState.INVALID, faults[root.uid]) if faults[root.uid] else None
@@ -77,21 +78,25 @@ def _of_members(reader: Reader, group: Group, scheduled_once: OwnCondition) -> t
     """
     count = headcount(reader.state, group)
     # A count has the members that are bound (`active`), reserved (`coming`) and pending (`waiting`).
-    if not (count.active or count.coming or count.waiting) and (count.enough or scheduled_once.status == TRUE):
+    has_live_members = count.active or count.coming or count.waiting
+    has_minimum = count.enough  # members that have succeeded count too
+    if not has_live_members and (has_minimum or scheduled_once.status == TRUE):
         return GroupState.FINISHED, ""
-    if count.enough_soon:
-        return GroupState.SCHEDULED if count.enough else GroupState.RESERVED, ""
+    has_minimum_with_reservations = count.enough_soon
+    if has_minimum_with_reservations:
+        state = GroupState.SCHEDULED if has_minimum else GroupState.RESERVED
+        return state, ""
     if count.active:
         what = "members" if group.kind == POD_GROUP else "groups"
         state = GroupState.DEGRADED if scheduled_once.status == TRUE else GroupState.PARTIALLY_BOUND
-        return state, f"{count.there} of the {count.minimum} {what} that it needs are scheduled"
+        scheduled = count.there
+        return state, f"{scheduled} of the {count.minimum} {what} that it needs are scheduled"
+    # The tree may be waiting for members or groups that do not exist yet.
     if message := missing(reader.state, group, lambda leaf: headcount(reader.state, leaf)):
         return GroupState.INCOMPLETE, message
-    return (
-        (GroupState.UNSCHEDULABLE, scheduled_once.message)
-        if scheduled_once.status == FALSE
-        else (GroupState.PENDING, "")
-    )
+    if scheduled_once.status == FALSE:
+        return GroupState.UNSCHEDULABLE, scheduled_once.message
+    return GroupState.PENDING, ""
 
 
 def _since(group: Group, state: GroupState, scheduled_once: OwnCondition) -> int | None:

@@ -35,6 +35,7 @@ def held_for_nominees(state: ClusterState, cycle: Cycle) -> str:
     """Return the name of a candidate from which only nominations keep the item, or ""."""
     if not cycle.view.nominees:
         return ""
+    # Filter the item again without the nominated items. A result of 0 means that a candidate is feasible.
     view = state.view(cycle.item, {other.uid for _, other in cycle.view.nominees})
     rows = np.flatnonzero(Cycle(cycle.profile, cycle.item, view).filter() == 0)
     return view.columns.names[rows[0]] if len(rows) else ""
@@ -42,15 +43,16 @@ def held_for_nominees(state: ClusterState, cycle: Cycle) -> str:
 
 def _for_rejections(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
     """Return hints for the candidates that one change would open, which are those that a single filter rejects."""
-    verdicts = cycle.verdicts()
+    verdicts = cycle.verdicts()  # a code for each filter and candidate; 0 is no rejection
     rejection_counts = np.count_nonzero(verdicts, axis=0)
     if not rejection_counts.all():
         return []  # a rehearsal leaves some Pods Pending although they fit, such as the members of a gang
     rows = np.flatnonzero(rejection_counts == 1)
     # Every Runtime Pod of its pool is meant for a Run. But a Node may be meant for other Pods, so for a Pod only the
     # Node that shows the cause is used.
-    if kind.advice.proposes or not len(rows):
-        _, row = kind.advice.obstacle(cycle, verdicts)
+    is_pod = kind.advice.proposes  # only the kind for Pods proposes remedies
+    if is_pod or not len(rows):
+        _cause, row = kind.advice.obstacle(cycle, verdicts)
         rows = np.array([row])
     if rejection_counts[rows[0]] > 1:
         # Several filters reject this candidate, so the hint must name a change for each of them.
@@ -72,7 +74,8 @@ def _for_reason(state: ClusterState, kind: Kind, cycle: Cycle, rows: Rows, code:
     if nearest is not None and nearest.lacks:
         yield from _for_lacks(state, kind, cycle, nearest.row, nearest.lacks)
         return
-    words = kind.messages.remedies.get(cycle.profile.reasons[code - 1][1])
+    _plugin, reason = cycle.profile.reasons[code - 1]  # codes count from 1
+    words = kind.messages.remedies.get(reason)
     if words:
         yield words
 
@@ -87,7 +90,8 @@ def _with_capacity(cycle: Cycle, rows: Rows) -> Rows:
     for resource, amount in cycle.item.requests:
         index = view.columns.resources.get(resource)
         lacks |= True if index is None else view.columns.capacity[index, rows] - view.used[index, rows] < amount
-    kept: Rows = rows[~(lacks & (view.columns.availability[rows] != 0))]
+    is_unavailable = view.columns.availability[rows] != 0
+    kept: Rows = rows[~(lacks & is_unavailable)]
     return kept
 
 
@@ -97,6 +101,7 @@ def _for_lacks(state: ClusterState, kind: Kind, cycle: Cycle, row: int, lacks: S
     name = columns.names[row]
     uid = columns.uids[row]
     capacity = state.candidates[uid].capacity or {}
+    # "a Node" becomes "another Node".
     another = kind.messages.describe(cycle.item.pool).replace("a ", "another ", 1)
     # Freeing resources helps only if the request is within the candidate's total capacity.
     if all(lack.needs <= capacity.get(lack.resource, 0) for lack in lacks):
@@ -107,7 +112,8 @@ def _for_lacks(state: ClusterState, kind: Kind, cycle: Cycle, row: int, lacks: S
         another = f"{another.partition(' of ')[0]} like {name}"  # the name implies the pool
     else:
         another += f" with {_listed(kind, [(lack.resource, lack.needs) for lack in lacks])}"
-    # A new candidate is empty, so it may not satisfy rules that depend on other items.
+    # A new candidate is empty, so it may not satisfy rules that depend on other items. `row_local` says that the item
+    # has no such rule.
     if cycle.cycle_state.row_local:
         yield another
 

@@ -123,6 +123,7 @@ class Inspector(Inspection):
 
     @override
     async def preview_preemption(self, request: preemption.PreviewRequest) -> preemption.PreviewResult:
+        # The preview says so if a live server has preemption turned off. A cluster from files never evicts anyway.
         is_off = self._as_of is None and self._service.preemption.post_filter is None
         return await Previewer(self._preemption_planner(), request.read, is_off=is_off).preview(request.what)
 
@@ -150,7 +151,7 @@ class Inspector(Inspection):
 
     @override
     async def list_groups(self, query: ListQuery) -> results.Page[group_results.GroupSummary]:
-        Trees(self._service.reader).check_followed()
+        Trees(self._service.reader).check_followed()  # raises if the server does not watch groups
         groups, next_token = await paging.smallest(
             self._scan(self._service.state.groups),
             # Sort by kind too, because a PodGroup and a CompositePodGroup may share a name. The separator is a space,
@@ -220,6 +221,7 @@ class Inspector(Inspection):
                 continue
             selected += 1
             if selected > start + size:
+                # This row is the first of the next page, whose token is the number of rows before it.
                 return results.Page(shown, paging.encode(token_scope, str(selected - 1)))
             if selected > start:
                 shown.append(shown_row(self._service.reader, queue.row(entry, position, pool_position)))
@@ -247,6 +249,7 @@ class Inspector(Inspection):
         service = self._service
         counts = await self._counts()
         views = [
+            # One for each watched kind. `held` has its objects, and `absent` says why it is not watched, if so.
             ViewInfo(
                 kind,
                 len(view.held),
@@ -301,8 +304,8 @@ class Inspector(Inspection):
         service = self._service
         state = service.state
         by_kind = Counter[str]()
-        uncompiled = 0
-        sharing = Sharing(service.reader)
+        uncompiled = 0  # the affinity terms of placed items that Berth could not compile
+        sharing = Sharing(service.reader)  # finds the candidates that Berth shares with another scheduler
         async for item in self._scan(state.items.values()):
             by_kind[item.kind] += 1
             sharing.add(item)
@@ -311,6 +314,7 @@ class Inspector(Inspection):
         groups = partly_bound = 0
         async for group in self._scan(state.groups):
             groups += 1
+            # Only a group that has bound members, but fewer than its minimum, has another rank in the queue.
             partly_bound += rank_of(state, service.kinds, group) is not Rank.FRESH
         by_state = dict.fromkeys((f"reservations_{phase.value.lower()}" for phase in State), 0)
         for reservation in service.reservations:

@@ -18,7 +18,11 @@ def cluster_uid(service: PlacementService) -> str:
     view = service.ingest.views.get(_NAMESPACE)
     if not view:
         return ""
-    uid, _ = view.held.get(("", "kube-system"), ("", 0))
+    # `held` has the watched objects by (namespace, name). A Namespace is itself in no namespace.
+    kube_system = view.held.get(("", "kube-system"))
+    if kube_system is None:
+        return ""
+    uid, _version = kube_system
     return uid
 
 
@@ -37,5 +41,7 @@ def blind_spots(service: PlacementService, namespace: str, *, has_items: bool) -
     # Files often leave out Namespace objects, and a server may lack the right to list them. So a missing namespace
     # means something only if kube-system is there.
     namespaces = service.ingest.views.get(_NAMESPACE)
-    if namespace and not has_items and namespaces and cluster_uid(service) and ("", namespace) not in namespaces.held:
+    sees_namespaces = bool(cluster_uid(service))
+    may_be_misspelt = bool(namespace) and not has_items
+    if may_be_misspelt and sees_namespaces and namespaces and ("", namespace) not in namespaces.held:
         yield f"There is no namespace {namespace}."

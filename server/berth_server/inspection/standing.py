@@ -22,6 +22,7 @@ def standing_rows(state: ClusterState, namespace: str, selector: Selector) -> It
         members = filter(None, map(state.items.get, standing.members))
         if namespace not in ("", standing.namespace) or not any(selector.matches(item.labels) for item in members):
             continue
+        # `kept` has the amounts that are kept on each candidate, by UID. A candidate may be gone.
         for uid in standing.kept.keys() & state.candidates.keys():
             yield results.ReservationInfo(
                 id="",
@@ -43,7 +44,8 @@ def standing_notes(state: ClusterState, item: Item, now: int) -> list[str]:
     standing = state.holds.standing_of(item.uid)
     if standing is None:
         return []
-    if standing.is_soft:
+    if standing.is_soft:  # steering
+        # `gathered` has the candidates on which some members of the gang fit already.
         where = _some_of(state, {*standing.kept, *(candidate for _, candidate in standing.gathered)})
         note = f"{standing.title} gathers capacity on {where}: others use it only if they fit nowhere else."
     else:
@@ -58,7 +60,7 @@ def steering_notes(evaluation: Evaluation) -> list[str]:
     """Return a sentence if steering keeps an item that fits off the candidate with the highest score."""
     ranked = evaluation.ranked
     steering = steering_of(evaluation.cycle)
-    top = int(ranked.rows[ranked.total.argmax()])
+    top = int(ranked.rows[ranked.total.argmax()])  # the row with the highest score; `best` counts steering too
     if steering is None or top == ranked.best():
         return []
     name = evaluation.cycle.view.columns.names[top]
@@ -68,4 +70,7 @@ def steering_notes(evaluation: Evaluation) -> list[str]:
 def _some_of(state: ClusterState, uids: Iterable[str]) -> str:
     """Name some candidates, as in `n1 and 3 more`. Return "" if all are gone."""
     names = sorted(state.candidates[uid].name for uid in uids if uid in state.candidates)
-    return f"{names[0]} and {len(names) - 1} more" if len(names) > 1 else "".join(names)
+    if not names:
+        return ""
+    first, *others = names
+    return f"{first} and {len(others)} more" if others else first

@@ -23,11 +23,13 @@ async def watch(
     leadership.
     """
     heartbeat_at = clock.monotonic()
-    pause = Notifier(clock)
+    pause = Notifier(clock)  # nobody notifies it, so it only sleeps on `clock`
     while True:
+        # The read waits for a new decision, but only until the next heartbeat is due.
         answer = await inspection.decisions(replace(request, wait=heartbeat_at - clock.monotonic()))
         request = replace(request, since_id=answer.resume_id)
-        if answer.decisions or answer.gap is not None or clock.monotonic() >= heartbeat_at:
+        has_news = answer.decisions or answer.gap is not None  # a gap says that decisions were missed
+        if has_news or clock.monotonic() >= heartbeat_at:
             yield answer
             heartbeat_at = clock.monotonic() + HEARTBEAT_SECONDS
         await pause.until(clock.monotonic() + BATCH_SECONDS)

@@ -86,7 +86,7 @@ class ActiveQueue:
         level = self._levels.get(number)
         if level is None:
             level = self._levels[number] = _Level()
-            self._numbers.push(number, -number)
+            self._numbers.push(number, -number)  # negated, because the heap has the smallest rank first
         level.push(key)
         self._size += 1
 
@@ -102,7 +102,7 @@ class ActiveQueue:
         head = self._numbers.head()
         if head is None:
             return None
-        _, number = head
+        _rank, number = head
         level = self._levels[number]
         uid = level.pop()
         self._after_removal(number, level)

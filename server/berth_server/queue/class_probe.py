@@ -10,6 +10,9 @@ for three is added. Three Pods are tried and reserved, the fourth is rejected, a
 A member's turn ends when it is reserved, finishes its attempt, is removed, changes, or times out. `PendingQueue`
 interprets the outcomes of attempts and calls this module.
 
+A class has its waiting members in `line`, the UID of the member whose turn it is in `trying` ("" for none), and in
+`newcomers` the members that joined while it was cleared.
+
 Members that are never tried still need a status that says why they wait. `take_unreported` hands them out.
 """
 
@@ -60,21 +63,25 @@ class ClassProbe:
         the signature is left unset until `ensure_signature` needs it.
         """
         signature = self._signature(entry.key.uid) if self._queues.waiting.may_have_class_for(entry.key) else None
-        if signature != entry.signature or entry.alone:
+        # A key is put in a class of its own for a single wait, so it leaves that class now.
+        if signature != entry.signature or entry.in_own_class:
             self.step_aside(entry, now)
             entry.signature = signature
-            entry.alone = False
+            entry.in_own_class = False
 
-    def joins_its_class(self, entry: Entry, now: float) -> bool:
+    def try_to_join_class(self, entry: Entry, now: float) -> bool:
         """Move a popped key into the unschedulable pool if its class waits there. Return whether it was moved."""
         self.refresh_signature(entry, now)
         key_class = self._queues.waiting.find(entry.class_id)
         uid = entry.key.uid
-        # The key is tried if it has no class to join, if its item has changed, or if it has the turn of its class.
-        if key_class is None or entry.own_turn or (key_class.is_clear and key_class.trying == uid):
+        if key_class is None:
             return False
+        if entry.must_be_tried:
+            return False  # this very key was activated, for example because its item has changed
         if key_class.trying == uid:
-            self._end_turn(key_class)
+            if key_class.is_clear:
+                return False  # it is this key's turn
+            self._end_turn(key_class)  # the class was blocked again before the key was popped
         self._queues.enter(entry, KeyState.UNSCHEDULABLE)
         entry.signature = key_class.signature
         if key_class.is_clear:
@@ -98,10 +105,11 @@ class ClassProbe:
         assert key_class is not None
         entry.signature = key_class.signature
         reasons_changed = key_class.wait.reasons and key_class.wait.reasons != entry.wait.reasons
+        # With the same reasons as before, only the newcomers have a status that lacks them.
         self._unreported.update(dict.fromkeys(key_class.members if reasons_changed else key_class.newcomers))
-        self._unreported.pop(entry.key.uid, None)
+        self._unreported.pop(entry.key.uid, None)  # this key's own attempt reports its status
         key_class.newcomers.clear()
-        self._queues.waiting.judge(key_class, hints, entry.wait)
+        self._queues.waiting.judge(key_class, hints, entry.wait)  # stores the rejection, and blocks the class
         if entry.wait.until is not None:
             self._schedule_wakeup(entry.wait.until)
 
@@ -115,11 +123,14 @@ class ClassProbe:
     def clear(self, key_class: KeyClass, now: float) -> bool:
         """Clear a class and activate its next member, unless one is being tried. Return whether a key was activated."""
         key_class.is_clear = True
-        first = None if key_class.trying else key_class.line.head()
+        if key_class.trying:
+            return False
+        first = key_class.line.head()
         if first is None:
             return False
-        _, key_class.trying = first
-        entry = self._queues.entries[key_class.trying]
+        _order, uid = first
+        key_class.trying = uid
+        entry = self._queues.entries[uid]
         entry.wait = key_class.wait  # the member may never have been tried itself
         if entry.backoff_until > now:
             self._trade_backoff(key_class, entry)
@@ -133,8 +144,11 @@ class ClassProbe:
         The first member then keeps its place in line, and does not hold up a member that could be tried now.
         """
         earliest = key_class.backoffs.head()
-        if earliest is not None and earliest[0] < first.backoff_until:
-            donor = self._queues.entries[earliest[1]]
+        if earliest is None:
+            return
+        earliest_end, donor_uid = earliest
+        if earliest_end < first.backoff_until:
+            donor = self._queues.entries[donor_uid]
             first.backoff_until, donor.backoff_until = donor.backoff_until, first.backoff_until
             key_class.backoffs.push(donor.key.uid, donor.backoff_until)
 
@@ -159,16 +173,16 @@ class ClassProbe:
             self._end_turn(key_class)
         self.clear(key_class, now)
 
-    def step_aside(self, entry: Entry, now: float, *, is_verdict: bool = False) -> None:
+    def step_aside(self, entry: Entry, now: float, *, rejects_whole_class: bool = False) -> None:
         """End the key's turn, if it has one, and activate the next member of a cleared class.
 
-        With `is_verdict` no member is activated, because the key's rejection applies to the whole class.
+        With `rejects_whole_class` no member is activated, because the key's rejection applies to them all.
         """
         self._turn_deadlines.discard(entry.key.uid)
         key_class = self._queues.waiting.find(entry.class_id)
         if key_class is not None and key_class.trying == entry.key.uid:
             self._end_turn(key_class)
-            if key_class.is_clear and not is_verdict:
+            if key_class.is_clear and not rejects_whole_class:
                 self.clear(key_class, now)
 
     def _end_turn(self, key_class: KeyClass) -> None:
@@ -179,15 +193,20 @@ class ClassProbe:
 
     def next_due(self) -> float:
         """Return when the next turn or the next wait of a class ends, in monotonic seconds, or infinity."""
-        turn = self._turn_deadlines.head()
+        turn_ends = inf
+        if (turn := self._turn_deadlines.head()) is not None:
+            turn_ends, _uid = turn
         wait = self._queues.waiting.deadlines.head()
-        return min(inf if turn is None else turn[0], inf if wait is None else wait[0][0])
+        if wait is None:
+            return turn_ends
+        (wait_ends, _serial), _key_class = wait
+        return min(turn_ends, wait_ends)
 
     def pass_time(self, now: float) -> None:
         """End the waits and the turns that have timed out."""
         deadlines = self._queues.waiting.deadlines
         while (head := deadlines.head()) is not None:
-            (deadline, _), key_class = head
+            (deadline, _serial), key_class = head
             if deadline > now:
                 break
             deadlines.pop()

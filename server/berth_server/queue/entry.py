@@ -32,10 +32,10 @@ class Entry(Mutable, eq=False):
     """Whether the key was activated while in flight. This takes effect when the attempt is done."""
     reset: bool = False
     """Whether that activation also resets the failure counts and the backoff."""
-    alone: bool = False
+    in_own_class: bool = False
     """Whether the key waits in a class of its own, because its last outcome does not apply to equivalent keys."""
-    own_turn: bool = False
-    """Whether the item itself changed, so that it is tried even if its class is blocked."""
+    must_be_tried: bool = False
+    """Whether this very key was activated, as after a change of its item. It is tried even if its class is blocked."""
     has_waited: bool = False
     """Whether the key has ever been unschedulable. Only such a key can go ahead of others during a backoff."""
     started: float = 0.0
@@ -48,7 +48,7 @@ class Entry(Mutable, eq=False):
     @property
     def class_id(self) -> ClassId:
         """The ID of the key's class."""
-        if self.signature is None or self.alone:
+        if self.signature is None or self.in_own_class:
             return self.key.pool, self.key.uid
         return self.key.pool, self.signature
 
@@ -60,15 +60,16 @@ class Entry(Mutable, eq=False):
             self.attempts = 0
             self.backoff_until = -inf
             self.wait = NOT_TRIED
-        if wait.reason in IMMEDIATE:
+        if wait.reason in IMMEDIATE:  # such as a conflict, after which the key is tried again at once
             return KeyState.ACTIVE
         self.wait = wait
-        if wait.reason in FAILED:
+        if wait.reason in FAILED:  # the attempt has ended in an error
             # `until` can be later than the backoff, for example if the API server sent a Retry-After.
             self.backoff_until = max(now + backoff(self.errors, jitter, limit_of(wait.size)), wait.until or now)
             return KeyState.BACKOFF
-        if wait.reason in REJECTED:
+        if wait.reason in REJECTED:  # no candidate fits
             self.attempts += 1
+            # `wait.size` is the number of items in the key. Large groups may back off longer.
             seconds = PREEMPTOR_BACKOFF if self.is_preempting else backoff(self.attempts, jitter, limit_of(wait.size))
             self.backoff_until = now + seconds
             return KeyState.UNSCHEDULABLE

@@ -62,6 +62,7 @@ class InFlightLog:
 
     def _last_match(self, hint: QueueingHint, key: QueueKey) -> int:
         """Return the position of the latest event that matches `hint` in any pool of `key`, or 0 if there is none."""
+        # The members of a tree may be in further pools.
         if key.others:
             return max(self._last_match_in(hint, pool) for pool in (key.pool, *key.others))
         return self._last_match_in(hint, key.pool)
@@ -76,7 +77,9 @@ class InFlightLog:
     def _trim(self) -> None:
         """Drop the events that every attempt in flight has already seen."""
         head = self._snapshots.head()
-        oldest = self._position if head is None else head[0]
+        oldest = self._position
+        if head is not None:
+            oldest, _attempt = head
         while self._events:
             event, position = next(iter(self._events.items()))
             if position > oldest:

@@ -66,7 +66,8 @@ class QueueKey(Frozen):
     @property
     def turn(self) -> int:
         """The position within a level: the sort key, then the arrival. Smaller goes first."""
-        # `arrival` has whole seconds, so the ordinal takes the place of its microseconds.
+        # The shift puts the sort key above every time of arrival. `arrival` has whole seconds, so the ordinal takes the
+        # place of its microseconds.
         return (self.sort_key << 64) + self.arrival + self.ordinal
 
     @property

@@ -100,7 +100,7 @@ class PendingQueue:
             self._turns.step_aside(entry, now)
             self._places.leave(entry)
         entry.key = key
-        entry.alone = True
+        entry.in_own_class = True
         entry.wait = Wait(WaitReason.NOT_ELIGIBLE, message, reasons=(reason,))
         self._places.enter(entry, KeyState.UNSCHEDULABLE)
         self._turns.block_class(entry, NO_HINTS)
@@ -109,10 +109,12 @@ class PendingQueue:
         """Add a key from a dump, so that listings show it as it was. No event wakes it."""
         if row.key.uid in self:
             return  # a dump lists a key twice if the key changed its state during the listing
-        entry = self._places.entries[row.key.uid] = Entry(row.key, attempts=row.attempts, errors=row.errors, alone=True)
+        entry = self._places.entries[row.key.uid] = Entry(
+            row.key, attempts=row.attempts, errors=row.errors, in_own_class=True
+        )
         if row.not_before is not None:
             entry.backoff_until = row.not_before
-        entry.wait = Wait(row.wait_reason or NOT_TRIED.reason, row.message, row.not_before, row.reasons)
+        entry.wait = Wait(row.wait_reason or NOT_TRIED.reason, row.message, until=row.not_before, reasons=row.reasons)
         self._places.enter(entry, row.state)
         if row.state is KeyState.UNSCHEDULABLE:
             self._turns.block_class(entry, NO_HINTS)
@@ -172,11 +174,13 @@ class PendingQueue:
             entry = self._places.take_next(now)
             if entry is None:
                 break
-            if self._turns.joins_its_class(entry, now) or (brake and self._skip(entry, brake(entry.key), now)):
+            has_joined_class = self._turns.try_to_join_class(entry, now)
+            is_passed_over = has_joined_class or (brake and self._skip(entry, brake(entry.key), now))
+            if is_passed_over:
                 if must_pause():
                     break
                 continue
-            entry.own_turn = False
+            entry.must_be_tried = False
             entry.started = now
             self._places.enter(entry, KeyState.IN_FLIGHT)
             self._turns.start_timeout(entry, now)
@@ -198,9 +202,9 @@ class PendingQueue:
         entry = self._places.in_flight.get(attempt)
         if entry is None:
             return False
-        self._places.log.look(attempt)
+        self._places.log.look(attempt)  # the attempt has seen every event until now
         self._places.decided.pop(attempt, None)
-        self._places.precedence.discard(entry.key.uid)
+        self._places.precedence.discard(entry.key.uid)  # later keys no longer have to wait for this one
         self._turns.refresh_signature(entry, now)
         return True
 
@@ -228,9 +232,11 @@ class PendingQueue:
 
         For example, its Plan has found no Node, a Pod has ended since, and the driver's Done is still on its way.
         """
-        if not self._places.decided or self._places.precedence.allowance(now) <= 0:
-            return False
-        pools = {key.pool, *key.others}
+        if not self._places.decided:
+            return False  # no attempt is waiting for its Done
+        if self._places.precedence.allowance(now) <= 0:
+            return False  # the time that may be spent on postponing attempts is used up
+        pools = {key.pool, *key.others}  # the members of a tree may be in further pools
         for attempt, wait in self._places.decided.items():
             rival = self._places.in_flight[attempt]
             is_above = rival.key.level > key.level and not pools.isdisjoint((rival.key.pool, *rival.key.others))
@@ -241,10 +247,11 @@ class PendingQueue:
     def _is_woken_at_done(self, entry: Entry, wait: Wait) -> bool:
         """Whether `done` with this wait would make the in-flight entry a woken key at once."""
         if wait.reason is WaitReason.POSTPONED:
-            return entry.has_waited
+            return entry.has_waited  # it is active again at once, but is a woken key only if it was ever rejected
         if wait.reason in FAILED or wait.reason in IMMEDIATE:
             return False  # these follow a bind, which may be slow and must not stop the queue
         hints = self._hints.of(wait.reasons) if wait.reason in REJECTED else NO_HINTS
+        # During the attempt, the key was activated or an event has matched the hints.
         return entry.activated or self._places.log.cured(entry.attempt, entry.key, hints)
 
     def reserved(self, attempt: int, now: float) -> None:
@@ -269,21 +276,22 @@ class PendingQueue:
         hints = self._hints.of(wait.reasons) if is_rejected else NO_HINTS
         missed_event = self._places.log.cured(attempt, entry.key, hints)
         self._places.leave(entry)
-        if wait.reason is WaitReason.POSTPONED or (entry.is_early and is_rejected):
+        cut_backoff_in_vain = entry.is_early and is_rejected
+        if wait.reason is WaitReason.POSTPONED or cut_backoff_in_vain:
             # The attempt was spent on keeping the queue order and placed nothing, so it uses up the time allowance.
             self._places.precedence.charge(entry.started, now)
         if wait.reason in (WaitReason.PREEMPTING, WaitReason.NOMINATED):
             self._turns.succeeded(entry, now)  # the next key of its class may be able to preempt too
-        state = entry.begin(wait, now, self._jitter)
-        # A matching event or a change of the item during the attempt makes its result outdated. Otherwise a shared
-        # rejection is the verdict for the whole class, and no further member is tried.
+        state = entry.begin(wait, now, self._jitter)  # also updates the counts of failures, and the backoff
+        # A matching event or a change of the item during the attempt makes its result outdated. Otherwise a rejection
+        # that is `shared` with equal keys is the verdict for the whole class, and no further member is tried.
         is_outdated = missed_event or entry.activated
-        is_verdict = wait.shared and not is_outdated
+        rejects_whole_class = wait.shared and not is_outdated
         if state is not KeyState.ACTIVE:
-            self._turns.step_aside(entry, now, is_verdict=is_verdict)
-        if is_verdict:
+            self._turns.step_aside(entry, now, rejects_whole_class=rejects_whole_class)
+        if rejects_whole_class:
             self._turns.ensure_signature(entry)
-        entry.alone = state is KeyState.UNSCHEDULABLE and not is_verdict
+        entry.in_own_class = state is KeyState.UNSCHEDULABLE and not rejects_whole_class
         self._places.enter(entry, state)
         if is_outdated:
             self._activate(entry, now, reset=entry.reset, by_event=not entry.activated)
@@ -422,7 +430,7 @@ class PendingQueue:
         if reset:
             entry.attempts = entry.errors = 0
             entry.backoff_until = -inf
-        entry.own_turn = True
+        entry.must_be_tried = True
         if entry.state is KeyState.ACTIVE:
             return
         must_back_off = entry.backoff_until > now and entry.state is not KeyState.RETRY_DELAY

@@ -43,7 +43,7 @@ class Precedence:
         """Add a woken key, or update it."""
         self.discard(key.uid)
         self._woken[key.uid] = key
-        for pool in (key.pool, *key.others):
+        for pool in (key.pool, *key.others):  # the members of a tree may be in further pools
             self._lines.setdefault(pool, LazyHeap()).push(key.uid, key.order)
 
     def discard(self, uid: str) -> None:
@@ -82,7 +82,8 @@ class Precedence:
         """Charge an attempt that placed nothing. Attempts overlap, so no moment is charged twice."""
         started = max(started, self._charged_until)
         # The allowance keeps growing by SHARE while the attempt runs.
-        self._balance = max(self.allowance(started) - (1 - SHARE) * (now - started), -_MOST_DEBT_SECONDS)
+        net_cost = (1 - SHARE) * (now - started)
+        self._balance = max(self.allowance(started) - net_cost, -_MOST_DEBT_SECONDS)
         self._charged_until = now
 
     def _first(self, key: QueueKey) -> QueueKey | None:
@@ -91,5 +92,5 @@ class Precedence:
         head = min(filter(None, (line.head() for line in lines)), default=None)
         if head is None:
             return None
-        _, uid = head
+        _order, uid = head
         return self._woken[uid]

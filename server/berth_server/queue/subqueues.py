@@ -65,6 +65,7 @@ class SubQueues:
         self._schedule_wakeup = schedule_wakeup
         self._last_attempt = 0
         self.precedence = Precedence()
+        """The keys that were rejected and have been woken since. They go before later keys, even during a backoff."""
         self.entries: dict[str, Entry] = {}
         """All entries, by the UID of their key."""
         self._backoff: _Timers = LazyHeap()
@@ -88,6 +89,7 @@ class SubQueues:
             entry.has_waited = True
             self.precedence.discard(key.uid)
         elif entry.has_waited and not entry.errors and state in _WOKEN:
+            # The key is woken after a rejection, and is not backing off after an error.
             # A preemptor already has a candidate held for it, so it needs to go only before lower priorities.
             self.precedence.add(key.last_of_level() if entry.is_preempting else key)
         if state in _WOKEN:
@@ -101,15 +103,17 @@ class SubQueues:
                 self._schedule_wakeup(entry.backoff_until)
             case KeyState.RETRY_DELAY:
                 self._retry_delay.push(key.uid, entry.order)
-                self._schedule_wakeup(entry.order[0])
+                delay_ends, *_queue_order = entry.order
+                self._schedule_wakeup(delay_ends)
             case KeyState.UNSCHEDULABLE:
                 # The members of a class can trade backoffs; see `ClassProbe._trade_backoff`. Groups cost more to try,
                 # so they offer none, and the first group of a class waits for its own backoff.
                 self.waiting.add(key, entry.class_id, inf if key.is_group else entry.backoff_until)
             case KeyState.IN_FLIGHT:
-                entry.attempt = self._last_attempt = self._last_attempt + 1
+                self._last_attempt += 1
+                entry.attempt = self._last_attempt
                 self.in_flight[entry.attempt] = entry
-                self.log.look(entry.attempt)
+                self.log.look(entry.attempt)  # from now on, events are logged for this attempt
 
     def leave(self, entry: Entry) -> None:
         """Remove an entry from its container, leaving `entry.state` unchanged."""
@@ -178,6 +182,7 @@ class SubQueues:
             return None
         key_class = self.waiting.class_of(entry.key.uid)
         wait = entry.wait if key_class is None else key_class.wait
+        # These reasons, such as a conflict, make no key wait. A key that was never tried has one as a placeholder.
         return None if wait.reason in IMMEDIATE else wait
 
     def waiting_by_reason(self) -> Counter[WaitReason]:
@@ -252,4 +257,7 @@ class SubQueues:
 def _due(timers: _Timers) -> float:
     """Return when the first of the timers ends, or infinity if there is none."""
     head = timers.head()
-    return inf if head is None else head[0][0]
+    if head is None:
+        return inf
+    (timer_ends, _level, _turn, _tie_breaker), _uid = head
+    return timer_ends

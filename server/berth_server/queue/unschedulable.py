@@ -40,7 +40,7 @@ class KeyClass(Mutable, eq=False):
 
     id: ClassId
     pools: _Pools
-    """The pools in which a matching event must happen."""
+    """The pools in which a matching event must happen. The first is the `pool` of the members' keys."""
     is_of_groups: bool
     """Whether the members are trees of groups. An item never shares a class with a tree."""
     hints: frozenset[QueueingHint] = NO_HINTS
@@ -60,7 +60,8 @@ class KeyClass(Mutable, eq=False):
     @property
     def signature(self) -> Signature:
         """The members' signature, or None for a class of one key."""
-        return None if isinstance(self.id[1], str) else self.id[1]
+        _pool, signature_or_uid = self.id
+        return None if isinstance(signature_or_uid, str) else signature_or_uid
 
     @property
     def members(self) -> Iterator[str]:
@@ -162,7 +163,8 @@ class UnschedulablePool:
         by_pool_name = self._index.get(index_key(event.kind, event.pool))
         if by_pool_name is None:
             return []
-        # An event without a pool name affects every pool of the namespace.
+        # An event without a pool name affects every pool of the namespace. Any other event wakes the lots of its own
+        # pool, and those with a namespace-wide hint, which are under None.
         names = by_pool_name if event.pool.name == "" else (event.pool.name, None)
         lots = {lot: None for pool_name in names for lot in by_pool_name.get(pool_name, ())}
         return [key_class for lot in lots for key_class in lot.classes]

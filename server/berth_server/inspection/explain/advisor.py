@@ -58,14 +58,16 @@ class Advisor:
             holder, _ = held
             return await self._advised_of_volume(answer, Goal(item, ref), holder, _held_by(item, held, wait))
         wait = wait.with_facts(*_last_restart(item, answer.now))
+        # `gone_by` is the end of a terminating item's grace period. An active item has a Node.
         if wait.cause and item.gone_by:
             wait = wait.with_facts(_deadline(instant(item.gone_by), answer.now))
         elif wait.cause and item.stage is Stage.ACTIVE:
             wait = wait.with_facts(*await self._facts_of_template(item))
         if not self._needs_remedy(item, wait):
-            return replace(answer, cause=wait.cause) if self._reader.kind(item).advice.proposes else answer
+            kind_has_remedies = self._reader.kind(item).advice.proposes
+            return replace(answer, cause=wait.cause) if kind_has_remedies else answer
         wait = await self._root_cause(item, ref, wait)
-        goal = Goal(item, ref, wait.is_surplus, wait.domain)
+        goal = Goal(item, ref, is_surplus=wait.is_surplus, domain=wait.domain)
         if wait.cause and wait.cause.reason == _WAITING:
             remedies = await self._remedies.waiting(goal)
         else:
@@ -77,9 +79,13 @@ class Advisor:
 
     def _held_volume(self, item: Item, wait: WaitCause) -> tuple[Item, VolumeUse] | None:
         """Return the other Pod that holds a volume which this Pod needs, and that volume. Otherwise return None."""
-        # Trouble with the Pod's own Node goes first. Only a cause that describes a Node has a `public` form.
-        is_node_fine = wait.cause is not None and wait.cause.public is None and wait.cause.reason != unready.NODE_GONE
-        return held_volumes.holder_of(item, self._reader.state) if is_node_fine else None
+        if wait.cause is None:
+            return None
+        # `public` is a second wording for callers who may not list Nodes, so only a cause about a Node has it.
+        is_about_node = wait.cause.public is not None or wait.cause.reason == unready.NODE_GONE
+        if is_about_node:
+            return None  # trouble with the Pod's own Node goes first
+        return held_volumes.holder_of(item, self._reader.state)
 
     async def _advised_of_volume(
         self, answer: ExplainResult, goal: Goal, holder: Item, wait: WaitCause
@@ -92,6 +98,8 @@ class Advisor:
         is_of_deployment = key.kind == "Deployment" and key == OwnerKey.of_item(holder)
         remedies = Remedies()
         if is_of_deployment and revision_name(holder) != revision_name(item):
+            # An old Pod of the same Deployment has the volume. See whether the rollout ends by itself, or with a higher
+            # maxUnavailable.
             remedies = await self._remedies.of_rollout_alone(goal)
             if not any(remedy.kind is RemedyKind.WAIT for remedy in remedies.proven):
                 wait = wait.with_facts(_BLOCKS_ITSELF)
@@ -103,8 +111,10 @@ class Advisor:
         """Return a sentence if a bound Pod has an earlier template than its controller."""
         census = await self._remedies.census_of(item)
         state = self._reader.state
-        if census is None or not census.stored or census.revision_of(item) == census.model(state).target:
-            return []
+        if census is None or not census.stored:
+            return []  # the controller's templates are not known
+        if census.revision_of(item) == census.model(state).target:
+            return []  # the Pod has the current template
         fact = f"It has an earlier template of its {census.key.kind}"
         if is_left_outdated(item, state):
             fact += f", which does not replace it: delete pod/{item.name}"
@@ -120,7 +130,8 @@ class Advisor:
             return _behind(Cause("OutdatedPod", clause, summary=summary), "With that template", wait)
         # The end of other items cannot help an item that would not fit an empty cluster. For a group's member that is
         # not certain, because other members may meet its affinity.
-        if wait.is_lasting and not item.group:
+        fits_no_empty_cluster = wait.is_lasting
+        if fits_no_empty_cluster and not item.group:
             return wait
         waiting = await self._remedies.waiting(Goal(item, ref, wait.is_surplus))
         if not waiting.proven:
@@ -153,7 +164,7 @@ def _held_by(pod: Item, held: tuple[Item, VolumeUse], wait: WaitCause) -> WaitCa
 
 def _last_restart(item: Item, now: datetime) -> list[str]:
     """Return a sentence on when a Pod last restarted, if known. That tells a crash loop from last month's reboot."""
-    restarts = unready.restarts_of(item)
+    restarts = unready.restarts_of(item)  # the latest first
     if not restarts or not restarts[0].restarted_at:
         return []
     ended = instant(restarts[0].restarted_at)

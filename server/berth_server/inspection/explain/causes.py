@@ -76,7 +76,8 @@ class WaitCause(Frozen):
     @property
     def key(self) -> Hashable:
         """Equal for the items that one change is likely to help. Further rejections of `nearest` do not count."""
-        return self.cause.reason if self.cause else self.reasons, self.summary, self.unschedulable
+        reason = self.cause.reason if self.cause else self.reasons
+        return reason, self.summary, self.unschedulable
 
     def with_facts(self, *facts: str) -> "WaitCause":
         """Add facts to the `cause`, if there is one."""
@@ -121,10 +122,12 @@ class CauseFinder:
     async def prepare(self, item: Item) -> None:
         """Do the slow work for an item of the cluster, such as evaluating its group. `in_full` then needs no await."""
         reader = self._reader
+        # A settled item cannot be scheduled as it is: it is assigned or invalid, for example.
         if reader.kind(item).eligibility.settled(item) or item.uid in reader.state.reserved:
             return
         await reader.warm_up(item)
         key = _run_key(item)
+        # An evaluation is blind if Berth may not list the candidates, or all items on them.
         if item.group and key not in self._groups and not self._evaluation(item).is_blind:
             self._groups[key] = await self._of_group(item)
 
@@ -142,11 +145,14 @@ class CauseFinder:
         """
         item = evaluation.item
         settled = _settled(evaluation)
+        # For an assigned or invalid item the filters do not matter. For a reserved item or a refused manifest, they
+        # still give the nearest candidate.
         if settled and evaluation.kind.eligibility.settled(item):
             return settled if is_stored else replace(settled, cause=None)
         rejected = self._rejected(evaluation, with_evidence=True)
         wait = settled or self._of_pending(evaluation, rejected, is_stored=is_stored)
-        if not is_stored and (settled or item.group or not rejected):
+        is_only_rejected = rejected and not settled and not item.group
+        if not is_stored and not is_only_rejected:
             wait = replace(wait, cause=None)
         return replace(wait, nearest=rejected.nearest if rejected else None)
 
@@ -157,6 +163,7 @@ class CauseFinder:
         if group := self._groups.get(_run_key(item)):
             wait = self._of_member(evaluation, rejected, group)
             stored = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
+            # A LeaderWorkerSet with `startupPolicy: LeaderReady` has a PodGroup that asks only for the leader.
             if stored is not None and is_split_by_operator(item.declaration, item.labels, stored.minimum):
                 wait = wait.with_facts(f"It is no gang: {LEADER_READY_SPLITS}.")
         else:
@@ -170,6 +177,7 @@ class CauseFinder:
 
     def _unserved(self, item: Item) -> Cause | None:
         """Return a cause if the item's scheduler is another process, and that seems not to have looked at the item."""
+        # Even for one of Berth's own Pods, the scheduler may be another process, such as the leader.
         is_elsewhere = self._queue is QueueSource.NONE and item.kind == POD and self._wait_of(item) is None
         return stalls.unserved(item) if is_elsewhere or not self._reader.kind(item).eligibility.is_ours(item) else None
 
@@ -215,18 +223,20 @@ class CauseFinder:
             if cycle.profile.custom:
                 _ = evaluation.ranked  # an item that fits waits too if a plugin fails to score it
             return None
-        wait = WaitCause((), "", unschedulable=True, message=verdict.message, verdict=verdict)
+        wait = WaitCause(reasons=(), summary="", unschedulable=True, message=verdict.message, verdict=verdict)
         if not len(cycle.view.columns):
             summary = f"needs {kind.messages.describe(cycle.item.pool)}, and there is none"
             return replace(wait, reasons=(kind.messages.none,), summary=summary).worded(f"it {summary}")
         verdicts = cycle.verdicts()
-        cause, row = kind.advice.obstacle(cycle, verdicts)
+        cause, row = kind.advice.obstacle(cycle, verdicts)  # `row` is the candidate that comes nearest to fitting
         if kept := kept_for_others(self._reader, self._service.reservations, cycle):
             cause = kept
         elif with_evidence:
             cause = kind.advice.with_evidence(cause, Shortage(cycle, verdicts, self._reader.state), row)
         # The reasons are those of all filters that reject the nearest candidate.
-        reasons = tuple(cycle.profile.reasons[code - 1][1] for code in verdicts[:, row].tolist() if code)
+        # Code 0 is no rejection, and code n is `profile.reasons[n - 1]`.
+        rejections = [cycle.profile.reasons[code - 1] for code in verdicts[:, row].tolist() if code]
+        reasons = tuple(reason for _plugin, reason in rejections)
         is_lasting = _is_lasting(cycle, verdicts)
         return replace(wait, reasons=reasons, summary=cause.summary, cause=cause, is_lasting=is_lasting, nearest=row)
 
@@ -234,13 +244,13 @@ class CauseFinder:
         """Return the cause of an item that fits."""
         item = evaluation.item
         kind = evaluation.kind
-        unjudged = evaluation.if_unjudged()
+        unjudged = evaluation.if_unjudged()  # a verdict only if the item has a constraint that Berth cannot evaluate
         ineligibility = self._reader.ineligibility(item)
         reason = ineligibility.why if isinstance(ineligibility, Ineligible) else FitReason.PENDING_EVALUATION
         stalled = stalls.provisioning(item, evaluation.cycle.view) if item.kind == POD else None
         if cause := stalled or self._unserved(item):
             return WaitCause((reason.value,), cause.summary, verdict=unjudged or FITS, cause=cause)
-        if item.kind == POD and unjudged and evaluation.is_blind:
+        if item.kind == POD and unjudged and evaluation.is_blind:  # Berth may not list the Nodes or all Pods
             cause = stalls.without_candidates(item, evaluation.cycle.view)
             return WaitCause((cause.reason,), cause.summary, verdict=unjudged, cause=cause)
         if isinstance(ineligibility, Ineligible):
@@ -257,6 +267,7 @@ class CauseFinder:
         wait = self._wait_of(item)
         if wait is not None and is_left_to_caller(wait):
             return WaitCause((WAITING_FOR_CALLER,), f"fits, but {wait.message}")
+        # A rejection is outdated, because the item fits now. Any other wait in the queue is the cause.
         if wait is not None and wait.message and wait.reason not in REJECTED:
             # The text of an error may name a candidate, and it differs from item to item.
             text = f"is in backoff ({wait.reason.value})" if wait.reason in FAILED else wait.message
@@ -271,8 +282,9 @@ class CauseFinder:
             cause = WaitCause((surplus.reason,), summary, unschedulable=True, message=surplus.message)
             cause = cause.worded(f"its {summary}")
             return replace(rejected or cause, verdict=surplus, is_surplus=True)
-        cause = self._waiting(evaluation) if group.cause is None else rejected or group.cause
-        return replace(cause, verdict=group.verdict, domain=group.cause.domain if group.cause else None)
+        if group.cause is None:  # the tree fits
+            return replace(self._waiting(evaluation), verdict=group.verdict, domain=None)
+        return replace(rejected or group.cause, verdict=group.verdict, domain=group.cause.domain)
 
     async def _of_group(self, item: Item) -> _GroupAnswer | None:
         """Evaluate the item's tree with a dry run of PlanGroup. Return None if that is not possible."""
@@ -305,7 +317,8 @@ def _run_key(item: Item) -> Hashable:
 
     Only a PodGroup of the Workload API can have several runs, so a member of a declared gang needs no run in its key.
     """
-    return item.namespace, item.group, None if item.declaration else owner_of(item).start
+    run = None if item.declaration else owner_of(item).start
+    return item.namespace, item.group, run
 
 
 def _settled(evaluation: Evaluation) -> WaitCause | None:
@@ -329,6 +342,7 @@ def _own_cause(evaluation: Evaluation) -> WaitCause:
             wait = WaitCause((why.value,), detail)
         case _:
             wait = WaitCause((FitReason.RESERVED.value,), "reserved, and not bound yet")
+    # The cases that have not returned may have a more exact cause, such as a volume that is still being provisioned.
     cause_of = stalls.provisioning if is_waiting(item) else unready.cause_of
     stalled = cause_of(item, evaluation.cycle.view) if item.kind == POD else None
     return replace(wait, summary=stalled.summary, cause=stalled) if stalled else wait

@@ -37,7 +37,7 @@ async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool
     """
     item = cycle.item
     # No estimate for group members, which need capacity for the whole group, or for items whose affinity can break when
-    # another item ends.
+    # another item ends. `row_local` says that the item has no such rule.
     rows = _short_of_capacity_only(cycle) if item.group is None and cycle.cycle_state.row_local else None
     if rows is None or not len(rows):
         return None
@@ -49,6 +49,7 @@ async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool
         occupied = reader.state.occupancy.where(other.uid)
         for uid in occupied:
             forecast.add_occupant(other, uid)
+        # An item that is not `settled` can be scheduled, and so waits for a place too.
         if not occupied and reader.kind(other).eligibility.settled(other) is None:
             forecast.add_waiting(other)
     openings: list[tuple[float, int]] = []
@@ -56,7 +57,7 @@ async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool
         heappush(openings, opening)
     if not openings:
         return None
-    earliest = openings[0][0]
+    earliest, _slots = openings[0]
     latest = await _when_rivals_have_run(forecast.rival_seconds, openings, pause)
     if latest > HORIZON_SECONDS:
         return None
@@ -74,6 +75,7 @@ class _Forecast:
         view = cycle.view
         columns = cycle.view.columns
         item = cycle.item
+        # Selects, from a table of resources by candidates, the requested resources of the candidates in `rows`.
         cells = np.ix_(np.array([columns.resources[resource] for resource, _ in item.requests], np.intp), rows)
         free = view.free()
         self.rival_seconds = 0.0
@@ -113,6 +115,7 @@ class _Forecast:
         amounts = self._amounts(other)
         is_later = other.group is None and self._reader.queue_key(other).order > self._turn
         follows = is_later and self._is_alike(other)
+        # An item that is larger than all these candidates cannot take their capacity.
         if not follows and _covers(self._largest_capacity, amounts):
             self.rival_seconds += other.max_run_time or float("inf")
             self._largest_rival = list(map(max, self._largest_rival, amounts))
@@ -144,6 +147,7 @@ class _Forecast:
         if self._rivals_repel:
             return 1
         amounts = zip(free, self._needs, self._largest_rival, strict=True)
+        # For each resource: the rivals that fit beside the item, and one more.
         return min(((have - needs) // rival + 1 for have, needs, rival in amounts if rival), default=1)
 
     def _amounts(self, other: Item) -> list[int]:
@@ -156,11 +160,15 @@ async def _when_rivals_have_run(seconds: float, openings: list[tuple[float, int]
 
     Each slot works from its opening on. With slots that open at 10 s and at 20 s, 30 s of work are done at 30 s.
     """
-    time = openings[0][0]
+    time, _ = openings[0]
     slots = 0
-    while openings and (openings[0][0] - time) * slots <= seconds:
-        opens_at, new_slots = heappop(openings)
-        seconds -= (opens_at - time) * slots
+    while openings:
+        opens_at, new_slots = openings[0]
+        done_until_then = (opens_at - time) * slots
+        if done_until_then > seconds:
+            break
+        heappop(openings)
+        seconds -= done_until_then
         time = opens_at
         slots = slots + new_slots
         await pause()
@@ -178,6 +186,7 @@ def _short_of_capacity_only(cycle: Cycle) -> Rows | None:
     # Keep the rejection of each candidate that exactly one filter rejects, and 0 for the others.
     codes = np.where(np.count_nonzero(verdicts, axis=0) == 1, verdicts.max(axis=0, initial=0), 0)
     nearest = {code: cycle.nearest(np.flatnonzero(codes == code), code) for code in set(codes.tolist()) if code}
+    # A rejection is for lack of capacity if its nearest miss names amounts that are lacking.
     return np.flatnonzero(np.isin(codes, [code for code, reason in nearest.items() if reason and reason.lacks]))
 
 

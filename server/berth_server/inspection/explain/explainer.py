@@ -89,10 +89,11 @@ class Explainer:
         evaluation = Evaluation(self._reader, cycle)
         plan = dry_run(self._reader, self._reservations, evaluation, now=now)
         wait = causes.in_full(evaluation, is_stored=is_stored)
+        # "Unjudged" means that the item has a constraint that Berth cannot evaluate.
         status = ItemStatus(is_unjudged=evaluation.if_unjudged() is not None, queue=self.queue_source)
         if is_stored:
             ineligibility = self._reader.ineligibility(item)
-            brake = self._health.reason_for(item)
+            brake = self._health.reason_for(item)  # why failing binds have paused its workload, or ""
             status = replace(status, ineligibility=ineligibility, place=place, brake=brake, wait=self.wait_of(item))
         reason, message = self._reason(item, plan, status)
         # An item that fits or is reserved has no obstacle, so its cause is whatever it waits for.
@@ -142,6 +143,7 @@ class Explainer:
         yield from standing_notes(self._reader.state, item, now)
         if is_rejected and (wait := self.wait_of(item)) and is_left_to_caller(wait):
             yield f"{item.title} {wait.message}."
+        # The answers for a kind that proposes no remedies show no cause, so a note has to say this.
         if cause and cause.reason == RESERVED_FOR_ANOTHER and not self._reader.kind(item).advice.proposes:
             yield "It would fit but for the reservations of others: see `berth get reservations`."
 
@@ -174,7 +176,9 @@ class Explainer:
             groups.named(POD_GROUP, item.namespace, item.group or ""),
             groups.get(key),
         ]
-        return caller_wait(self._reader, list(filter(None, labelled)), only_present=True) or self._queue.wait_of(key)
+        # With `only_present`, a caller that is between two calls does not count as waiting in line.
+        for_caller = caller_wait(self._reader, list(filter(None, labelled)), only_present=True)
+        return for_caller or self._queue.wait_of(key)
 
     async def _queue_place(self, item: Item) -> QueuePlace | None:
         """Return the queue position of the item or its group tree, or None if this replica has not queued it."""
@@ -189,12 +193,14 @@ class Explainer:
         in_pool = 0
         pause = ShortSteps(self._reader.clock)
         for listed in self._queue.listed(pause.is_used_up):
-            if listed is None:
+            if listed is None:  # the time of this step is used up
                 await pause()
                 continue
             entry, position, pool_position = listed
-            if own_listing is not None and entry.state is not own_listing[0].state:
-                break
+            if own_listing is not None:
+                own_entry, _, _ = own_listing
+                if entry.state is not own_entry.state:
+                    break
             if entry.key.uid == uid:
                 own_listing = listed
             in_state = position
@@ -204,7 +210,9 @@ class Explainer:
         if own_listing is None or item.uid not in self._reader.state.items or uid != self.queue_key(item):
             return None
         row = shown_row(self._reader, self._queue.row(*own_listing))
-        return QueuePlace(row, in_state, in_pool, wait_detail=row.message.rpartition(PREEMPTION_LEAD)[2])
+        # Of a preemptor's message, keep only the part about preemption. Any other message stays whole.
+        _rejections, _, wait_detail = row.message.rpartition(PREEMPTION_LEAD)
+        return QueuePlace(row, in_state, in_pool, wait_detail=wait_detail)
 
     def queue_key(self, item: Item) -> str:
         """Return the UID under which the item is queued. A waiting group member is queued under its tree's root."""
@@ -233,11 +241,12 @@ def matrix(cycle: Cycle, limit: int) -> Matrix:
     order = rejected[np.argsort(rejection_counts[rejected], kind="stable")]
     rows += _rejected_rows(cycle, verdicts, order[: limit - len(rows)].tolist())
     profile = cycle.profile
+    omitted = len(cycle.view.columns) - len(rows)
     return Matrix(
         [plugin.NAME for plugin in profile.filters],
-        [plugin.NAME for plugin, _ in profile.scores],
+        [plugin.NAME for plugin, _weight in profile.scores],
         rows,
-        len(cycle.view.columns) - len(rows),
+        omitted,
     )
 
 

@@ -72,21 +72,25 @@ class PendingExplainer:
 
     async def explain(self, request: ExplainPendingRequest) -> ExplainPendingResult:
         """Group the pending items of every scheduler by cause, and then the other Pods that are not ready."""
-        self._reader.engines_of(request.read.profile)
+        self._reader.engines_of(request.read.profile)  # raises for an unknown profile
         await self._reader.require_view(request.read)
         workload = request.workload
+        # `owned.titles` has the `kind/name`, in lower case, of the workload and of the workloads below it.
         owned = await owned_by(self._reader.state, self._reports.reading(request), request.namespace, workload)
 
         def is_of_workload(item: Item) -> bool:
             return not owned.titles.isdisjoint(map(str.lower, item.owners))
 
         selected = await self._items(request.namespace, request.selector, is_of_workload if workload else None)
+        # The limit on the search for remedies. An overview, which names no workload, gets less.
         work = search.FOR_ONE_REQUEST if workload else search.for_overview(len(self._reader.state.candidates))
         advisor = self._advisor(request, work)
         pending = await self._causes(selected, _is_pending, lambda item: advisor.cause(item, _ref(item)))
         not_ready = await self._causes(selected, _is_unready, advisor.causes.of)
+        # For a named workload, restarts of any age are shown.
         since = 0 if workload else self._explainer.now() - _RECENT_RESTART
         restarted = await self._causes(selected, partial(_has_restarted, since), advisor.causes.of)
+        # Workloads whose Pods were never created, and pending resizes.
         others = await stalled(self._reader, request, selected, owned.titles)
         return ExplainPendingResult(
             causes=await self._grouped(pending, request, advisor),
@@ -110,7 +114,8 @@ class PendingExplainer:
         for item, cause in with_causes:
             # A caller may have the right to see one pool and not another. So a cause that describes candidates must not
             # span pools.
-            groups[item.pool if cause.unschedulable else item.kind, cause.key].append((item, cause))
+            scope = item.pool if cause.unschedulable else item.kind
+            groups[scope, cause.key].append((item, cause))
         ranked = sorted(groups.values(), key=_most_urgent_first)
         causes = [await self._described(alike, request, advisor) for alike in _by_workload(ranked[:MAX_CAUSES])]
         return [cause for cause in causes if cause]
@@ -171,7 +176,7 @@ class PendingExplainer:
             except PlacementError:
                 if first.uid in self._reader.state.items:
                     raise
-                continue
+                continue  # it was deleted, so the next item becomes the example
             items = [item for item, _ in with_causes[start:]]
             workloads = Counter(map(_controller_ref, items)).most_common(request.max_names)
             summary = _shared_detail(with_causes) or cause.summary
@@ -222,7 +227,8 @@ def _by_workload(ranked: Sequence[_Found]) -> Iterator[_Found]:
     """
     spare = MAX_CAUSES - len(ranked)
     for alike in ranked:
-        if not _is_up_to_others(*alike[0]):
+        example, its_cause = alike[0]
+        if not _is_up_to_others(example, its_cause):
             yield alike
             continue
         largest = Counter(_workload_key(item) for item, _ in alike).most_common(spare)
@@ -231,7 +237,8 @@ def _by_workload(ranked: Sequence[_Found]) -> Iterator[_Found]:
         for item, cause in alike:
             parts.get(_workload_key(item), rest).append((item, cause))
         yield from filter(None, [*parts.values(), rest])
-        spare -= len(parts) + bool(rest) - 1
+        entries = len(parts) + (1 if rest else 0)
+        spare -= entries - 1  # the cause had one entry already
 
 
 def _is_up_to_others(item: Item, wait: WaitCause) -> bool:
@@ -242,7 +249,8 @@ def _is_up_to_others(item: Item, wait: WaitCause) -> bool:
 
 def _workload_key(item: Item) -> tuple[str, str]:
     """Return the item's namespace, and its direct owner. An item without an owner has its group or itself instead."""
-    return item.namespace, item.group if item.group and not item.owners else revision_name(item)
+    workload = item.group if item.group and not item.owners else revision_name(item)
+    return item.namespace, workload
 
 
 def _is_pending(item: Item) -> bool:

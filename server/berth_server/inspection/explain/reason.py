@@ -80,6 +80,7 @@ def reason_of(kind: Kind, item: Item, plan: PlanResult, status: ItemStatus) -> t
     """Return the reason word and its sentence. `plan` is the result of a dry run."""
     if plan.verdict.code is VerdictCode.REFUSED:
         return plan.verdict.reason, refusal_message(item.title, plan.verdict)
+    # What rules the item out goes before the result of the dry run.
     finding = status.ineligibility if isinstance(status.ineligibility, Ineligible | Invalid) else plan.result
     match finding:
         case AlreadyAssigned(candidate=candidate):
@@ -92,6 +93,7 @@ def reason_of(kind: Kind, item: Item, plan: PlanResult, status: ItemStatus) -> t
             return violations[0].reason, not_eligible(item, finding).message
         case Unschedulable(reservation=None):
             return _no_fit(kind, item, plan.diagnosis)
+    # No case has matched, so the item fits or is reserved.
     reason, predicate = wait_of(item, plan, status)
     return reason, f"{item.title} {predicate}."
 
@@ -116,7 +118,9 @@ def wait_of(item: Item, plan: PlanResult, status: ItemStatus) -> tuple[str, str]
     if isinstance(status.ineligibility, Member):
         if item.message and status.queue is not QueueSource.OWN:
             as_member += f", and {schedulers_word(item)}"
-        return FitReason.MEMBER_OF_GROUP.value, f"{as_member}. Placement is paused: {brake}" if brake else as_member
+        if brake:
+            as_member += f". Placement is paused: {brake}"
+        return FitReason.MEMBER_OF_GROUP.value, as_member
     if brake:
         return FitReason.BRAKE.value, f"{fits}, but placement is paused: {brake}"
     return _queue_reason(fits, item, status)
@@ -125,7 +129,7 @@ def wait_of(item: Item, plan: PlanResult, status: ItemStatus) -> tuple[str, str]
 def _no_fit(kind: Kind, item: Item, diagnosis: Diagnosis) -> tuple[str, str]:
     """Return the most frequent rejection, and a sentence that counts all of them."""
     words = kind.messages
-    if not diagnosis.reasons:
+    if not diagnosis.reasons:  # the pool is empty, and `words.none` is the reason for that
         return words.none, f"{item.title} needs {kind.messages.describe(item.pool)}, and there is none."
     listed = ", ".join(f"{reason.count} {reason.reason}" for reason in diagnosis.reasons)
     sentence = f"{item.title} fits on 0 of {diagnosis.considered} {words.candidates}: {listed}."

@@ -45,6 +45,7 @@ def _reserved(reader: Reader, reservations: Reservations, cycle: Cycle) -> Cause
     ]
     if not held:
         return None
+    # Filter the item as if the reserved items were not there. A result of 0 means that a candidate is feasible.
     view = Trial(reader.state, (reservation.item.uid for reservation in held)).view(item)
     rows = np.flatnonzero(Cycle(cycle.profile, item, view).filter() == 0)
     if not len(rows):
@@ -77,6 +78,7 @@ async def in_the_way_of_group(reader: Reader, reservations: Reservations, member
     context = trees.context(profile, pause)
     for reservation in held:
         context.trial.remove(reservation.item.uid)
+    # `skip` saves work in the topology domains that cannot win. The placements are the same.
     outcome = await evaluate(context, ready.tree, skip=True)
     wanted = {placed.candidate for placed in outcome.placed}
     in_the_way = [reservation for reservation in held if reservation.candidate.uid in wanted] or held
@@ -85,6 +87,7 @@ async def in_the_way_of_group(reader: Reader, reservations: Reservations, member
 
 def _described(held: Sequence[Reservation], namespace: str) -> str:
     """Return a sentence about reservations. The caller may not see the items and owners of other namespaces."""
+    # Prefer a reservation of the same namespace, which may be named. False sorts first.
     first = min(held, key=lambda reservation: reservation.item.namespace != namespace)
     what = f"A {first.item.kind} of another namespace is reserved on {first.candidate.name}"
     if first.item.namespace == namespace:

@@ -59,15 +59,17 @@ async def stalled(
     for controller, cause in zip(named, stalls.uncreated(named, state.related), strict=True):
         missing = _missing(controller)
         top_kind, _, name = top_owner(missing.owners).partition("/")
-        counts = missing.wanted - missing.created, missing.wanted
-        shown.append(Stalled(controller.namespace, top_kind, name, cause, *counts, lack=missing))
+        not_created = missing.wanted - missing.created
+        shown.append(Stalled(controller.namespace, top_kind, name, cause, not_created, missing.wanted, lack=missing))
     total = len(controllers)
     notes = list[str]()
     if daemon := _daemon(reader, request):
         notes += stalls.skipped_nodes(daemon, state.view(daemon))
+        # A DaemonSet that selects no Node lacks no Pod. It becomes the only entry, with the notes as its facts.
         if not (selected or controllers) and stalls.wants_no_node(daemon, state.view(daemon)):
             cause = Cause(NOT_CREATED, "no Node is eligible", notes)
-            shown.append(Stalled(request.namespace, "DaemonSet", request.workload.partition("/")[2], cause))
+            _kind, _, name = request.workload.partition("/")
+            shown.append(Stalled(request.namespace, "DaemonSet", name, cause))
             total = 1
             notes = []
     resizing = await pause.filtered(selected, lambda item: unready.resize_of(item) is not None)
@@ -86,13 +88,14 @@ def _daemon(reader: Reader, request: ExplainPendingRequest) -> Item | None:
     """
     kind, _, name = request.workload.lower().partition("/")
     related = reader.state.related.get((POD, "DaemonSet", request.namespace, name))
+    # `controller` is the stored JSON of the DaemonSet's spec.
     if kind != "daemonset" or related is None or not related.controller:
         return None
     stored = msgspec.json.decode(related.controller, type=StoredController)
     if not stored.spec.template:
         return None
     try:
-        return reader.translate(pod_manifest(stored.manifest(related.namespace), ""), "template")
+        return reader.translate(pod_manifest(stored.manifest(related.namespace), revision=""), "template")
     except PlacementError:  # a DaemonSet from a file may be invalid, as no API server has checked it
         return None
 

@@ -144,7 +144,9 @@ class RemedyFinder:
         trial = await self._scanned()
         if not self._terminating:
             return search.Remedies()
-        key = item.namespace, item.group or self._fits_with(item) or item.template, goal.is_surplus
+        # The members of a group share a result, and so do the replicas of an owner, or else equal items.
+        waits_with = item.group or self._fits_with(item) or item.template
+        key = item.namespace, waits_with, goal.is_surplus
         if key not in self._waits:
             self._waits[key] = await self._searched(goal, self._effort_for_waiting, partial(self._awaiting, trial))
         return self._waits[key]
@@ -158,8 +160,10 @@ class RemedyFinder:
         found = await self._searched(goal, self._effort, propose, rollout)
         if rollout is None:
             return _unrehearsed(found) if may_create_more(census) else found
+        if found.proven or not found.incomplete:
+            return found
         # Without a rehearsal only the Pending Pods can be tried, which proves nothing if they will be replaced.
-        if found.proven or not found.incomplete or rollout.is_outdated(goal.item):
+        if rollout.is_outdated(goal.item):
             return found
         # The cluster or the workload is too large to rehearse. Settle for remedies that place the Pending Pods.
         found = await self._searched(goal, self._effort, propose)
@@ -207,7 +211,7 @@ class RemedyFinder:
             self._effort_for_waiting.spend(len(self._reader.state.candidates) * len(members))
         except search.OutOfEffortError:
             return False
-        apart = replace(request, tree=Leaf("", len(members), tuple(members)), needs_all=True)
+        apart = replace(request, tree=_as_gang(members), needs_all=True)
         return await self._placed(self._reader, apart, NO_CHANGE) is not None
 
     async def _has_autoscaler(self) -> bool:
@@ -231,10 +235,11 @@ class RemedyFinder:
         """Return the Deployment, StatefulSet or DaemonSet of an item of the cluster, or None for any other item."""
         key = OwnerKey.of_item(item)
         state = self._reader.state
-        if item.admitted is not None or not (item.is_daemon or key.kind in CurrentRollout.KINDS):
+        if _is_manifest(item) or not (item.is_daemon or key.kind in CurrentRollout.KINDS):
             return None
         if key not in self._workloads:
             found: dict[OwnerKey, Census] = {}
+            # This fills `found` with all workloads of the namespace, in short steps.
             async for _ in self._pause.each(take_census(state, found, item.namespace)):
                 pass
             self._workloads |= found
@@ -260,6 +265,7 @@ class RemedyFinder:
             return search.Remedies()
         # "Local" means that the verdict on one candidate does not depend on the others, so there is no topology spread,
         # for example. Such items can only go where the cluster changes, and a fork needs only the changed candidates.
+        # Capacity that is held for other waiting items rules that out too.
         is_local = cycle.cycle_state.row_local and request.is_uniform and not cycle.view.holds
         return await search.search(ladders, partial(self._prove, request, effort, is_local=is_local))
 
@@ -280,7 +286,7 @@ class RemedyFinder:
 
         The Pods of a DaemonSet are each about their own Node, so each stands alone.
         """
-        is_alone = item.admitted is not None or item.is_daemon
+        is_alone = _is_manifest(item) or item.is_daemon
         return "" if is_alone or not item.owners else revision_name(item)
 
     async def _request(self, goal: Goal, rollout: CurrentRollout | None) -> _Request | None:
@@ -305,10 +311,11 @@ class RemedyFinder:
         eligibility = self._reader.kind(item).eligibility
         items = [item]
         for replica in self._replicas.get((item.namespace, revision), ()):
+            # A settled replica cannot be scheduled as it is, for example because it is invalid.
             is_held_back = eligibility.settled(replica) or replica.gates or replica.uid in self._reader.state.reserved
             if replica.uid != item.uid and not is_held_back:
                 items.append(replica)
-        return Leaf("", len(items), tuple(items))
+        return _as_gang(items)
 
     def _awaiting(self, trial: Trial, request: _Request) -> tuple[Cycle, list[Ladder]]:
         """Propose to wait for terminating items. `trial` is the state without them."""
@@ -323,9 +330,9 @@ class RemedyFinder:
         item = request.item
         rollout = request.rollout
         if rollout:
-            item = rollout.successor(reader, item)
+            item = rollout.successor(reader, item)  # for an outdated Pod, propose for the Pod that will replace it
         cycle = self._hardest(request.members) if item.group else reader.new_cycle(item, self._read.profile)
-        if not len(cycle.view.columns):
+        if not len(cycle.view.columns):  # the pool is empty
             return cycle, []
         # This many of the missing Pods are created only after an old Pod has given up its capacity.
         replacing = min(rollout.replaced, request.missing - len(request.members)) if rollout else 0
@@ -337,6 +344,7 @@ class RemedyFinder:
         examples = {member.template: member for member in members}
         frequent = Counter(member.template for member in members).most_common(_MAX_TEMPLATES)
         cycles = [self._reader.new_cycle(examples[template], self._read.profile) for template, _ in frequent]
+        # `filter` gives a nonzero code for each rejected candidate.
         return next((cycle for cycle in cycles if cycle.filter().all()), cycles[0])
 
     async def _prove(
@@ -347,7 +355,7 @@ class RemedyFinder:
         rollout = request.rollout
         if proposal.edit and rollout and rollout.is_kept_outdated(item):
             return None  # the edit would correct an earlier template, which can no longer be changed
-        if proposal.edit and item.is_daemon and item.admitted is None and not item.group:
+        if proposal.edit and item.is_daemon and not _is_manifest(item) and not item.group:
             # The Pods of all Nodes share the template that is edited.
             request = replace(request, tree=self._with_replicas(item, revision_name(item)))
             is_local = False
@@ -384,6 +392,7 @@ class RemedyFinder:
         if not changes_cluster:
             effort.spend(len(state.candidates) * (1 if is_local else len(request.members)))
             return await self._placed(self._reader, request, proposal)
+        # For a local request, fork just the changed candidates and the one to copy. None means the whole cluster.
         only = None
         if is_local and not proposal.related:
             model = state.candidate_named(request.item.pool, remedy.like)
@@ -400,6 +409,7 @@ class RemedyFinder:
         remedy = proposal.remedy
         copied = len(state.items) + len(state.candidates)
         if only is not None:
+            # Each candidate, and the items on it.
             copied = sum(1 + len(list(state.occupancy.ledger.items_on(uid))) for uid in only)
         copied += len(state.related) // search.RELATED_PER_OBJECT + remedy.added + len(request.members)
         # Even the smallest fork copies the tables of all items.
@@ -420,21 +430,34 @@ class RemedyFinder:
         if proposal.related and not item.group:
             # A claim concerns only the replicas that use it. Each replica of a StatefulSet has its own.
             users = tuple(member for member in request.members if member.spec == item.spec)
-            tree = Leaf("", len(users), users)
+            tree = _as_gang(users)
         if proposal.edit is not None:
             tree = _edited(tree, proposal.edit)
         trial = Trial(reader.state, [awaited.uid for awaited in proposal.remedy.awaited])
         engines = reader.engines_of(self._read.profile)
         context = PlacementContext(reader.state, engines, reader.kinds, trial, self._pause)
         # Items without a group are placed one by one, so an arrangement that only a search finds would not happen.
+        # `skip` only saves work, in the topology domains that cannot win.
         outcome = await evaluate(context, tree, search=bool(item.group), skip=True)
         pending = sum(len(leaf.pending) for leaf in leaves(tree))
         if not outcome.fits or (request.needs_all and len(outcome.placed) < pending):
             return None
+        # A member with a constraint that Berth cannot evaluate would stay Pending, so nothing is proven.
         if await if_unjudged(reader, outcome.placed, self._read.profile, self._pause):
             return None
         candidates = [reader.state.candidates.get(placed.candidate) for placed in outcome.placed]
+        # A candidate may have been deleted during the evaluation.
         return None if None in candidates else [candidate.name for candidate in candidates if candidate]
+
+
+def _as_gang(items: Sequence[Item]) -> Leaf:
+    """Return a made-up gang without a topology key, which fits only if all the items do."""
+    return Leaf(name="", minimum=len(items), pending=tuple(items))
+
+
+def _is_manifest(item: Item) -> bool:
+    """Whether the item comes from the request. An item of the cluster has no simulated admission."""
+    return item.admitted is not None
 
 
 def _topology_keys(tree: Tree) -> Iterator[str]:
@@ -465,7 +488,8 @@ def _edited(tree: Tree, edit: Callable[[Item], Item]) -> Tree:
     """Return the tree with the edit applied to each pending member."""
     if isinstance(tree, Leaf):
         # Equal items are placed by counting if they share their spec, so each template is edited once.
-        edited = {template: edit(item) for template, item in {item.template: item for item in tree.pending}.items()}
+        examples = {item.template: item for item in tree.pending}
+        edited = {template: edit(item) for template, item in examples.items()}
         pairs = ((item, edited[item.template]) for item in tree.pending)
         return replace(tree, pending=tuple(replace(item, spec=new.spec, requests=new.requests) for item, new in pairs))
     return replace(tree, children=tuple(_edited(child, edit) for child in tree.children))

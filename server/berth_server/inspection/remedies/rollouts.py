@@ -101,6 +101,7 @@ class CurrentRollout:
     @property
     def is_updating(self) -> bool:
         """Whether some Pods have yet to get the current template."""
+        # A bound Pod that the controller keeps, as below a partition or under OnDelete, is not waiting for an update.
         return any(not (pod.node and self._model.keeps(pod)) for pod in self._outdated)
 
     @property
@@ -129,7 +130,7 @@ class CurrentRollout:
             # Without the old Pods, a custom plugin sees Nodes that it did not see before, and may fail on one.
             with suppress(CustomPluginError):
                 rejections = reader.new_cycle(item, profile, Trial(reader.state, old)).filter()
-                if not rejections.all():
+                if not rejections.all():  # some Node is feasible
                     yield _KEEPS_OLD_PODS
 
     def is_outdated(self, item: Item) -> bool:
@@ -154,11 +155,14 @@ class CurrentRollout:
         target = self._model.target
         index = self._index_of_outdated(item)
         stored = self._census.stored.get(target)
-        if index is None or self.is_kept_outdated(item) or stored is None or not stored.spec.template:
-            return item
+        if index is None or self.is_kept_outdated(item):
+            return item  # it will not be replaced
+        if stored is None or not stored.spec.template:
+            return item  # the current template is not known
         manifest = pod_manifest(stored.manifest(item.namespace), target)
         if self._is_stateful_set and manifest.numbered and not needs_of(item).ephemeral:
-            manifest = manifest.numbered(index)[0]  # the successor inherits the claims, and so their zone
+            # The Pod with the same ordinal inherits the claims, and so their zone.
+            manifest, *_claims = manifest.numbered(index)
         return reader.hypothetical(manifest, "template", is_copy=True)
 
     def has_claim_template(self, item: Item, claim: str) -> bool:
@@ -174,7 +178,10 @@ class CurrentRollout:
 
     def acts_on(self, proposal: Proposal) -> bool:
         """Whether the controller would create or delete Pods after the change, so that it needs a rehearsal."""
-        if self._model.policy.is_paused or proposal.related or proposal.remedy.awaited:
+        if self._model.policy.is_paused:
+            return False
+        # A change of a claim, or a wait for terminating Pods, is tried on the Pending Pods alone.
+        if proposal.related or proposal.remedy.awaited:
             return False
         if self.is_updating or self._uncreated:
             return True
@@ -184,7 +191,10 @@ class CurrentRollout:
     def _rehearsal_count(self, proposal: Proposal) -> int:
         """Return how often to rehearse. Where Pods make room for others, ties and timing can decide the end."""
         stops_pods = self.replaced or (proposal.edit and self.unplaced < self.size)
-        return max(min(_MAX_REHEARSED_PODS // max(self.size, 1), _MAX_REHEARSALS), 1) if stops_pods else 1
+        if not stops_pods:
+            return 1
+        affordable = _MAX_REHEARSED_PODS // max(self.size, 1)
+        return max(min(affordable, _MAX_REHEARSALS), 1)
 
     async def rehearse(self, survey: Survey, proposal: Proposal, effort: search.Effort) -> Remedy | None:
         """Return the remedy with its steps, or None if Pods still wait in any rehearsal.
@@ -217,7 +227,7 @@ class CurrentRollout:
     async def _play(self, rehearsal: Rehearsal, proposal: Proposal) -> _Outcome | None:
         """Apply the proposal in one rehearsal. Return what else that took, or None if the proposal does not help."""
         owner = await rehearsal.join(self._census.key)
-        owner.is_asked_about = True
+        owner.is_asked_about = True  # as opposed to a workload that only competes for capacity
         bound_before = {pod for pod in owner.model.active if pod.node}
         self._apply_proposal(owner, proposal)
         await rehearsal.settle()
@@ -311,10 +321,13 @@ async def _lower_partition(rehearsal: Rehearsal, owner: Participant) -> int | No
     stuck_ordinals = [
         pod.slot - policy.first_ordinal for pod in model.active if not pod.node and pod.revision != model.target
     ]
-    if not stuck_ordinals or (policy.partition is not None and policy.partition <= max(min(stuck_ordinals), 0)):
+    if not stuck_ordinals:
+        return None
+    lowest_stuck = max(min(stuck_ordinals), 0)
+    if policy.partition is not None and policy.partition <= lowest_stuck:
         return None
     # Without a partition, the controller keeps as many ordinals on the earlier template as have it now.
-    partition = 0 if policy.partition is None else max(min(stuck_ordinals), 0)
+    partition = 0 if policy.partition is None else lowest_stuck
     await _set_policy(rehearsal, owner, replace(policy, partition=partition))
     return partition
 
@@ -322,6 +335,7 @@ async def _lower_partition(rehearsal: Rehearsal, owner: Participant) -> int | No
 async def _delete_outdated(rehearsal: Rehearsal, owner: Participant) -> list[str]:
     """Delete the Pending Pods that would get the current template in no other way. Return their names."""
     model = owner.model
+    # Only a Pod of the real cluster has a UID, and a name that the user can delete.
     stuck = [pod for pod in model.active if pod.item.uid and not pod.node and model.must_be_deleted(pod)]
     await rehearsal.remove(stuck)
     await rehearsal.settle()
@@ -343,7 +357,8 @@ def with_steps(proposal: Proposal, item: Item, pending: Sequence[Item], rollout:
     """Return a remedy that was not rehearsed, with the steps that follow from the kind of the Pod's controller."""
     remedy = proposal.remedy
     key = OwnerKey.of_item(item)
-    if rollout and remedy.claim and remedy.claim.storage_class and rollout.has_claim_template(item, remedy.claim.name):
+    reclassed_claim = remedy.claim if remedy.claim and remedy.claim.storage_class else None
+    if rollout and reclassed_claim and rollout.has_claim_template(item, reclassed_claim.name):
         return replace(
             remedy, steps=["The other claims of its StatefulSet need that class too: see volumeClaimTemplates."]
         )

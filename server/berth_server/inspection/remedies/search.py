@@ -10,8 +10,6 @@ Each proof is costly, so the search bisects. For a ladder of 1 to 8 Nodes where 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Any, Final
 
-import numpy as np
-
 from berth_server.api.group_results import PlanGroupResult
 from berth_server.api.requests import ReadOptions
 from berth_server.framework.advice import Ladder, Proposal
@@ -85,6 +83,7 @@ async def search(ladders: Iterable[Ladder], prove: Proof) -> Remedies:
     proven: dict[RemedyKind, Remedy] = {}
     incomplete = False
     for ladder in ladders:
+        # The first proposal shows the ladder's kind of remedy. A kind that is proven already is not searched again.
         kind = ladder.propose(ladder.parts[:1]).remedy.kind
         try:
             if kind not in proven and (remedy := await _lowest(ladder, prove)):
@@ -93,8 +92,9 @@ async def search(ladders: Iterable[Ladder], prove: Proof) -> Remedies:
             incomplete = True
         except CustomPluginError:
             continue  # an item on which a plugin fails is not placed
-        # Nothing needs to be changed for a request that only has to wait, or whose template is fixed already.
-        if len(proven) == MOST or RemedyKind.WAIT in proven or RemedyKind.DELETE in proven:
+        # Nothing needs to be changed for a request that only has to wait, or only needs its outdated Pods deleted.
+        needs_no_change = RemedyKind.WAIT in proven or RemedyKind.DELETE in proven
+        if len(proven) == MOST or needs_no_change:
             break
     return Remedies(list(proven.values()), incomplete)
 
@@ -116,6 +116,7 @@ async def _lowest(ladder: Ladder, prove: Proof) -> Remedy | None:
             enough = middle
         else:
             too_few = middle
+    # In a set, any subset of the parts is a proposal too, so some of the first parts may be needless.
     if ladder.is_set and enough <= _MAX_PRUNED:
         return await _without_needless_parts(ladder, parts[:enough], prove) or best
     return best
@@ -153,14 +154,15 @@ def waiting(terminating: Sequence[Item], afterwards: Cycle) -> Iterator[Ladder]:
 
     The ladder begins with the items on the candidates that are feasible afterwards.
     """
-    feasible = afterwards.filter() == 0
+    feasible = afterwards.filter() == 0  # for each candidate, whether no filter rejects it
     if not feasible.any():
         return
     row_of = afterwards.view.columns.row_of_name
-    is_useful = np.append(feasible, False)  # the last entry is for unknown candidates
 
     def rank(item: Item) -> tuple[bool, str, str, str]:
-        return not is_useful[row_of.get(item.assigned_name, -1)], item.assigned_name, item.namespace, item.name
+        row = row_of.get(item.assigned_name)
+        is_useful = row is not None and feasible[row]
+        return not is_useful, item.assigned_name, item.namespace, item.name
 
     yield Ladder(sorted(terminating, key=rank), _awaiting, is_set=True)
 

@@ -49,6 +49,7 @@ async def simulate_with_remedies(simulator: Simulator, request: SimulateRequest)
         # Each proof copies the cluster, so its size decides how many proofs one request can afford.
         size = len(simulation.fork.items) + len(simulation.fork.candidates) + sum(step.items for step in results)
         size += len(simulation.fork.related) // search.RELATED_PER_OBJECT
+    # A `fill` step asks how many copies fit, so it has no number that a remedy could reach.
     if pool is None or any(step.fill for step in request.steps):
         return replace(result, results=results)
     effort = search.Effort(search.FOR_ONE_REQUEST, reader.clock, request.read)
@@ -68,7 +69,8 @@ async def _examined(simulation: Simulation, request: SimulateRequest, steps: Seq
     pool = None
     missing = sum(step.items - step.items_placed for step in steps if not step.fits)
     for index, (step, (_, subject)) in enumerate(zip(steps, simulation.steps, strict=True)):
-        if step.verdict.code is not VerdictCode.UNSCHEDULABLE or step.step.per_candidate:
+        is_daemon_set = step.step.per_candidate  # it gets no remedies here
+        if step.verdict.code is not VerdictCode.UNSCHEDULABLE or is_daemon_set:
             continue
         shortage = await _shortage(reader, request, step, subject, missing, pause)
         if shortage is not None:
@@ -83,7 +85,7 @@ async def _examined(simulation: Simulation, request: SimulateRequest, steps: Seq
 def additions(pool: PoolKey, remedy: Remedy) -> list[Add]:
     """Return the change that adds the candidates of a remedy, if it has any."""
     like = CandidateKey(pool.kind, pool.namespace, remedy.like)
-    return [Add("remedy", like, remedy.added, {})] if remedy.added else []
+    return [Add(field="remedy", what=like, count=remedy.added, capacity={})] if remedy.added else []
 
 
 def apply(proposal: Proposal, fork: Fork) -> None:
@@ -105,8 +107,10 @@ async def _shortage(
     shortage = None
     by_spec = {item.spec: item async for item in pause.each(_items(reader, subject))}
     async for item in pause.each(by_spec.values()):
-        if not reader.kind(item).advice.proposes or reader.kind(item).eligibility.settled(item):
-            return None
+        if not reader.kind(item).advice.proposes:
+            return None  # its kind has no remedies
+        if reader.kind(item).eligibility.settled(item):
+            return None  # it cannot be scheduled as it is, for example because it is invalid
         cycle = reader.new_cycle(item, request.read.profile)
         domain = search.nearest_domain(step.group)
         shortage = Shortage(cycle, cycle.verdicts(), reader.state, missing, step.placements, domain)
@@ -172,6 +176,7 @@ async def _prove(
             for item in proposal.remedy.awaited:
                 simulation.fork.delete(item.uid)
             if edit := proposal.edit:
+                # The reader passes each item that it builds from a manifest through `amend`.
                 simulation.reader.amend = lambda item, field: edit(item) if field.startswith(failed) else item
             result = await simulation.run(simulation.steps)
     except PlacementError:  # something that the request names was deleted meanwhile

@@ -121,7 +121,7 @@ async def take(service: PlacementService, config: Config, as_of: int | None, *, 
         redacted=redact,
         config=replace(config, settings={}, certificates={}),
     )
-    queue: list[PendingRow] = []
+    queue: list[PendingRow] = []  # filled below, in short steps
     dump = Dump(
         header,
         related=list(state.related.values()),
@@ -137,7 +137,7 @@ async def take(service: PlacementService, config: Config, as_of: int | None, *, 
     )
     pause = ShortSteps(service.clock)
     for listed in service.queue.listed(pause.is_used_up):
-        if listed is None:
+        if listed is None:  # the time of this step is used up
             await pause()
         else:
             queue.append(service.queue.row(*listed))
@@ -181,7 +181,7 @@ def read(data: bytes, registry: Registry) -> Dump:
 
 def _decode(raw: dict[str, Any], registry: Registry, written_in: int) -> Dump:
     header = decode(raw.pop("header"), registry)
-    shared = decode(raw.pop("shared"), registry)
+    shared = decode(raw.pop("shared"), registry)  # the values that many records refer to by index
     if unknown := raw.keys() - SECTIONS:
         raise UnknownNameError("section", min(unknown))
     # Popping frees the JSON of each section as soon as it is decoded.
@@ -216,7 +216,8 @@ class _Redacting(Encoder):
 
     def __init__(self, dump: Dump, registry: Registry) -> None:
         super().__init__(registry, redact=True)
-        earlier = (value for _, table, _, value in dump.journal if table is Table.GROUPS and value is not None)
+        replaced = (value for _generation, table, _key, value in dump.journal if table is Table.GROUPS)
+        earlier = (group for group in replaced if group is not None)
         # The labels that groups use as topology keys are kept, also for groups that only the undo log still has.
         self._topology_keys = {group.key for group in chain(dump.groups, earlier)}
 

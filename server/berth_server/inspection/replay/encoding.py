@@ -43,6 +43,7 @@ class Encoder:
         """The index in `shared` of each value, by its `id`."""
         # Each dump gets a random key, so that a reader cannot reverse a pseudonym by hashing guesses.
         self._key = secrets.token_bytes(32) if redact else b""
+        self._redacts = redact
 
     def encode(self, value: Any) -> Any:
         """Return JSON values. Raises TypeError for a value that could not be decoded again."""
@@ -53,6 +54,7 @@ class Encoder:
         if (record := self._records.get(type(value))) is not None:
             return self._record(value, record)
         match value:
+            # A key that begins with $ would be taken for a tag.
             case Mapping() if all(type(key) is str and not key.startswith("$") for key in value):
                 return {key: self.encode(child) for key, child in value.items()}
             case Mapping():
@@ -88,16 +90,17 @@ class Encoder:
             # The types must match too, because `0 == False` and the decoder would restore the default.
             if type(child) is type(field.default) and child == field.default:
                 continue
-            if field.redaction and self._key:
+            if field.redaction and self._redacts:
                 if field.redaction == OMITTED:
                     continue
                 child = self.pseudonyms(child) if field.redaction == PSEUDONYM else child
+            # `record.shared` names the field whose value many records share.
             encoded[name] = self._reference(child) if name == record.shared else self.encode(child)
         return encoded
 
     def _reference(self, value: object) -> dict[str, int]:
         number = self._numbers.setdefault(id(value), len(self.shared))
-        if number == len(self.shared):
+        if number == len(self.shared):  # the value is new
             self.shared.append(value)
         return {"$ref": number}
 

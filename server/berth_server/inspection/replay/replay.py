@@ -41,7 +41,7 @@ class Comparison(Enum):
     IDENTICAL = "identical"
     DIFFERENT = "different"
     FEASIBLE = "feasible"
-    """The choice is a preemption or cannot be repeated (see Basis), but the filters accept its placements."""
+    """The choice is a preemption or was not made on a single snapshot, but the filters accept its placements."""
     SKIPPED = "skipped"
     """The undo log lacks the decision's state, or the state changed while a preemption was checked."""
 
@@ -100,16 +100,18 @@ def _steps(dump: Dump) -> Iterator[_ReplayStep]:
     """
     reserved_at = defaultdict(list)  # item UID -> the generations at which it was reserved
     for generation, table, uid, before in dump.journal:
-        if table is Table.HOLDS and before is None:
+        is_new_reservation = table is Table.HOLDS and before is None
+        if is_new_reservation:
             reserved_at[uid].append(generation)
     for decision in dump.decisions:
         steps = []
         if decision.basis is Basis.SNAPSHOT:
-            steps.append(_ReplayStep(decision.generation, decision, None))
+            steps.append(_ReplayStep(decision.generation, decision, placement=None))
         else:
             for placement in decision.result.placements:
                 earlier = (at for at in reserved_at[placement.uid] if at <= decision.generation)
-                # -1 is below every horizon, so a decision is skipped if the log has lost one of its reservations.
+                # The horizon is the oldest generation that the log can restore. -1 is below every horizon, so a
+                # decision is skipped if the log has lost one of its reservations.
                 steps.append(_ReplayStep(max(earlier, default=-1), decision, placement))
         if all(step.generation >= dump.header.horizon for step in steps):
             yield from steps
@@ -136,8 +138,11 @@ async def _check_preemption(service: PlacementService, decision: Decision, preem
         if state.groups.priority_of(state.items[victim.uid]) >= priority:
             return _refused(f"{victim.name} does not have a lower priority")
     placed = [Placed(state.items[nomination.uid], nomination.candidate_uid) for nomination in preempted.nominations]
+    # The plan did not count the `ignored` items, so they are treated as gone, like the victims.
     gone = [*preempted.ignored, *(victim.uid for victim in preempted.victims)]
+    # The ended items whose devices and volumes the plan could treat as released.
     departed = departed_for(service.reader, (member.item for member in placed))
+    # `never` is the pause: a replay has no other tasks to yield to.
     problem = await misfit(service.reader, decision.profile, placed, gone, never, departed)
     return _refused(problem) if problem else decision.result
 
@@ -147,8 +152,11 @@ def _decide_item(service: PlacementService, decision: Decision) -> Result:
     kind = service.reader.kind(item)
     cycle = service.reader.engine(decision.profile, item.kind).cycle(item, service.state.view(item))
     codes = cycle.filter()
-    diagnosis = summarize(cycle, np.bincount(codes, minlength=1).tolist(), kind)
-    return decision_results.of_cycle(cycle, chosen(cycle, cycle.choose(codes)), diagnosis)
+    candidates_by_code = np.bincount(codes, minlength=1).tolist()
+    diagnosis = summarize(cycle, candidates_by_code, kind)
+    top_scoring = cycle.choose(codes)
+    row = chosen(cycle, top_scoring)  # applies what overrides the scores, such as a nomination
+    return decision_results.of_cycle(cycle, row, diagnosis)
 
 
 async def _decide_group(service: PlacementService, root: Group, decision: Decision) -> Result:
@@ -159,7 +167,8 @@ async def _decide_group(service: PlacementService, root: Group, decision: Decisi
     # A decision does not say which of the overlapping runs of a gang it was about. So each run is evaluated, and one
     # that gives the recorded result is enough.
     results = []
-    for run in [run async for run in trees.each_run(ready)] or [ready]:
+    runs = [run async for run in trees.each_run(ready)]
+    for run in runs or [ready]:
         outcome = await evaluate(trees.context(decision.profile), run.tree, Rejections(service.kinds))
         results.append(decision_results.of_group(service.state, outcome))
     recorded = msgspec.json.encode(decision.result)
@@ -177,4 +186,5 @@ def _rejected(service: PlacementService, placement: Placement, profile: str) -> 
 
 
 def _refused(message: str) -> Result:
-    return Result((), Diagnosis(0, 0, (), message))
+    """Return a result without placements, which differs from the recorded one and says why."""
+    return Result((), Diagnosis(considered=0, feasible=0, reasons=(), message=message))

@@ -30,7 +30,7 @@ class Restored:
             service.state.put_group(group)
         for item in dump.items:
             service.state.put_item(item)
-            service.cycle.rivals.follow(None, item)
+            service.cycle.rivals.follow(None, item)  # notes it as new, if it is a pending Pod of another scheduler
         for reservation in dump.reservations:
             service.reservations.restore(reservation)
         for holder, assumed in dump.assumed:
@@ -40,18 +40,20 @@ class Restored:
             if row.key.uid in service.state.items or service.state.groups.get(row.key.uid) is not None:
                 service.queue.restore(row)
         service.decisions.restore(dump.decisions)
-        service.state.take_events()
+        service.state.take_events()  # drops the events, so that loading wakes nothing in the queue
         service.state.generation = dump.header.generation
 
     def rewind(self, generation: int) -> None:
         """Undo every change since `generation`, which the undo log must still cover. The queue is not rewound."""
-        # An entry is (the generation before the change, table, key, the replaced value or None).
-        while self._undo and self._undo[-1][0] >= generation:
-            _, table, key, value = self._undo.pop()
-            if value is None:
+        while self._undo:
+            generation_before, table, key, replaced_value = self._undo[-1]
+            if generation_before < generation:
+                break
+            self._undo.pop()
+            if replaced_value is None:  # the change has added the key
                 self._remove(table, key)
             else:
-                self._put(table, key, value)
+                self._put(table, key, replaced_value)
         self._service.state.take_events()
 
     def _put(self, table: Table, key: Any, value: Any) -> None:
@@ -61,10 +63,13 @@ class Restored:
             case Table.RELATED:
                 state.put_related(value)
             case Table.CANDIDATES:
-                # Use the availability from the dump instead of evaluating the heartbeat again. A candidate has one code
-                # of availability for each `Pulse`, in that order, so the position of the dump's code gives the pulse.
+                # Use the availability from the dump instead of evaluating the heartbeat again. A `Pulse` is the status
+                # of a heartbeat: fresh, stale or skewed. A candidate has one code of availability for each, in that
+                # order,
+                # so the position of the dump's code gives the pulse.
                 candidate, availability = value
-                pulse = Pulse((candidate.unavailable, *(candidate.silent or ())).index(availability))
+                codes_by_pulse = (candidate.unavailable, *(candidate.silent or ()))
+                pulse = Pulse(codes_by_pulse.index(availability))
                 state.put_candidate(candidate, monotonic=0.0, wall=0, pulse=pulse)
             case Table.GROUPS:
                 state.put_group(value)
@@ -72,6 +77,7 @@ class Restored:
                 state.put_item(value)
                 if key in self._orphaned:
                     state.reserve(value, *self._orphaned.pop(key))
+            # A reservation. Its key is the item's UID, and its value is the candidate's UID and name.
             case Table.HOLDS if key in state.items:
                 state.reserve(state.items[key], *value)
             case Table.HOLDS:

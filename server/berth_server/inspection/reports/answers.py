@@ -45,15 +45,16 @@ class NamespaceReports:
 
     @property
     def _now(self) -> int:
-        # The time of files is a guess, and an Event may have been repeated since.
+        # The time of files is a guess, and an Event may have been repeated since. Then the newest Event gives the time.
         return max(self._clock_time, self._reading.newest) if self._is_stopped else self._clock_time
 
     async def of_pod(self, ref: ExistingItem, answer: ExplainResult) -> ExplainResult:
         """Complete the answer for an item. Nothing is read unless it is a Pod that is in trouble or has restarted."""
-        pod = self._state.items.get(ref.uid or self._state.item_uids.get((ref.kind, ref.namespace, ref.name), ""))
+        uid = ref.uid or self._state.item_uids.get((ref.kind, ref.namespace, ref.name), "")
+        pod = self._state.items.get(uid)
         if pod is None or not (unready.has_trouble(pod) or unready.restarts_of(pod)):
             return answer
-        around = subjects.around(self._state, pod)
+        around = subjects.around(self._state, pod)  # the Pod first, then its claims and its owners
         listed = await self._reading.events(around)
         own_events = listed[0]
         reports = self._reports_of_events(pod, answer, zip(around, listed, strict=True))
@@ -63,6 +64,7 @@ class NamespaceReports:
             cause = replace(cause, facts=[fact for fact in cause.facts if "`kubectl describe pvc/" not in fact])
             answer = replace(answer, cause=cause)
         if cause and cause.reason == events.CREATING:
+            # Only Events say why a Pod stays in ContainerCreating, so say so if there are none to read.
             self._reading.call.note_if_without_events()
         if cause and kueue.ADMISSION_GATE in pod.gates:
             if held := await kueue.held(self._reading, around, pod.labels):
@@ -105,7 +107,7 @@ class NamespaceReports:
 
     async def of_workload(self, entry: Stalled) -> Stalled:
         """Complete the entry of a workload that lacks Pods, with Kueue's reason and the Events of its controllers."""
-        lack = entry.lack
+        lack = entry.lack  # what the controller's status says about the missing Pods, or None if Berth has no status
         titles = lack.owners if lack else [f"{entry.kind}/{entry.name}"]
         owners = [subjects.titled(self._state, entry.namespace, title) for title in reversed(titles)]
         cause = entry.cause
@@ -126,6 +128,7 @@ class NamespaceReports:
 
     async def _decisions(self, pod: Item, own_events: Sequence[Event]) -> Sequence[Report]:
         """Return what the autoscalers have decided for a Pod or, if it has one, for its group."""
+        # The other Pods that name the same group.
         uids = self._state.groups.naming(pod.namespace, pod.group) - {pod.uid} if pod.group else ()
         members = (self._state.items[uid] for uid in uids)
         others = sorted(subjects.itself(member) for member in members if member.kind == POD and is_waiting(member))
@@ -147,12 +150,13 @@ def _refused(refusal: Report, namespace: str, state: ClusterState) -> Cause:
     Usually the API server has refused a Pod. But the StatefulSet controller uses the same reason when it waits for a
     deleted claim to go away, without asking the API server.
     """
-    if claim := _DELETED_CLAIM.search(refusal.message):
-        command = f"kubectl get pvc/{claim[1]} -n {namespace} -o yaml"
+    if match := _DELETED_CLAIM.search(refusal.message):
+        claim = match[1]
+        command = f"kubectl get pvc/{claim} -n {namespace} -o yaml"
         fact = f"The claim is created again once its metadata.finalizers are empty: see `{command}`."
-        stored = state.related.get((POD, PersistentVolumeClaim.kind, namespace, claim[1]))
-        finalizers = volumes.of_deleted_claim(claim[1], stored.value if stored else None)
-        return Cause(NOT_CREATED, f"claim {claim[1]} is being deleted", [*finalizers, fact])
+        stored = state.related.get((POD, PersistentVolumeClaim.kind, namespace, claim))
+        finalizers = volumes.of_deleted_claim(claim, stored.value if stored else None)
+        return Cause(NOT_CREATED, f"claim {claim} is being deleted", [*finalizers, fact])
     return Cause(REFUSED, f"the API server refuses them: {refusal.message}")
 
 
@@ -161,7 +165,9 @@ def _answers_only_by_event(pod: Item) -> bool:
 
     Some schedulers, such as that of Fargate, write only Events. Their rules are not those that Berth evaluates.
     """
-    return not (routing_of(pod).is_ours or pod.gates) and stalls.unserved(pod) is not None
+    if routing_of(pod).is_ours or pod.gates:
+        return False  # Berth is its scheduler, or no scheduler has tried it yet
+    return stalls.unserved(pod) is not None
 
 
 def _led_by_scheduler(answer: ExplainResult, pod: Item, reports: Sequence[Report]) -> ExplainResult:
@@ -184,6 +190,7 @@ def _needs_node(answer: ExplainResult, pod: Item) -> bool:
 
 def _repeats(event: Event, answer: ExplainResult, pod: Item) -> bool:
     """Whether the answer already says what the Event does."""
+    # `program` is the component that wrote the Event, or "" if the Event does not say.
     is_of_scheduler = event.program in ("", pod.scheduler, _OF_BERTH) or event.text == pod.message
     # The Pod's condition has the scheduler's last word, which the answer quotes unless Berth has a finding of its own.
     has_finding = pod.message or (isinstance(answer.plan.result, Unschedulable) and not _answers_only_by_event(pod))
@@ -201,6 +208,7 @@ def _repeats(event: Event, answer: ExplainResult, pod: Item) -> bool:
 def _gated_by(held: kueue.Unadmitted, cause: Cause, pod: Item) -> Cause:
     """Put Kueue's reason in place of the cause "it has a scheduling gate", which becomes a fact."""
     facts = [*held.facts, f"It has the scheduling gate {', '.join(pod.gates)}.", *cause.facts]
+    # `public` is the message for callers who may not list Nodes. It changes too, if the cause has one.
     return replace(cause, message=held.message, facts=facts, public=cause.public and held.message)
 
 

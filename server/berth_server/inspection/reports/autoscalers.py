@@ -26,6 +26,8 @@ NODE_COMING: Final = "NodeComing"
 _TRIGGERED: Final = "TriggeredScaleUp"
 _FAILED: Final = "FailedScaleUp"
 _NOMINATED: Final = "Nominated"
+_DECISION: Final = "decision"
+_FAILURE: Final = "failure"
 _NODE: Final = re.compile(r" node/([^\s,]+)")
 """The Node that an Event of Karpenter names."""
 _NEEDLESS: Final = (RemedyKind.REQUESTS, RemedyKind.SELECTOR, RemedyKind.TOLERATION, RemedyKind.ADD)
@@ -52,8 +54,10 @@ class NodeArrivals:
 
         Cluster Autoscaler writes no further Event when its Nodes are there, so only the Nodes show that.
         """
+        # An Event that names no sizes asks for one Node.
         wanted = sum(int(after) - int(before) for before, after in _GROWTH.findall(request.text)) or 1
         nodes = self._view.pool.candidates()
+        # An Event without a time has 0, and then no Node counts as newer.
         new = [node for node in nodes if facts_of(node).created > request.last_seen > 0]
         # A cloud's name for a group contains the name in the label of its Nodes, as `eks-gpu-4c2f` does `gpu`.
         if named := {group for group in self._groups if group in request.text}:
@@ -62,6 +66,7 @@ class NodeArrivals:
 
     @cached_property
     def _groups(self) -> set[str]:
+        """The names of the node groups that have Nodes."""
         return set(map(node_group_of, self._view.pool.candidates())) - {""}
 
     def _has_started(self, node: Candidate) -> bool:
@@ -71,7 +76,7 @@ class NodeArrivals:
         GPUs.
         """
         facts = facts_of(node)
-        if facts.conditions:
+        if facts.conditions:  # only the unhealthy conditions are kept
             return not facts.is_starting  # a Node that is unhealthy and no longer starting has come, and is broken
         has_startup_taint = any(taint.is_defect for taint in facts.taints)
         has_devices = all((node.capacity or {}).get(resource) for resource in self._extended)
@@ -87,8 +92,8 @@ def is_of_autoscaler(event: Event) -> bool:
 
 def decisions(events: Sequence[Event], now: int, nodes: NodeArrivals) -> list[Report]:
     """Return each autoscaler's last decision about one Pod, and its last failure. `events` has the oldest first."""
-    # `last` is by (autoscaler, whether it is a failure). `overdue` has each autoscaler's first overdue request.
-    last: dict[tuple[str, bool], Report] = {}
+    # `last` is by (autoscaler, _DECISION or _FAILURE). `overdue` has each autoscaler's first overdue request.
+    last: dict[tuple[str, str], Report] = {}
     overdue: dict[str, Report] = {}
     for event in events:
         if not (is_of_autoscaler(event) and is_recent(event, now)):
@@ -98,14 +103,15 @@ def decisions(events: Sequence[Event], now: int, nodes: NodeArrivals) -> list[Re
             overdue.setdefault(event.program, report)
         elif report.meaning is ReportMeaning.NODE_COMING and event.program in overdue:
             # An autoscaler retries for ever, so a new request promises no more than the one that has not helped.
-            last.setdefault((event.program, True), overdue[event.program])
+            last.setdefault((event.program, _FAILURE), overdue[event.program])
             report = replace(report, meaning=ReportMeaning.PROGRESS)
         elif report.meaning is ReportMeaning.NODE_COMING and not _NODE.search(event.text) and nodes.have_come(event):
+            # The Event names no Node, so only the new Nodes show that the request was met.
             report = replace(report, meaning=ReportMeaning.NODE_ARRIVED)
         # Only a failure has the cloud's reason. It stays beside the retry or the backoff that follows it.
-        is_failure = event.reason == _FAILED
-        last.pop((event.program, False), None)
-        last[event.program, is_failure] = report
+        sort = _FAILURE if event.reason == _FAILED else _DECISION
+        last.pop((event.program, _DECISION), None)
+        last[event.program, sort] = report
     return list(last.values())
 
 
@@ -131,10 +137,12 @@ def of_group(members: Sequence[Sequence[Report]]) -> Sequence[Report]:
     """
 
     def rank(reports: Sequence[Report]) -> int:
+        """Return 3 for a problem, 2 for a coming Node, and otherwise the number of meanings: 0 without a decision."""
         meanings = {report.meaning for report in reports}
         if ReportMeaning.NODE_COMING in meanings:
             return 2
-        return 3 if meanings - {ReportMeaning.NODE_EXISTS, ReportMeaning.NODE_ARRIVED} else len(meanings)
+        problems = meanings - {ReportMeaning.NODE_EXISTS, ReportMeaning.NODE_ARRIVED}
+        return 3 if problems else len(meanings)
 
     return max(members, key=rank)
 
@@ -142,6 +150,7 @@ def of_group(members: Sequence[Sequence[Report]]) -> Sequence[Report]:
 def led_by_coming_node(answer: ExplainResult, cause: Cause, whom: str) -> ExplainResult:
     """Make the coming Node the cause, and drop the remedies that it makes needless. `whom` is "it" or "its group"."""
     clause = f"a Node is coming for {whom}"
+    # `public` is the message for callers who may not list Nodes. None means that nothing needs hiding.
     public = None if cause.public is None else f"{clause}; for now, {cause.public}"
     remedies = [remedy for remedy in answer.remedies if remedy.kind not in _NEEDLESS]
     return replace(

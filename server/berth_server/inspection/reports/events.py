@@ -96,12 +96,13 @@ def _topic(event: Event) -> Hashable:
 
 def is_outdated(event: Event, subject: ReportSubject, pod: Item) -> bool:
     """Whether the present state of a Pod, or of its claim or owner, shows that a warning no longer holds."""
-    stored = subject.stored
-    stall = routing_of(pod).stall
-    if event.reason == REFUSED:
+    stored = subject.stored  # the claim or the owner, as the state has it
+    stall = routing_of(pod).stall  # what the kubelet reports as holding the Pod up, if anything
+    if event.reason == REFUSED:  # a controller's FailedCreate
         return subject.has_all_pods
     if event.reason in _BEFORE_BINDING:
         claim = stored.value if stored else None
+        # The warning is over once the claim, or else the Pod, is bound.
         return bool(claim.volume) if isinstance(claim, ClaimFacts) else pod.assigned
     has_containers = stall is not None and stall.reason != CREATING
     return has_containers and event.reason in (*_BEFORE_CONTAINERS, _PULLING)
@@ -109,6 +110,7 @@ def is_outdated(event: Event, subject: ReportSubject, pod: Item) -> bool:
 
 def plain_text(text: str | None) -> str:
     """Return another program's text as one bounded line without control characters."""
+    # Cut first, so that a huge text costs little. `shortened` then cuts to the final length.
     printable = "".join(char if char.isprintable() else " " for char in (text or "")[: 2 * _LONGEST])
     return shortened(printable, _LONGEST)
 

@@ -38,9 +38,11 @@ async def held(
         fact = f"Berth sees no Workload for it: see `kubectl get workloads.kueue.x-k8s.io -n {reading.namespace}`."
         return Unadmitted(f"it waits for Kueue to admit it from LocalQueue {queue}", [fact]) if queue else None
     workload = max(workloads, key=lambda workload: workload.metadata.creation_timestamp or "")
+    # `condition` finds a condition only if it has the given status, by default True.
     if workload.condition("Admitted") and not workload.condition("Evicted"):
         return None
     name = plain_text(workload.metadata.name)
+    # Conditions with the same message are quoted once.
     by_message = {plain_text(message or reason): plain_text(reason) for reason, message in _reasons(workload)}
     reports = [
         Report(ReportMeaning.NOT_ADMITTED, "kueue", "Workload", name, reason, message)

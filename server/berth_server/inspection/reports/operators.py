@@ -18,10 +18,13 @@ async def with_deployments(reading: Reading, steps: Sequence[Step]) -> list[Step
     # (namespace, `Kind/name` of an owner) -> the names of its Deployments.
     controlled: dict[tuple[str, str], list[str]] = defaultdict(list)
     unread: set[str] = set()
+    # A step's `owner` is the `Kind/name` of the custom resource that the step stands in for, or "".
     for namespace in sorted({step.what.namespace for step in steps if step.owner}):
         page = await reading.first_page([DEPLOYMENTS], Conditioned, namespace)
-        # Files without any Deployment are read in full, and leave no note.
-        if page.cut_from or (reading.notes and not page.is_whole):
+        has_more_pages = page.cut_from is not None
+        # A failed list leaves a note. Files without any Deployment leave none, and count as read in full.
+        has_failed = reading.notes and not page.is_whole
+        if has_more_pages or has_failed:
             unread.add(namespace)
         for name, (deployment, *_) in page.by_name.items():
             for owner in deployment.metadata.owner_references or ():

@@ -73,6 +73,7 @@ async def owned_by(state: ClusterState, reading: Reading, namespace: str, worklo
         if owner_title not in titles
         and (has_found_nothing or _is_alike(owner_title, name) or owners.has_trouble(owner_title))
     ]
+    # The likeliest come first: those with a similar name, and then those with trouble.
     left_out.sort(key=lambda owner_title: (not _is_alike(owner_title, name), not owners.has_trouble(owner_title)))
     return Owned(frozenset(titles), [*_notes(title, guessed, left_out), *reading.notes])
 
@@ -109,7 +110,7 @@ class _Owners:
         """List the readable kinds that have Pods here, and note each of their objects under its owners."""
         for kind in sorted(set(map(_kind_of, self.tops)) & _READABLE.keys()):
             page = await reading.first_page([_READABLE[kind]], Conditioned, namespace)
-            if page.cut_from:
+            if page.cut_from:  # the resource has more objects than this page
                 reading.note_limit(page.cut_from)
             for name, (stored, *_) in page.by_name.items():
                 self._traced.add(f"{kind}/{name}")
@@ -155,7 +156,8 @@ def _is_named_after(title: str, owner: str) -> bool:
 
 def _is_alike(title: str, name: str) -> bool:
     """Whether the title contains the name as a word, as StrimziPodSet `a-brokers` does that of Kafka `a`."""
-    return f"-{name}-" in f"-{title.partition('/')[2]}-"
+    _kind, _, own_name = title.partition("/")
+    return f"-{name}-" in f"-{own_name}-"
 
 
 def _notes(workload: str, guessed: list[str], left_out: list[str]) -> list[str]:

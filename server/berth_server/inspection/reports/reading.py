@@ -88,7 +88,7 @@ class Reading:
     async def page(self, api: Api, struct: type[T], namespace: str, selectors: Mapping[str, str]) -> _Page[T]:
         """List one page. `first_page` must have checked the caller's right."""
         assert self._lookup is not None
-        found = Found(())
+        found = Found(())  # stays empty if the limit is reached, or the request fails
         self._lists += 1
         if self._lists > MAX_LISTS:
             self.note_limit(api)
@@ -140,6 +140,7 @@ class Reading:
 
 
 def _referred_names(decoded: Event | Conditioned) -> set[str]:
+    """Return the names under which `_Page.by_name` lists an object."""
     if isinstance(decoded, Event):
         return {decoded.about.name}
     if not isinstance(decoded, KueueWorkload):
@@ -173,7 +174,7 @@ class NamespaceReading:
         if self._events is None:
             self._events = await self.call.first_page([CORE_EVENTS], Event, self.namespace)
         pages = [self._events] * len(subjects)
-        if self._events.cut_from is not None:
+        if self._events.cut_from is not None:  # one page does not have all Events, so ask for each subject
             pages = await asyncio.gather(*map(self._events_named_like, subjects))
         listed = [
             # Times have whole seconds. A name ends with the nanosecond of the first occurrence.
@@ -198,7 +199,7 @@ class NamespaceReading:
         if self._workloads is None:
             self._workloads = await self.call.first_page(KUEUE_VERSIONS, KueueWorkload, self.namespace)
         owned = _owned(self._workloads, owners)
-        api = self._workloads.cut_from
+        api = self._workloads.cut_from  # None unless there are more Workloads than the first page has
         if api is not None and selector and not owned:
             owned = _owned(await self.call.page(api, KueueWorkload, self.namespace, selector), owners)
         if api is not None and not owned:

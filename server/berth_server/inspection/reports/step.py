@@ -65,7 +65,9 @@ class ReportStep:
         """Complete the result of ExplainPending: each cause's example, and each workload that lacks Pods."""
         reading = self.reading(request)
         answer = await self._with_own_state(reading, request, answer)
-        if request.workload and not (answer.selected or answer.stalled or answer.workload):
+        # `selected` counts the workload's Pods, `stalled` says that Pods are missing, and `workload` is its own status.
+        has_found_something = answer.selected or answer.stalled or answer.workload
+        if request.workload and not has_found_something:
             answer = await self._without_pods(reading, request, answer)
         else:
             answer = await self._completed(reading, answer)
@@ -73,9 +75,11 @@ class ReportStep:
 
     async def before_simulation(self, request: SimulateRequest) -> SimulateRequest:
         """Add the Deployments of custom resources. Nothing of them is quoted, so the caller needs no right to them."""
+        # Repeated steps place new copies, which have no Deployments. A step's `owner` is the custom resource that the
+        # step stands in for.
         if request.repeats or not any(step.owner for step in request.steps):
             return request
-        return replace(request, steps=await with_deployments(self._reading(request.read, None), request.steps))
+        return replace(request, steps=await with_deployments(self._reading(request.read, may_list=None), request.steps))
 
     async def _completed(self, reading: Reading, answer: ExplainPendingResult) -> ExplainPendingResult:
         """Add reports to every cause and stalled workload of the answer. The namespaces are read concurrently."""
@@ -89,6 +93,7 @@ class ReportStep:
                 if cause.items[0].namespace == namespace:
                     causes[index] = await reports.of_cause(cause)
             for index, entry in enumerate(answer.stalled):
+                # An entry of kind Pod is a pending resize, and not a workload.
                 if entry.namespace == namespace and entry.kind != POD:
                     stalled[index] = await reports.of_workload(entry)
 
@@ -134,6 +139,7 @@ class ReportStep:
             # A CronJob says only in Events that it cannot start its Jobs.
             return await self._without_pods(reading, request, answer) if kind == "CronJob" else answer
         entry = Stalled(request.namespace, kind, name, cause)
+        # A complete Job has no Pods either, but that is no problem.
         verdict = answer.verdict if cause.reason == workloads.COMPLETE else entry.verdict
         return replace(answer, stalled=[entry], stalled_count=1, verdict=verdict)
 
@@ -149,14 +155,15 @@ class ReportStep:
         kinds = self._reader.kinds
         if not self._is_for_whole_workload(request):
             return answer
-        if watched := {known.lower(): known for known in (*kinds.followed, POD_GROUP)}.get(kind.lower()):
+        watched_kinds = {known.lower(): known for known in (*kinds.followed, POD_GROUP)}
+        if watched := watched_kinds.get(kind.lower()):
             kind = watched
             subject = titled(self._reader.state, request.namespace, f"{watched}/{name}")
             if subject.stored is None or subject.has_all_pods:
                 return answer  # Events outlive their object and its trouble
         unknown = Stalled(request.namespace, kind, name, Cause(NOT_CREATED, "none names it as its owner"))
         entry = await self._within(reading, request.namespace).of_workload(unknown)
-        if entry == unknown:
+        if entry == unknown:  # there are no reports about it
             return answer
         return replace(answer, stalled=[entry], stalled_count=1, verdict=entry.verdict)
 

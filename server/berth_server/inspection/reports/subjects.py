@@ -62,7 +62,8 @@ def itself(pod: Item) -> ReportSubject:
 
 def around(state: ClusterState, pod: Item) -> list[ReportSubject]:
     """Return the Pod, its claims, and its owners from the nearest one up."""
-    generated = [f"ResourceClaim/{name}" for _, name in routing_of(pod).made_claims if name]
+    # The device claims that were created from the Pod's templates.
+    generated = [f"ResourceClaim/{name}" for _entry, name in routing_of(pod).made_claims if name]
     owners = [owner for owner in reversed(pod.owners) if not owner.startswith(_OF_NODE)]
     titles = dict.fromkeys([*pod.claim_names, *generated, *owners])
     return [itself(pod), *(titled(state, pod.namespace, title, pod.arrival) for title in titles)]
@@ -86,5 +87,6 @@ def _workloads_owing(state: ClusterState, namespace: str, group: str) -> Iterato
 def _group_of(controller: Related) -> str:
     """Return the name of the group that a controller's Pods join, or ""."""
     if job := progress_of(controller):
-        return job.target.partition("/")[2]
+        _kind, _, group = job.target.partition("/")
+        return group
     return controller.gang.name if controller.gang else ""

@@ -26,10 +26,11 @@ class NamedWorkload:
     def __init__(self, kind: str, stored: WorkloadObject) -> None:
         self._kind = kind
         self._stored = stored
+        # The update strategy. An invalid field is ignored, so no path is needed for an error message.
         self.policy = update_of({"kind": kind, "spec": stored.spec}, "", no_complaint)
         status = stored.status
         size = stored.spec.get("parallelism" if kind == "Job" else "replicas")
-        self._wanted = size if type(size) is int else 1
+        self._wanted = size if type(size) is int else 1  # Kubernetes' default
         self._ready = status.ready_replicas
         self._updated = status.updated_replicas
         if kind == "DaemonSet":
@@ -53,7 +54,7 @@ class NamedWorkload:
     def without_pods(self) -> Cause | None:
         """Return the cause for a workload of which no Pod was found, or None if it wants none and has not ended."""
         is_idle = self._kind == "CronJob" or self._stored.metadata.deletion_timestamp
-        # Only its controller says how many Pods a DaemonSet wants.
+        # Only its controller says how many Pods a DaemonSet wants, so without a status the number is not known.
         may_want = self._wanted or (self._kind == "DaemonSet" and not self._stored.status.observed_generation)
         if is_idle or not may_want:
             return self.ending()
@@ -73,6 +74,7 @@ class NamedWorkload:
     def _counts(self) -> str:
         """Return a summary such as `2 of 3 ready, 1 updated`, or "" if the status is empty."""
         status = self._stored.status
+        # A CronJob lists its active Jobs, while a Job counts its active Pods.
         active = len(status.active) if isinstance(status.active, list) else status.active
         if self._kind == "CronJob":
             return f"{active} active, last scheduled {plain_text(status.last_schedule_time) or 'never'}"

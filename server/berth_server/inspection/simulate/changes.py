@@ -66,6 +66,7 @@ class Editor:
                 self._fork.set_candidate(self._kinds[key.kind].simulation.cordoned(self._named(key)))
             case Drain(what=key), _:
                 self._drain(self._named(key))
+            # The remaining change is `Without`, which removes its target.
             case _, CandidateKey() as key:
                 self._remove(self._named(key))
             case _, Item(uid=uid):
@@ -92,13 +93,14 @@ class Editor:
         async for name in self._pause.each(islice(unused, change.count)):
             new, made = self._kinds[key.kind].simulation.replica(model, name, related)
             copies = {thing.key: thing async for thing in self._pause.each(made)}
-            if not uids:
+            is_first_copy = not uids
+            if is_first_copy:
                 await self._count_related(copies.values(), change)
                 # The others are copies of the first, so that the cluster's related objects are searched only once.
                 model = new
                 related = copies
             uid = f"added:{key.namespace}/{name}"
-            fork.set_candidate(replace(new, uid=uid, unavailable=0))
+            fork.set_candidate(replace(new, uid=uid, unavailable=0))  # available, even if its model is not
             async for thing in self._pause.each(copies.values()):
                 fork.put_related(thing)
             uids.append(uid)
@@ -149,6 +151,7 @@ class Editor:
         return replace(candidate, capacity=capacity) if change.capacity else candidate
 
     def _named(self, key: CandidateKey) -> Candidate:
+        # A name is unique within a kind and a namespace, so the pool's own name is left empty.
         candidate = self._fork.candidate_named(PoolKey(key.kind, key.namespace, ""), key.name)
         if candidate is None:
             where = f" in namespace {key.namespace}" if key.namespace else ""
@@ -168,7 +171,9 @@ class Editor:
         field = f"{change.field}.like.name"
         candidates = self._kinds[key.kind].messages.candidates
         pools = [pool for pool in self._pools if (pool.kind, pool.namespace) == (key.kind, key.namespace)]
-        if not self._pools and not key.namespace:  # a drain needs no steps
+        # A request without steps, such as a drain, uses no pool. Nodes have no namespace and just one pool, so take
+        # that.
+        if not self._pools and not key.namespace:
             pools = [PoolKey(key.kind, "", "")]
         if len(pools) != 1:
             raise invalid_field(field, f"the steps use {len(pools)} pools of {candidates}: name the one to copy")
@@ -182,9 +187,9 @@ class Editor:
     def _best_models(self, key: CandidateKey, candidates: Sequence[Candidate]) -> list[Candidate]:
         """Return the candidates that their kind ranks best for copying. A leaving one does not get the best rank, 0."""
         simulation = self._kinds[key.kind].simulation
-        ranks = [
-            max(simulation.replica_rank(candidate), replace(key, name=candidate.name) in self._leaving)
-            for candidate in candidates
-        ]
+        ranks = []
+        for candidate in candidates:
+            is_leaving = replace(key, name=candidate.name) in self._leaving
+            ranks.append(max(simulation.replica_rank(candidate), 1 if is_leaving else 0))
         best = min(ranks)
         return [candidate for candidate, rank in zip(candidates, ranks, strict=True) if rank == best]

@@ -54,6 +54,7 @@ class Creator:
     async def item(self, what: HypotheticalItem, field: str, *, is_copy: bool = False) -> Item:
         """Create the next copy of a manifest. Copies differ only if `what.numbered` is set."""
         if what.numbered is None:
+            # An item without a UID is not in the cluster.
             return replace(self._reader.hypothetical(what, field, is_copy=is_copy), uid="")
         return self.copy(await self._next_replica(what, field), field)
 
@@ -64,7 +65,7 @@ class Creator:
     def copy(self, what: HypotheticalItem, field: str) -> Item:
         """Create an item without its claims. Its size counts against the limit, with what admission has added."""
         item = self._reader.hypothetical(what, field, is_copy=True)
-        assert item.admitted is not None
+        assert item.admitted is not None  # every item from a manifest has the result of its admission
         self._limits.created += max(item.admitted.size, _INDEXED_LABEL * len(item.labels))
         return item
 

@@ -25,6 +25,7 @@ from berth_server.objects.workload import direct_owner
 from berth_server.placement.context.reader import Reader
 from berth_server.state.fork import Fork
 
+# Caveats. Each names what Berth did not evaluate.
 _ALL_AT_ONCE: Final = "its rollout; Berth replaces all its Pods at once"
 _UNREAD_DEPLOYMENTS: Final = "whether a Deployment runs its old Pods; Berth could not list all deployments.apps"
 OLD_LIMITS: Final = "what a ResourceQuota counts for the limits and devices of the old Pods; Berth estimates it"
@@ -64,13 +65,15 @@ class ExistingPods:
         """Note which object each step comes from. Call this before the other methods."""
         async for step in self._limits.pause.each(steps):
             for what, path in self._manifests(step):
+                # `owner` is the `Kind/name` of a custom resource, if the step stands in for one. `source` is that of
+                # the manifest's own workload.
                 key = what.namespace, step.owner or what.source
                 # Two manifests without a name are two workloads, but the steps of a custom object are one.
                 workload = self._by_owner.get(key) if step.owner else None
                 workload = workload or self._workloads.setdefault(step.field, _Workload())
                 workload.manifests.append((what, path))
                 self._by_owner.setdefault(key, workload)
-                for name in step.deployments:
+                for name in step.deployments:  # those that the custom resource's operator has created
                     self._by_owner.setdefault((what.namespace, f"Deployment/{name}"), workload)
 
     def owns(self, item: Item) -> bool:
@@ -95,7 +98,8 @@ class ExistingPods:
     def with_existing(self, result: StepResult) -> StepResult:
         """Add to the result of a step that is no update how many running Pods its workload has besides."""
         workload = self._workloads.get(result.step.field)
-        if workload is None or result.last.code is VerdictCode.PLACED:
+        is_already_placed = result.last.code is VerdictCode.PLACED  # the step names a running Pod, and adds none
+        if workload is None or is_already_placed:
             return result
         # The existing members of the step's own groups are left out, because the result of a tree counts them.
         groups = {template.group for template in workload.templates} - {None}
@@ -121,7 +125,7 @@ class ExistingPods:
         if workload is None or not workload.running:
             return result
         caveats = [*result.caveats, _ALL_AT_ONCE]
-        if self._creator.admission.is_in_doubt:
+        if self._creator.admission.is_in_doubt:  # an estimate of what the old Pods free has mattered for a quota
             caveats.append(OLD_LIMITS)
         return replace(result, existing=len(workload.running), caveats=caveats)
 

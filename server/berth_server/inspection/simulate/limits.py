@@ -21,6 +21,7 @@ class SimulationLimits(Mutable):
 
     clock: Clock
     pause: ShortSteps
+    """Awaiting a call lets other tasks run, if the simulation has had the event loop for long enough."""
     until: float
     placed: int = 0
     created: int = 0
@@ -31,7 +32,7 @@ class SimulationLimits(Mutable):
         if self.placed >= MAX_PLACED:
             return f"a simulation places at most {MAX_PLACED} items"
         if self.created > MAX_CREATED_BYTES:
-            return f"a simulation creates at most {MAX_CREATED_BYTES >> 20} MiB of Pods and claims"
+            return f"a simulation creates at most {MAX_CREATED_BYTES // 2**20} MiB of Pods and claims"
         return "the simulation ran out of time" if self.clock.monotonic() >= self.until else ""
 
     async def check(self) -> bool:

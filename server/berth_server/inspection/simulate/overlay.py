@@ -34,22 +34,22 @@ async def apply_objects(
     in that earlier state. An object that is such a hook itself gets no entry, so the other hooks see it.
     """
     state = reader.state
-    followed = reader.kinds.followed
+    followed = reader.kinds.followed  # the kinds of objects that Berth reads
     refused = []
     known = [(f"objects[{index}]", what) for index, what in enumerate(objects) if what.kind in followed]
     # Claims go last, because their admission reads the classes, LimitRanges and quotas of the request.
-    known.sort(key=lambda entry: _is_claim(entry[1]))
+    known.sort(key=_claims_last)
     async for field, what in pause.each(known):
         for admitted, new in _admitted(reader, what, field):
-            if refusal := admission.refusal((), [admitted]):
+            if refusal := admission.refusal(items=(), others=[admitted]):
                 refused.append(StepResult(Step(field, what), StepName(new.kind, new.namespace, new.name), last=refusal))
                 continue
-            admission.charge((), [admitted])
+            admission.charge((), [admitted])  # counts the object, and no item, against the quotas
             before = state.related.get(new.key)
             if "pre-upgrade" not in hooks_of(msgspec.json.decode(what.manifest)):
                 earlier.setdefault(new.key, before)
             state.put_related(new if before is None else applied_over(new, before))
-    state.take_events()
+    state.take_events()  # drops the events, because a fork has no queue to wake
     return refused
 
 
@@ -68,7 +68,8 @@ async def create_missing(
     return tuple(created)
 
 
-def _is_claim(what: HypotheticalItem) -> bool:
+def _claims_last(entry: tuple[str, HypotheticalItem]) -> bool:
+    _path, what = entry
     return what.kind.endswith("Claim")
 
 
@@ -77,13 +78,16 @@ def _admitted(reader: Reader, what: HypotheticalItem, field: str) -> Iterator[tu
     if what.kind not in reader.kinds.followed:
         return
     for kind, role in reader.kinds.followers(what.kind):
+        # Nodes, Pods and groups do not come this way, but as changes and steps.
         if role is not Role.RELATED:
             continue
         admitted = reader.admit(kind, what, field)
         resource = reader.decode(HypotheticalItem(what.kind, admitted.manifest), field)
         namespace = what.namespace if reader.kinds.followed[what.kind].api.namespaced else ""
+        # A manifest has no UID, so it gets a made-up one.
         uid = f"{APPLIED}{what.kind}/{namespace}/{resource.metadata.name}"
         metadata = msgspec.structs.replace(resource.metadata, namespace=namespace, uid=uid, resource_version="")
+        # Translate the object as if a watch had just shown it for the first time.
         new = kind.decoding.translate(msgspec.structs.replace(resource, metadata=metadata), monotonic=0.0, before=None)
         if isinstance(new, Related):
             yield admitted, new

@@ -69,24 +69,27 @@ class Placer:
             item = stored or kind.simulation.recreated(subject)
         of_admission = () if item.admitted is None else item.admitted.caveats
         result = StepResult(step, StepName.of(subject), [item.pool], items=step.requested, caveats=of_admission)
+        # An obstacle is a verdict that does not depend on the candidates: the item has a place already, is invalid, or
+        # is refused by the API server.
         obstacle = self.evaluation(item).obstacle()
         if obstacle is not None and obstacle.code is VerdictCode.PLACED:
             return replace(result, placed=1, items_placed=1, last=self._already_placed(item))
         # A refusal is left to the loop over copies, because a DaemonSet that selects no Node creates nothing.
         if obstacle is not None and obstacle.code is not VerdictCode.REFUSED:
             return replace(result, last=obstacle)
+        # An item without a UID that is no copy takes the place of the subject, as when a change has removed that.
         removed = None if step.copies or item.uid else subject
-        return await self._place_all(await self.begun(result, item), item, removed)
+        return await self._place_all(await self.with_scheduling_caveats(result, item), item, removed)
 
-    async def begun(self, result: StepResult, item: Item) -> StepResult:
+    async def with_scheduling_caveats(self, result: StepResult, item: Item) -> StepResult:
         """Prepare for placing copies of an item, and add its caveats to the result."""
         await self._limits.pause()
-        await self._reader.warm_up(item)
+        await self._reader.warm_up(item)  # the plugins' slow preparations
         caveats = self.evaluation(item).caveats()
         of_admission = () if item.admitted is None else item.admitted.caveats
         return replace(result, diagnosis=replace(EMPTY_DIAGNOSIS, caveats=caveats), caveats=of_admission)
 
-    def certainty(self, item: Item) -> Verdict:
+    def verdict_if_placed(self, item: Item) -> Verdict:
         """Return the verdict on an item that has a place: FITS, or NOT_JUDGED if it has unsupported constraints."""
         return self.evaluation(item).if_unjudged() or FITS
 
@@ -106,10 +109,10 @@ class Placer:
         item = self._reader.kind(daemon).simulation.recreated(daemon)
         await self._limits.pause()
         await self._reader.warm_up(item)
-        presence = presence_of(item)
-        reserves = bool(engine.cycle(item, fork.view(item)).reservers())
+        presence = presence_of(item)  # what the item uses, and how it affects other items
+        needs_volumes_or_devices = bool(engine.cycle(item, fork.view(item)).reservers())
         async for uid in self._limits.pause.each(candidate for candidate in candidates if candidate in fork.candidates):
-            if reserves:
+            if needs_volumes_or_devices:
                 cycle = engine.cycle(item, fork.view(item))
                 fork.place_copy(presence, uid, cycle.reserve_if_possible(cycle.view.columns.row_of_uid[uid]))
             else:
@@ -164,7 +167,7 @@ class Placer:
                 placed = None if self._preemptor is None else await self._preemptor.for_item(result, item)
                 if placed is None:
                     return self._rejected(result, item, has_preempted=self._preemptor is not None)
-                verdict = self.certainty(item)
+                verdict = self.verdict_if_placed(item)
             else:
                 placed = _reserved_on(evaluation.cycle, evaluation.row)
             placements[self._fork.candidates[placed.candidate].name] += 1
@@ -199,14 +202,14 @@ class Placer:
             evaluation = self.evaluation(item)
             if obstacle := evaluation.obstacle():
                 return replace(result, last=obstacle)
-            if evaluation.codes[row]:
+            if evaluation.codes[row]:  # a filter rejects this candidate
                 failed.append(row)
                 continue
             placements[evaluation.cycle.view.columns.names[row]] = 1
             self._place(_reserved_on(evaluation.cycle, row))
             item = await self._next_copy(result.step, item)
         if not failed:
-            return replace(result, last=self.certainty(item))
+            return replace(result, last=self.verdict_if_placed(item))
         return self._rejected_on(result, self.evaluation(item), failed)
 
     def _rejected_on(self, result: StepResult, evaluation: Evaluation, rows: Sequence[int]) -> StepResult:
@@ -224,6 +227,7 @@ class Placer:
 
         A copy without a UID is stored in a cheaper form, to which no later step can refer.
         """
+        # A removed item that had a place moves to the new one. Any other item with a UID is placed under that UID.
         if removed is not None and removed.holds_capacity:
             self._fork.move(replace(removed, terms=placed.item.terms), placed.candidate, placed.assumed)
         elif uid := (removed or placed.item).uid:

@@ -48,10 +48,13 @@ class Preemptor:
         self.is_enabled = bool(planner.config.enabled)
         """Whether the scheduler really evicts."""
         self.is_overdue = planner.is_overdue
-        in_flight = planner.in_flight()
+        """Tells whether a terminating item should have gone long ago."""
+        in_flight = planner.in_flight()  # the real preemptions that are under way
         self._spent = Counter(in_flight.spent)
         """The real and simulated evictions that count against each budget, by (its UID, its version)."""
-        self._reader = reader = copy(reader)
+        # The planner must use the simulation's engines, so it gets a reader of its own.
+        reader = copy(reader)
+        self._reader = reader
         reader.default_engines = engines
         self._planner = replace(planner, reader=reader, in_flight=lambda: replace(in_flight, spent=self._spent))
         self._fork = fork
@@ -87,6 +90,7 @@ class Preemptor:
         sparing = replace(flight, protects=lambda victim: victim.uid in spared or flight.protects(victim))
         config = PreemptionConfig() if by_defaults else self._planner.config
         planner = replace(self._planner, config=config, in_flight=lambda: sparing)
+        # The planner identifies the preemptor by its UID, which a copy lacks.
         return await planner.for_item(replace(item, uid=item.uid or "simulation:preemptor"), pause=self._limits.check)
 
     async def carry_out(self, step: StepResult, item: Item, plan: Preemption | NoPreemption) -> Placed | None:
@@ -102,9 +106,11 @@ class Preemptor:
 
     async def for_tree(self, step: StepResult, ready: ReadyTree, before: Outcome, explain: Explain) -> Outcome:
         """Evict for the members that `before` does not place. Return the outcome of the whole tree afterwards."""
+        # No eviction helps after an error, or against a rejection such as a taint.
         if before.verdict in (OutcomeCode.ERROR, OutcomeCode.UNRESOLVABLE):
             return before
-        if len(before.placed) == sum(len(leaf.pending) for leaf in leaves(ready.tree)):
+        pending_count = sum(len(leaf.pending) for leaf in leaves(ready.tree))
+        if len(before.placed) == pending_count:
             return before
         plan = await self._planner.for_tree(ready, pause=self._limits.check, after=before)
         if not self._record_plan(step, ready.objects[ready.tree.uid].priority, plan):
@@ -126,6 +132,8 @@ class Preemptor:
         summary = self._summaries.get(key := _key(step))
         if summary is None:
             return step
+        # `describe` keeps this outcome only if nothing had to go. FITS is for a tree that has reached its minimum
+        # anyway.
         outcome = PreviewOutcome.FITS if step.fits and step.group is not None else PreviewOutcome.UNSCHEDULABLE
         preview = summary.describe(PreviewResult(snapshot, step.name.title, outcome, priority=self._priorities[key]))
         preview = replace(preview, verdict=step.verdict)
@@ -142,6 +150,8 @@ class Preemptor:
 
     def _without(self, plan: Preemption) -> PlacementContext:
         """Return a context without the victims, which stay in the fork until the placement is certain."""
+        # Treat as gone: the victims, the terminating items that the plan awaits, and the ended items whose devices and
+        # volumes are not released yet.
         trial = Trial(self._fork, (item.uid for item in (*plan.items, *plan.awaited)), plan.departed)
         return PlacementContext(self._fork, self._engines, self._reader.kinds, trial, self._limits.check)
 

@@ -67,7 +67,9 @@ class Runner:
         self._items = Placer(reader, fork, engines, creator, limits, preemptor)
         self._trees = TreePlacer(reader, fork, engines, creator, limits, snapshot, read, preemptor)
         self._existing = ExistingPods(reader, fork, creator, limits)
-        self.survey = Survey(reader, fork, creator, self._items, self._preemptor, limits, request.preempt)
+        self.survey = Survey(
+            reader, fork, creator, self._items, self._preemptor, limits, always_preempts=request.preempt
+        )
         self._reader = reader
         self._admission = creator.admission
         self._refused: list[StepResult] = []
@@ -78,7 +80,7 @@ class Runner:
     async def apply(self, objects: Sequence[HypotheticalItem]) -> None:
         """Apply the related objects of the request. Call it before the changes and `run`."""
         self._refused = await apply_objects(
-            self._reader, objects, self._admission, self._limits.pause, self.survey.earlier
+            self._reader, objects, self._admission, self._limits.pause, self.survey.objects_before_request
         )
 
     async def run(
@@ -87,22 +89,24 @@ class Runner:
         """Place everything. With `request.copies` or `fill`, repeat the steps that are not DaemonSets."""
         existing = self._existing
         each = self._limits.pause.each
+        # Repeated steps place new copies, which have no Pods in the cluster.
         await existing.name_workloads([] if request.repeats else [step for step, _ in steps])
-        results = await self._place_daemons(request, steps, editor)
+        of_daemons = await self._place_daemons(request, steps, editor)
         await existing.find_existing(updates=request.update)
         forecasts = await self._forecast(request, steps, editor) if request.update or editor.evicted else []
         # A result without a path in the request is about the evicted items of one owner.
         moved = [result for result in forecasts if not result.step.field]
-        for uid in editor.removed_later:
+        for uid in editor.removed_later:  # the candidates that the request first drains, and then removes
             self.survey.fork.delete(uid)
         if request.update:
-            results = {result.step.field: result for result in forecasts}
-            ordered = [results[step.field] for step, _ in steps]
+            by_path = {result.step.field: result for result in forecasts}
+            ordered = [by_path[step.field] for step, _ in steps]
             fits = all(result.passes for result in ordered)
             copies = 0
         else:
-            ordered, fits, copies = await self._place_others(request, steps, results)
+            ordered, fits, copies = await self._place_others(request, steps, of_daemons)
         fits = fits and all(result.passes for result in moved) and not self._refused
+        # Add to each result the victims of its preemptions.
         ordered = [self._preemptor.described(result, self._snapshot) async for result in each(ordered)]
         moved = [self._preemptor.described(result, self._snapshot) async for result in each(moved)]
         return SimulateResult(
@@ -128,6 +132,7 @@ class Runner:
         others = [(step, subject) for step, subject in steps if not step.per_candidate]
         last, copies = await self._rounds(request, others)
         daemons_fit = all(result.fits for result in of_daemons.values())
+        # `fill` goes on until a round fails, so it succeeds if any round has fitted.
         others_fit = copies > 0 if request.fill else all(result.fits for result in last)
         results = of_daemons | {result.step.field: result for result in last}
         each = self._limits.pause.each
@@ -144,8 +149,10 @@ class Runner:
             last = [await self._step(step, subject) for step, subject in steps]
             fits = all(result.fits for result in last)
             copies += fits
+            has_enough = copies == request.rounds
             # With `fill`, a round that fits and places nothing would repeat for ever.
-            if not fits or copies == request.rounds or not any(result.items_placed for result in last):
+            placed_nothing = not any(result.items_placed for result in last)
+            if not fits or has_enough or placed_nothing:
                 return last, copies
 
     async def _step(self, step: Step, subject: Subject) -> StepResult:
@@ -167,6 +174,6 @@ class Runner:
             self._trees.forget_results()
             return [existing.as_replacement(await self._step(step, subject)) for step, subject in others]
 
-        self.survey.named = {subject.uid for _, subject in steps if isinstance(subject, Item)}
+        self.survey.placed_by_steps = {subject.uid for _, subject in steps if isinstance(subject, Item)}
         rollouts = [step for step, _ in release if existing.has_rollout(step)]
         return await Forecaster(self.survey, editor, rollouts, place_others).forecast()

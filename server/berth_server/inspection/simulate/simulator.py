@@ -94,7 +94,7 @@ class Simulator:
         With `only`, the fork has just the candidates with these UIDs, and the items on them.
         """
         read = request.read
-        await self._reader.require_view(read)
+        await self._reader.require_view(read)  # raises unless the copy of the cluster is fit to answer from
         pause = ShortSteps(self._reader.clock)
         given = map(_as_copy, request.steps) if request.repeats else request.steps
         steps = [await self._resolved(step, read) async for step in pause.each(given)]
@@ -110,6 +110,7 @@ class Simulator:
                 limits = SimulationLimits(reader.clock, pause, self._until(read))
                 runner = Runner(reader, fork, snapshot, request, limits, self._planner())
                 namespaces = set(_namespaces([*subjects, *targets]))
+                # The copy is made by a generator, which yields only so that other tasks can run.
                 async for _ in pause.each(fork.copy_from(self._reader.state, namespaces, only)):
                     pass
                 await runner.apply(request.objects)
@@ -143,10 +144,11 @@ class Simulator:
         reader.check_kind(what.kind, field)
         item = reader.hypothetical(what, field)
         if not item.group:
-            return step, replace(item, uid="")
+            return step, replace(item, uid="")  # an item without a UID is not in the cluster
         if step.fill or step.requested > MAX_MEMBERS:
             raise invalid_field(f"{step.field}.count", f"must be a number up to {MAX_MEMBERS} for members of a group")
         inline = InlineGroup(what.namespace, (InlineObject(field, what, step.count),))
+        # The count has moved into the group, which is placed once.
         return replace(step, count=None, per_candidate=False), inline
 
     async def _target(self, change: Change, read: ReadOptions) -> CandidateKey | Item | Group:
@@ -191,4 +193,5 @@ def _namespaces(things: Sequence[Subject | CandidateKey]) -> Iterator[str]:
         elif isinstance(thing, CandidateKey):
             yield thing.namespace
         elif not isinstance(thing, IncompleteTree):
+            # The members of a group may be Runs of its namespace, or Pods.
             yield from (thing.namespace, "")

@@ -62,11 +62,13 @@ class TreePlacer:
         self._trees = Trees(reader)
         self._planner = GroupPlanner(reader, self._trees)
         # How many members and topology domains the results so far describe.
-        self._described = self._domains = 0
+        self._described = 0
+        self._domains = 0
 
     def forget_results(self) -> None:
         """Allow detailed results again, because the caller has dropped the earlier ones."""
-        self._described = self._domains = 0
+        self._described = 0
+        self._domains = 0
 
     async def run(self, step: Step, subject: Group | IncompleteTree | InlineGroup) -> StepResult:
         """Place what the step asks for, up to the first copy that does not fit."""
@@ -75,7 +77,7 @@ class TreePlacer:
         except LimitReachedError as error:
             return StepResult(step, StepName("Group"), last=limit_reached(str(error)))
         caveats = draft.caveats()
-        if not isinstance(ready, ReadyTree):
+        if not isinstance(ready, ReadyTree):  # the tree is incomplete or invalid, so no copy is tried
             name = StepName.of(subject) if isinstance(subject, Group) else StepName("Group")
             result = StepResult(step, name, items=len(draft.new_members) * step.requested, caveats=caveats)
             plan = replace(self._planner.not_evaluated(ready), snapshot=self._snapshot)
@@ -117,11 +119,13 @@ class TreePlacer:
                     verdict = refusal
                     break
                 context = PlacementContext(fork, self._engines, self._reader.kinds, Trial(fork), limits.check)
-                if outcome is None and inline is not None:
+                is_first_copy = outcome is None
+                if is_first_copy and inline is not None:
                     await check_size(context, ready.tree, step.field)
                 outcome = await self._decide(context, result, ready)
                 verdict = await self._planner.verdict(ready, outcome, self._read.profile, limits.pause)
-                placed += not verdict.is_negative
+                fits = not verdict.is_negative
+                placed += int(fits)
                 if not outcome.placed:
                     break
                 await self._keep(ready, outcome, as_copy=step.copies)
@@ -159,9 +163,9 @@ class TreePlacer:
                 self._fork.put_group(group)
         async for member in self._limits.pause.each(outcome.placed):
             if as_copy:
-                self._fork.place_copy(
-                    presence_of(member.item), member.candidate, of_copy(member.assumed, self._limits.placed)
-                )
+                # The count of placed items makes the names of this copy's claims differ from those of other copies.
+                assumed = of_copy(member.assumed, self._limits.placed)
+                self._fork.place_copy(presence_of(member.item), member.candidate, assumed)
             else:
                 self._fork.place(member.item, member.candidate, member.assumed)
         self._limits.placed += len(outcome.placed)

@@ -13,8 +13,8 @@ from typing import Final
 
 from berth_server.api.simulation import Completion, StepForecast, StepResult
 from berth_server.api.verdict import Verdict, VerdictCode
-from berth_server.inspection.simulate.forecast.new_nodes import zones_for_new_node
-from berth_server.inspection.simulate.forecast.rehearsal import Participant, Rehearsal
+from berth_server.inspection.simulate.forecast.new_nodes import NO_ZONE, zones_for_new_node
+from berth_server.inspection.simulate.forecast.rehearsal import UNKNOWN_ROW, Participant, Rehearsal
 from berth_server.inspection.simulate.forecast.survey import Survey
 from berth_server.kinds.pod.advice.rejections import OF_CLAIMS, VOLUME_REACH
 from berth_server.kinds.pod.controllers.base import OwnedPod
@@ -37,6 +37,11 @@ _FOR_CLAIMS: Final = (
 """The kinds of objects that a Pod's volume claims and device claims may need."""
 
 
+def _exists_in_cluster(pod: OwnedPod) -> bool:
+    """Whether it is a real Pod. A Pod that the rehearsal has created has no UID."""
+    return bool(pod.item.uid)
+
+
 def _stuck(reason: str, message: str, fix: str) -> StepForecast:
     return StepForecast(Completion.STUCK, Verdict(VerdictCode.UNSCHEDULABLE, reason, message), fix)
 
@@ -49,20 +54,25 @@ def of_refusal(problem: str, fix: str) -> StepForecast:
 def of_controller(rehearsal: Rehearsal, owner: Participant) -> StepForecast:
     """Explain why a controller does not have the available Pods that it wants."""
     model = owner.model
-    if owner.refusal is not None:
+    if owner.refusal is not None:  # the API server refuses to create its Pods
         fix = "raise the quota" if owner.refusal.reason == EXCEEDED_QUOTA else "correct the Pod template"
         return StepForecast(Completion.STUCK, owner.refusal, fix)
     if isinstance(model, StatefulSetModel) and model.is_looping:
         message = "the StatefulSet keeps creating a Pod from its earlier template, and deleting it again"
         return _stuck("OutdatedPod", message, "set updateStrategy.rollingUpdate.partition to 0")
-    pod = model.awaited()
-    if model.policy.is_paused and (pod is None or owner.result.step.update is not None):
+    pod = model.awaited()  # the Pod that the controller waits for, or None if all its Pods are available
+    # A pause holds back an update, but not the replacement of an evicted Pod. So in a drain, an unavailable Pod has
+    # another cause than the pause.
+    is_updated = owner.result.step.update is not None
+    pause_may_be_cause = is_updated or pod is None
+    if model.policy.is_paused and pause_may_be_cause:
         return _stuck("Paused", "the Deployment is paused", "set spec.paused to false")
     if pod is None:
         message = "the Deployment cannot follow a change of its replicas while its last rollout is unfinished"
         return _stuck("UnfinishedRollout", message, "apply this release with the present replicas first")
-    exists_in_cluster = bool(pod.item.uid)
-    if pod.node not in rehearsal.dead and exists_in_cluster and not pod.is_terminating and model.must_be_deleted(pod):
+    # A Pod on a dead Node does not go away when it is deleted, and a terminating Pod is deleted already.
+    deleting_can_help = _exists_in_cluster(pod) and pod.node not in rehearsal.dead and not pod.is_terminating
+    if deleting_can_help and model.must_be_deleted(pod):
         state = "not ready" if pod.node else "Pending"
         message = f"{_title(pod)} is {state} with an earlier template, and its controller does not replace it"
         return _stuck("OutdatedPod", message, f"delete {_title(pod)} once the new template is applied")
@@ -78,17 +88,18 @@ def of_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
         return _stuck("NodeUnreachable", message, "bring that Node back, or delete it once it is shut down")
     if pod.is_terminating:
         return _stuck("PodNotReady", f"{title} is stuck terminating", "check its finalizers and its kubelet")
-    if use := rehearsal.unattached.get(pod):
+    if use := rehearsal.unattached.get(pod):  # the claim or the inline disk that it cannot attach
         volume = f"the ReadWriteOnce volume of claim {use.name}" if isinstance(use, ClaimUse) else "its disk"
         message = f"{title} cannot attach {volume}, which is in use on another Node"
         return _stuck("VolumeInUse", message, "use a ReadWriteMany volume, or a StatefulSet with a claim for each Pod")
     if pod.node:
         return _stuck("PodNotReady", f"{title} is not ready", "repair it; kubectl describe and logs show the cause")
-    if pod.item.uid and (pod.item.gates or pod.item.group):
+    if _exists_in_cluster(pod) and (pod.item.gates or pod.item.group):
         message = f"{title} waits for its {'scheduling gates' if pod.item.gates else 'group'}"
         return _stuck("PodNotReady", message, f"see berth why pod/{pod.item.name}")
-    verdict = with_rejection(rehearsal, owner.result, [pod]).last
-    if verdict.reason in OF_CLAIMS:  # no Node would help
+    explained = with_why_pending(rehearsal, owner.result, [pod])
+    verdict = explained.last  # the verdict on the last Pod that was tried, which is this one
+    if verdict.reason in OF_CLAIMS:  # a problem of a claim, such as ClaimNotFound, for which no Node would help
         return StepForecast(Completion.STUCK, verdict, f"the Pod needs {REMEDIES[verdict.reason]}")
     return _of_unschedulable(rehearsal, pod, verdict)
 
@@ -97,20 +108,23 @@ def _of_unschedulable(rehearsal: Rehearsal, pod: OwnedPod, verdict: Verdict) -> 
     """Explain a Pod that fits nowhere. Advise a new Node only if the Pod would fit on that Node."""
     survey = rehearsal.survey
     owner = rehearsal.owners[pod]
-    if pod.item.kind != POD:
+    if pod.item.kind != POD:  # a Run
         return StepForecast(Completion.STUCK, verdict, "add a Runtime Pod that it fits on, or lower its requests")
-    if owner.row_of(pod) is not None:  # a DaemonSet's Pod can use no other Node
+    if owner.daemon_row(pod) is not None:  # a DaemonSet's Pod can use no other Node
         return StepForecast(Completion.STUCK, verdict, f"make room on the Pod's own Node, or {_RELAX}")
     key = owner.census.key, verdict.reason
-    if key not in survey.helpful_zones:
+    if key not in survey.helpful_zones:  # a cache, which all rehearsals share
         survey.helpful_zones[key] = zones_for_new_node(survey, pod.item)
     zones = survey.helpful_zones[key]
     if not zones:
-        fix = f"the Pod needs {REMEDIES[verdict.reason]}" if verdict.reason in VOLUME_REACH else _RELAX
+        is_tied_by_volume = verdict.reason in VOLUME_REACH
+        fix = f"the Pod needs {REMEDIES[verdict.reason]}" if is_tied_by_volume else _RELAX
         return StepForecast(Completion.STUCK, verdict, f"{fix}; one more Node like the present ones would not help")
     anywhere = f"add a Node that the Pod fits on, or {_RELAX}"
     in_zone = f"add a Node in zone {listed(sorted(zones), ' or ')}, or {_RELAX}"
-    return StepForecast(Completion.STUCK, verdict, anywhere if "" in zones else in_zone, public_fix=anywhere)
+    fix = anywhere if NO_ZONE in zones else in_zone
+    # A caller who may not list Nodes gets `public_fix`, which names no zone.
+    return StepForecast(Completion.STUCK, verdict, fix, public_fix=anywhere)
 
 
 def of_first_hook(result: StepResult, survey: Survey, pod: Item) -> StepResult:
@@ -124,23 +138,33 @@ def of_first_hook(result: StepResult, survey: Survey, pod: Item) -> StepResult:
     if forecast is None:
         return result
     if forecast.verdict.code is VerdictCode.REFUSED:
+        # The API server has refused the hook's Pod. Would it accept the Pod now that the release's objects are there?
         comes_too_early = survey.creator.admission.refusal([pod]) is None
     else:
-        new_kinds = {kind for (_, kind, _, _), earlier in survey.earlier.items() if earlier is None}
-        comes_too_early = forecast.verdict.reason in OF_CLAIMS and not new_kinds.isdisjoint(_FOR_CLAIMS)
+        waits_for_claim = forecast.verdict.reason in OF_CLAIMS
+        comes_too_early = waits_for_claim and not _kinds_created_by_release(survey).isdisjoint(_FOR_CLAIMS)
     if not comes_too_early:
         return result
     fix = "the hook runs before the release's claims, classes and quotas; apply those it needs in an earlier release"
     return replace(result, forecast=replace(forecast, fix=fix))
 
 
-def with_rejection(rehearsal: Rehearsal, result: StepResult, pending: Sequence[OwnedPod]) -> StepResult:
+def _kinds_created_by_release(survey: Survey) -> set[str]:
+    """Return the kinds, such as StorageClass, of the release's objects that the cluster does not have yet."""
+    new_keys = [key for key, before in survey.objects_before_request.items() if before is None]
+    return {object_kind for _item_kind, object_kind, _namespace, _name in new_keys}
+
+
+def with_why_pending(rehearsal: Rehearsal, result: StepResult, pending: Sequence[OwnedPod]) -> StepResult:
     """Add to a result why Pods of one workload fit nowhere."""
     owner = rehearsal.owners[pending[0]]
-    # The quotas were charged when the Pod was created. With its admission, the Pod would count a second time.
+    # An item with `admitted` is checked against the quotas as a new Pod. But this Pod was charged when it was created,
+    # and would count twice.
     item = replace(pending[0].item, admitted=None)
-    rows = [row for row in map(owner.row_of, pending) if row is not None and row >= 0]
-    return rehearsal.survey.placer.explained(result, item, rows, has_preempted=rehearsal.scheduler.preempts(item))
+    # A DaemonSet's Pods are explained for their own Nodes only. For other Pods the list is empty, which means all
+    # Nodes.
+    own_rows = [row for row in map(owner.daemon_row, pending) if row is not None and row != UNKNOWN_ROW]
+    return rehearsal.survey.placer.explained(result, item, own_rows, has_preempted=rehearsal.scheduler.preempts(item))
 
 
 def of_eviction(rehearsal: Rehearsal, pod: OwnedPod, budgets: Sequence[BudgetModel]) -> StepForecast:
@@ -151,7 +175,7 @@ def of_eviction(rehearsal: Rehearsal, pod: OwnedPod, budgets: Sequence[BudgetMod
         return _stuck(_BUDGET, message, "let only one of them select it")
     (budget,) = budgets
     message = f"PodDisruptionBudget {budget.name} refuses the eviction of {_title(pod)}"
-    if budget.budget.is_failing:
+    if budget.budget.is_failing:  # as when the controller of its Pods has no scale
         return _stuck(_BUDGET, f"{message}: it cannot count its Pods", "give the budget a number as its minAvailable")
     message += f": {budget.needed} must stay ready, and {budget.healthy} {'is' if budget.healthy == 1 else 'are'}"
     if not pod.is_ready:
@@ -161,7 +185,8 @@ def of_eviction(rehearsal: Rehearsal, pod: OwnedPod, budgets: Sequence[BudgetMod
         cause = of_controller(rehearsal, rehearsal.owners[pod])
         return _stuck(_BUDGET, f"{message}; a Pod is missing, and {cause.verdict.message}", cause.fix)
     unavailable = next((other for other in budget.pods if not other.is_available), None)
-    if unavailable is None or budget.needed >= budget.expected:
+    needs_every_pod = budget.needed >= budget.expected  # then it refuses even if all its Pods are ready
+    if unavailable is None or needs_every_pod:
         return _stuck(_BUDGET, message, "relax the budget, so that one more Pod may be unavailable")
     cause = of_pod(rehearsal, unavailable)
     pending = "" if unavailable.node else f"{_title(unavailable)} is Pending: "
@@ -185,7 +210,8 @@ def of_failing_job(name: str) -> StepForecast:
 def of_return(pod: OwnedPod) -> StepForecast:
     """Explain a replacement that was placed on a drained Node again."""
     message = f"{_title(pod)} goes to the drained Node {pod.node}, because a cordon does not keep it away"
-    if pod.item.admitted is not None and pod.item.admitted.pinned_to:
+    template_names_node = pod.item.admitted is not None and pod.item.admitted.pinned_to
+    if template_names_node:
         return _stuck("PodReturns", message, "remove nodeName from its template")
     return _stuck(
         "PodReturns", message, "narrow its tolerations, so that none matches node.kubernetes.io/unschedulable"
@@ -193,5 +219,5 @@ def of_return(pod: OwnedPod) -> StepForecast:
 
 
 def _title(pod: OwnedPod) -> str:
-    """Name a Pod for a message. A Pod that the rehearsal has created has no UID, and no name that a user knows."""
-    return f"{pod.item.kind} {pod.item.name}" if pod.item.uid else f"a new {pod.item.kind}"
+    """Name a Pod for a message. A Pod that the rehearsal has created has no name that a user knows."""
+    return f"{pod.item.kind} {pod.item.name}" if _exists_in_cluster(pod) else f"a new {pod.item.kind}"

@@ -62,10 +62,11 @@ class DrainRehearsal:
 
     async def prepare(self, items: Sequence[Item]) -> None:
         """Find the workloads and the budgets of the items on the drained candidates."""
-        dead = self._rehearsal.dead
-        overdue = self._survey.overdue
+        dead = self._rehearsal.dead  # the Nodes on which no Pod starts or stops
+        overdue = self._survey.stuck_terminating
         # A terminating Pod goes by itself, unless its Node is dead or it should have gone long ago.
         leaving = [item for item in items if not item.terminating or item.assigned_name in dead or item.uid in overdue]
+        # In the order of a scheduler's queue: the highest priority first, and then the oldest.
         leaving.sort(key=lambda item: (-item.priority, item.arrival, item.namespace, item.name))
         uids = {item.uid for item in leaving}
         for key in dict.fromkeys(map(OwnerKey.of_item, leaving)):
@@ -81,11 +82,11 @@ class DrainRehearsal:
         pods = [pod for pod in owner.model.pods if pod.item.uid in leaving_uids]
         kind, _, name = controller_name(pods[0].item).partition("/")
         owner.result = replace(owner.result, name=StepName(kind, key.namespace, name), pools=[pods[0].item.pool])
-        owner.is_asked_about = True
+        owner.is_asked_about = True  # as opposed to a workload that only competes for capacity
         owner.evicted = [pod.item for pod in pods]
         bound = {pod for pod in owner.model.active if pod.node and (pod.node not in dead or pod in pods)}
         ready = sum(pod.is_available for pod in bound)
-        return _Move(owner, pods, bound, ready, self._fails_job(pods))
+        return _Move(owner, pods, bound, ready, fails_job=self._fails_job(pods))
 
     async def play(self) -> None:
         """Evict the Pods, and record how the drain ends for each workload.
@@ -116,15 +117,20 @@ class DrainRehearsal:
         return list(merged.values())
 
     def _job_of(self, item: Item) -> JobProgress | None:
-        return progress_of(self._survey.fork.related.get((item.kind, JOB, item.namespace, OwnerKey.of_item(item).name)))
+        """Return the progress of the Job that owns the item, or None if the state has no such Job."""
+        job_key = item.kind, JOB, item.namespace, OwnerKey.of_item(item).name
+        return progress_of(self._survey.fork.related.get(job_key))
 
     def _fails_job(self, pods: Sequence[OwnedPod]) -> bool:
         """Whether evicting these Pods of one workload fails their Job, because it has too few retries left."""
         item = pods[0].item
         job = self._job_of(item) if owner_of(item).is_job else None
-        if job is None or job.evictions_left is None or len(pods) <= job.evictions_left:
+        if job is None or job.evictions_left is None:
+            return False  # no known Job, or one that survives any number of evictions
+        if len(pods) <= job.evictions_left:
             return False
         is_of_job_set = controller_name(item).startswith("JobSet/")
+        # Berth cannot know that. `assumes` is True in the rehearsals in which the JobSet does restart the Job.
         return not (is_of_job_set and self._rehearsal.chance.assumes("whether its JobSet restarts a failed Job"))
 
     def _budgets_selecting(self, item: Item) -> list[RelatedKey]:
@@ -135,7 +141,7 @@ class DrainRehearsal:
     async def _budget(self, key: RelatedKey) -> BudgetModel:
         """Return the model of a budget. Every workload that the budget selects joins, because its Pods count too."""
         if key not in self._budgets:
-            item_kind = key[0]
+            item_kind, *_ = key
             budget = self._survey.fork.related[key]
             models = []
             async for census in self._survey.limits.pause.each(self._survey.by_namespace[budget.namespace]):
@@ -152,15 +158,17 @@ class DrainRehearsal:
         for pod in move.pods:
             if pod.item.kind == POD and not pod.item.owners:
                 return blockers.of_bare_pod(pod)
-            if not pod.is_terminating:
+            if not pod.is_terminating:  # its eviction was refused
                 return blockers.of_eviction(rehearsal, pod, self._budgets_of[pod])
-            if not pod.is_gone:
+            if not pod.is_gone:  # it was evicted, and does not stop
                 return blockers.of_pod(rehearsal, pod)
         if move.fails_job:
             return blockers.of_failing_job(move.owner.census.key.name)
         if returned := self._pod_on_drained_node(move):
             return blockers.of_return(returned)
-        if self._unplaced_count(move) or sum(pod.is_available for pod in model.pods) < min(move.ready, model.wanted):
+        available = sum(pod.is_available for pod in model.pods)
+        must_be_available = min(move.ready, model.wanted)
+        if self._unplaced_count(move) or available < must_be_available:
             return blockers.of_controller(rehearsal, move.owner)
         return blockers.COMPLETES
 
@@ -169,23 +177,24 @@ class DrainRehearsal:
 
     def _pods_elsewhere(self, move: _Move) -> list[OwnedPod]:
         """Return the workload's Pods that are bound to a Node which is neither drained nor dead."""
-        useless = {"", *self._nodes, *self._rehearsal.dead}
+        useless = {"", *self._nodes, *self._rehearsal.dead}  # "" is the Node of a Pending Pod
         return [pod for pod in move.owner.model.active if pod.node not in useless]
 
     def _unplaced_count(self, move: _Move) -> int:
         """Return how many fewer Pods have a usable Node than before the drain, as far as the controller wants them."""
-        return max(min(len(move.bound), move.owner.model.wanted) - len(self._pods_elsewhere(move)), 0)
+        must_be_bound = min(len(move.bound), move.owner.model.wanted)
+        return max(must_be_bound - len(self._pods_elsewhere(move)), 0)
 
     async def _result(self, move: _Move, failure: Verdict | None) -> StepResult:
         """Report how many of a workload's evicted Pods have a new place and, if not all do, why."""
         owner = move.owner
         count = len(move.pods)
         old = move.pods[0].item
-        new = self._survey.reader.kind(old).simulation.recreated(old)
+        new = self._survey.reader.kind(old).simulation.recreated(old)  # a pending copy, like its replacement
         placed = 0 if move.fails_job else max(count - self._unplaced_count(move), 0)
         nodes = [pod.node for pod in self._pods_elsewhere(move) if pod not in move.bound]
         result = replace(
-            await self._survey.placer.begun(owner.result, new),
+            await self._survey.placer.with_scheduling_caveats(owner.result, new),
             step=replace(owner.result.step, count=count),
             items=count,
             placed=placed,
@@ -194,21 +203,23 @@ class DrainRehearsal:
             caveats=[*self._caveats(owner, old), *owner.factory.caveats],
             forecast=move.forecast,
         )
-        if failure is not None or move.forecast is None or placed == count:
-            return replace(result, last=failure or self._survey.placer.certainty(new))
+        # A result's `last` is the verdict on the last Pod that was tried, and so says why Pods are left without a Node.
+        was_broken_off = failure is not None or move.forecast is None
+        if was_broken_off or placed == count:
+            return replace(result, last=failure or self._survey.placer.verdict_if_placed(new))
         if pending := [pod for pod in owner.model.active if not pod.node]:
-            return blockers.with_rejection(self._rehearsal, result, pending[-1:])
+            return blockers.with_why_pending(self._rehearsal, result, pending[-1:])
         return replace(result, last=self._forecast(move).verdict)
 
     def _caveats(self, owner: Participant, item: Item) -> Iterator[str]:
         """Yield what the rehearsal could not take into account for a workload. `item` is one of its evicted items."""
-        # Only the pool of Nodes has no namespace, so the item is a Pod.
-        if not item.pool.namespace:
+        is_pod = not item.pool.namespace  # only the pool of Nodes has no namespace
+        if is_pod:
             if owner.census.key.kind == JOB and self._job_of(item) is None:
                 yield _UNKNOWN_JOB
-            elif item.owners and owner.census.key.kind not in TEMPLATES:
+            elif item.owners and owner.census.key.kind not in TEMPLATES:  # not a built-in workload
                 yield f"what the operator of a {owner.census.key.kind} does; Berth places a copy of each Pod"
-            if self._survey.fork.view(item).is_forbidden(BUDGET):
+            if self._survey.fork.view(item).is_forbidden(BUDGET):  # Berth may not list PodDisruptionBudgets
                 yield NO_BUDGETS
         if item.group:
             yield f"its PodGroup {item.group}: the members are placed one by one"

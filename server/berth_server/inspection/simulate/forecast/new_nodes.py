@@ -6,6 +6,7 @@ moment, and the filters are asked. For a Pod whose volume is in zone b, only the
 
 from collections import Counter
 from dataclasses import replace
+from typing import Final
 
 import numpy as np
 
@@ -19,19 +20,23 @@ from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.state.fork import Fork
 
+NO_ZONE: Final = ""
+"""Stands for the zone of the Nodes without a zone label."""
+
 
 def zones_for_new_node(survey: Survey, pod: Item) -> set[str]:
-    """Return the zones in which a new Node like an existing one would take the Pod. "" is for Nodes without a zone."""
+    """Return the zones in which a new Node like an existing one would take the Pod."""
     fork = survey.fork
     simulation = survey.reader.kind(pod).simulation
     added = []
     related = []
     for model in _one_of_each_sort(fork, pod):
         copy, objects_of_copy = simulation.replica(model, f"{model.name}-tried", fork.related)
+        # `unavailable=0` makes the copy available, even if its model is not.
         added.append(replace(copy, uid=f"tried:{model.uid}", unavailable=0, capacity=_beside_daemons(fork, model)))
         related += list(objects_of_copy)
     with fork.with_candidates(added, related):
-        rejections = survey.placer.evaluation(pod).codes
+        rejections = survey.placer.evaluation(pod).codes  # one for each Node; 0 if the Pod fits there
         rows = fork.view(pod).columns.row_of_uid
         return {_zone(node) for node in added if not rejections[rows[node.uid]]}
 
@@ -58,4 +63,4 @@ def _beside_daemons(fork: Fork, node: Candidate) -> dict[str, int]:
 
 
 def _zone(node: Candidate) -> str:
-    return (node.labels or {}).get(ZONE, "")
+    return (node.labels or {}).get(ZONE, NO_ZONE)

@@ -40,6 +40,8 @@ from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, needs_of
 from berth_server.kinds.pod.plugins.nodes import selected
 from berth_server.objects.item import Item, Stage
 
+UNKNOWN_ROW: Final = -1
+"""The `slot` of a DaemonSet's Pod whose Node is not known."""
 _CYCLES_OF_PREEMPTION: Final = 10
 """A search for victims costs about as much as this many scheduling cycles."""
 
@@ -63,8 +65,8 @@ class Participant:
     evicted: list[Item] = field(default_factory=list)
     """The Pods that a drain evicts. Their replacements take over their UIDs, so that later steps find them."""
 
-    def row_of(self, pod: OwnedPod) -> int | None:
-        """For a DaemonSet's Pod, return the index of its Node in the pool, or -1 if unknown. Otherwise return None."""
+    def daemon_row(self, pod: OwnedPod) -> int | None:
+        """For a DaemonSet's Pod, return the index of its Node in the pool, or UNKNOWN_ROW. Otherwise return None."""
         return pod.slot if self.census.key.kind == "DaemonSet" else None
 
 
@@ -85,7 +87,7 @@ class Rehearsal:
         self.survey = survey
         self.chance = chance
         self.scheduler = RehearsedScheduler(survey, chance)
-        self.dead = {name for name, node in survey.unwell.items() if kubelet.is_dead(node, chance)}
+        self.dead = {name for name, node in survey.maybe_dead.items() if kubelet.is_dead(node, chance)}
         """The names of the Nodes on which no Pod starts or stops."""
         self.owners: dict[OwnedPod, Participant] = {}
         self.unattached: dict[OwnedPod, kubelet.VolumeUse] = {}
@@ -124,6 +126,7 @@ class Rehearsal:
         if key in self._participants:
             return self._participants[key]
         census = self.survey.workloads.get(key) or Census(key)
+        # A placeholder without a path in the request and without a name. `drain` and `upgrade` fill it in.
         result = StepResult(Step("", ExistingItem(POD, key.namespace, key.name)), StepName(""))
         owner = Participant(census, census.model(self._fork), PodFactory(self.survey, census, self.chance), result)
         self._participants[key] = owner
@@ -198,7 +201,7 @@ class Rehearsal:
             pod.is_ready = False
             owner.model.observe(pod)
         elif pod.is_terminating:
-            is_overdue = pod.item.uid in self.survey.overdue
+            is_overdue = pod.item.uid in self.survey.stuck_terminating
             if not is_overdue or self.chance.assumes("whether the Pods that are stuck terminating go away"):
                 self._to_stop[pod] = None
         elif not pod.node:
@@ -211,9 +214,11 @@ class Rehearsal:
 
     def _competes(self, item: Item) -> bool:
         """Whether a Pending Pod of the real cluster takes capacity that is freed in the rehearsal."""
-        is_placed_by_step = item.uid in self.survey.named
-        if is_placed_by_step or item.gates or self.survey.reader.kind(item).eligibility.settled(item):
+        is_placed_by_step = item.uid in self.survey.placed_by_steps
+        if is_placed_by_step or item.gates:
             return False
+        if self.survey.reader.kind(item).eligibility.settled(item):
+            return False  # it cannot be scheduled until it changes, for example because it is invalid
         # The good end is that the gang leaves the capacity to the workloads that are asked about.
         return not item.group or not self.chance.assumes("whether a waiting gang takes the capacity")
 
@@ -233,19 +238,21 @@ class Rehearsal:
                 self.was_tight |= owner.is_asked_about
         async for pod in each(step.delete):
             await self._delete(pod)
-        if step.goes_on:
+        if step.goes_on:  # the next sync may do more, even if no Pod changes
             self.wake(owner)
 
     async def _create(self, owner: Participant, new: NewPod) -> Verdict | None:
         """Create a Pending Pod and return None, or return why the API server would refuse the Pod."""
         await self.survey.limits.check()
         is_stateful_set = owner.census.key.kind == "StatefulSet"
+        # The number of the replica, from 0. For a StatefulSet, the slot is the ordinal.
         index = new.slot - owner.model.policy.first_ordinal if is_stateful_set else owner.created
         item = await owner.factory.make(new, index)
+        # For a new Pod, an obstacle is what rules it out whatever the Node, such as a full quota.
         if refusal := self.survey.placer.evaluation(item).obstacle():
             return refusal
         if not owner.created:
-            await self.survey.reader.warm_up(item)
+            await self.survey.reader.warm_up(item)  # the plugins' slow preparations, done for the first Pod only
         self.survey.creator.admission.charge([item])
         owner.created += 1
         pod = OwnedPod(item, new.revision, new.slot)
@@ -287,7 +294,7 @@ class Rehearsal:
             return
         owner = self.owners[pod]
         item = pod.item
-        class_key = item.template, item.nominated, owner.row_of(pod)
+        class_key = item.template, item.nominated, owner.daemon_row(pod)
         placed = None if class_key in self._unschedulable else await self._place(owner, pod)
         if placed is None:
             self._unschedulable.setdefault(class_key, []).append(pod)
@@ -307,7 +314,7 @@ class Rehearsal:
         self.cycles += 1
         if pod.item.uid:
             await self.survey.reader.warm_up(pod.item)
-        if placed := self.scheduler.place(pod.item, owner.row_of(pod)):
+        if placed := self.scheduler.place(pod.item, owner.daemon_row(pod)):
             return placed
         self.was_tight |= owner.is_asked_about
         # The real scheduler has found no victims for a Pod that is still Pending. Only a change can bring some up.
@@ -319,7 +326,8 @@ class Rehearsal:
     async def _preempt(self, owner: Participant, pod: OwnedPod) -> Placed | None:
         """Remove victims for the Pod and return its place, or return None if no preemption helps."""
         self.cycles += _CYCLES_OF_PREEMPTION
-        placed, victims = await self.scheduler.preempt(owner.result, pod.item, owner.row_of(pod)) or (None, [])
+        preemption = await self.scheduler.preempt(owner.result, pod.item, owner.daemon_row(pod))
+        placed, victims = preemption or (None, [])
         # A victim's controller creates a replacement, which competes for capacity too.
         for victim in victims:
             if victim.uid not in self._by_uid and victim.owners:
@@ -337,9 +345,9 @@ class Rehearsal:
             old = next((old for old in gone if old.name == item.name), gone[0])
             owner.evicted.remove(old)
             bound = replace(bound, uid=old.uid, name=old.name, phase=old.phase, assigned_uid=old.assigned_uid)
-        self._fork.move(
-            replace(bound, stage=Stage.ACTIVE, admitted=None, nominated=""), placed.candidate, placed.assumed
-        )
+        # From now on it is like a Pod of the cluster. Only a Pod that is yet to be created has `admitted`.
+        running = replace(bound, stage=Stage.ACTIVE, admitted=None, nominated="")
+        self._fork.move(running, placed.candidate, placed.assumed)
         self.survey.limits.placed += 1
         pod.node = self._fork.candidates[placed.candidate].name
         self._identify(pod, bound.uid)
@@ -391,7 +399,10 @@ class Rehearsal:
         """
         view = self._fork.view(pod.item)
         needs = needs_of(pod.item)
-        if not kubelet.is_unbound(use, view) or needs.affinities.required or selected(view, needs).sum() <= 1:
+        if not kubelet.is_unbound(use, view):
+            return False
+        # Pod affinity may keep the Pods together, and so does a selector that matches a single Node.
+        if needs.affinities.required or selected(view, needs).sum() <= 1:
             return False
         return not self.chance.assumes("whether the Pods that share a new volume go to the same Node")
 
@@ -415,6 +426,7 @@ class Rehearsal:
         siblings = census.by_revision.get(pod.revision, ())
         if any(item.phase == "Running" and not item.unready for item in siblings):
             return True
+        # `unpulled` has, for each real Pod that fails to pull, its images that no running Pod has.
         if any(images.issubset(needs_of(pod.item).images) for images in census.unpulled):
             return self.chance.assumes("whether its images can be pulled, which fails now")
         is_suspect = any(kubelet.is_failing(item) and item.assigned_name not in self.dead for item in siblings)
@@ -442,6 +454,7 @@ class Rehearsal:
         async for waiting in self.survey.limits.pause.each(self.chance.ranked(self.unattached)):
             if self._attach(waiting):
                 self._to_start[waiting] = None
+        # A Pending Pod frees the capacity that was held for it on its nominated Node.
         await self._retry_unschedulable(pod.node or pod.item.nominated)
 
     def _release(self, pod: OwnedPod) -> None:

@@ -36,17 +36,17 @@ class Survey:
     limits: SimulationLimits
     always_preempts: bool
     """Whether the request asks for preemption. Otherwise a Pod preempts only if its own scheduler would."""
-    named: Collection[str] = ()
+    placed_by_steps: Collection[str] = ()
     """The UIDs of the items that steps of the request place. A rehearsal does not schedule them as well."""
     never_preempts: bool = False
     """Set for the proof of a remedy, which must work without victims."""
     workloads: dict[OwnerKey, Census] = field(default_factory=dict)
     by_namespace: dict[str, list[Census]] = field(default_factory=dict)
-    restless: dict[OwnerKey, None] = field(default_factory=dict)
+    changing_workloads: dict[OwnerKey, None] = field(default_factory=dict)
     """The workloads that may take or free capacity unasked, such as those with Pending Pods. They join a forecast."""
-    unwell: dict[str, Candidate] = field(default_factory=dict)
+    maybe_dead: dict[str, Candidate] = field(default_factory=dict)
     """The Nodes that may be dead, by name."""
-    overdue: set[str] = field(default_factory=set)
+    stuck_terminating: set[str] = field(default_factory=set)
     """The UIDs of the terminating Pods that should have gone long ago."""
     mounted: dict[VolumeUse, set[str]] = field(default_factory=dict)
     """The UIDs of the started Pods that use each volume."""
@@ -54,7 +54,7 @@ class Survey:
     """The names of the schedulers that are known to run."""
     admitted: dict[tuple[bytes, str, int], Item] = field(default_factory=dict)
     """A cache of new Pods, by (manifest, its path in the request, number of the replica or -1 for any)."""
-    earlier: dict[RelatedKey, Related | None] = field(default_factory=dict)
+    objects_before_request: dict[RelatedKey, Related | None] = field(default_factory=dict)
     """Each claim, class or quota of the request as it was before the request. None if the cluster lacks the object."""
     helpful_zones: dict[tuple[OwnerKey, str], set[str]] = field(default_factory=dict)
     """A cache of the zones in which a new Node would take a Pod, by (its workload, the reason why it waits)."""
@@ -62,16 +62,17 @@ class Survey:
     async def take(self, namespace: str = "") -> None:
         """Collect the facts from the fork. With a `namespace`, collect only the workloads of that namespace."""
         each = self.limits.pause.each
-        worst_case = Chance(distrust=1.0)
+        worst_case = Chance(distrust=1.0)  # every fact that Berth cannot know turns out badly
+        # This fills `workloads`. The generator yields only so that other tasks can run.
         async for _ in each(take_census(self.fork, self.workloads, namespace)):
             pass
-        self.unwell = {
+        self.maybe_dead = {
             node.name: node async for node in each(self.fork.candidates.values()) if is_dead(node, worst_case)
         }
         async for census in each(self.workloads.values()):
             self.by_namespace.setdefault(census.key.namespace, []).append(census)
             if any(controller.missing_replicas for controller in census.controllers):
-                self.restless[census.key] = None
+                self.changing_workloads[census.key] = None
             async for item in each(census.items):
                 if item.kind == POD and item.stage is not Stage.TERMINAL:
                     self._note(item, census.key)
@@ -81,8 +82,9 @@ class Survey:
         resets = self.fork.checkpoint(), self.creator.checkpoint(), self.preemptor.checkpoint()
 
         async def reset() -> None:
-            for steps in resets:
-                async for _ in self.limits.pause.each(steps() or ()):
+            for reset_part in resets:
+                # The fork is reset step by step, by a generator. The other parts are reset at once, and return None.
+                async for _ in self.limits.pause.each(reset_part() or ()):
                     pass
 
         return reset
@@ -90,11 +92,11 @@ class Survey:
     @asynccontextmanager
     async def before_release(self) -> AsyncIterator[None]:
         """Undo the release's claims, classes and quotas during the block. Helm runs pre-upgrade hooks before those."""
-        applied = {key: self.fork.related.get(key) for key in self.earlier}
+        applied = {key: self.fork.related.get(key) for key in self.objects_before_request}
         # The cached Pods were admitted with the release's objects, so the block gets a cache of its own.
         admitted = self.admitted
         self.admitted = {}
-        await self._put_related(self.earlier)
+        await self._put_related(self.objects_before_request)
         try:
             yield
         finally:
@@ -107,16 +109,17 @@ class Survey:
                 self.fork.remove_related(key)
             else:
                 self.fork.put_related(related)
-        self.fork.take_events()
+        self.fork.take_events()  # drops the events, because a fork has no queue to wake
 
     def _note(self, pod: Item, key: OwnerKey) -> None:
         """Record what one Pod of the workload `key` shows about the cluster."""
-        if not pod.assigned or pod.terminating or (pod.assigned_name in self.unwell and not pod.is_daemon):
-            self.restless[key] = None
+        may_have_to_move = pod.assigned_name in self.maybe_dead and not pod.is_daemon
+        if not pod.assigned or pod.terminating or may_have_to_move:
+            self.changing_workloads[key] = None
         if self.preemptor.is_overdue(pod):
-            self.overdue.add(pod.uid)
+            self.stuck_terminating.add(pod.uid)
         if pod.assigned and pod.phase != "Pending":
-            self.schedulers.add(pod.scheduler)
+            self.schedulers.add(pod.scheduler)  # a started Pod shows that its scheduler runs
             uses: tuple[VolumeUse, ...] = (*needs_of(pod).claims, *needs_of(pod).disks)
             for use in uses:
                 self.mounted.setdefault(use, set()).add(pod.uid)

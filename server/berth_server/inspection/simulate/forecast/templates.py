@@ -30,6 +30,9 @@ NEW: Final = "(new)"
 """The revision of a template that the cluster does not have."""
 _OF_CLUSTER: Final = "the stored template"
 """Takes the place of the path in the request, for a manifest that comes from the cluster."""
+_ANY_REPLICA: Final = -1
+"""Takes the place of the replica's number in the key of a cached Pod."""
+# Caveats. Each names what Berth did not evaluate.
 _UNKNOWN: Final = "the template of an earlier revision, which Berth cannot read"
 _RESIZED: Final = "the template of a Pod that has changed since it was created; Berth places a copy of that Pod"
 
@@ -70,7 +73,7 @@ class PodFactory:
 
     def admitted(self, what: HypotheticalItem, field: str) -> Item:
         """Return a Pod of the manifest as the API server would admit it. Its claims are not created."""
-        key = (what.manifest, field, -1)
+        key = (what.manifest, field, _ANY_REPLICA)
         cache = self._survey.admitted
         return cache.get(key) or cache.setdefault(key, self._survey.creator.copy(what, field))
 
@@ -90,7 +93,7 @@ class PodFactory:
         if source is None:
             return self._copy(self._census.live[-1])
         what, field = source
-        if what.numbered is None:
+        if what.numbered is None:  # all replicas are equal
             return self.admitted(what, field)
         key = (what.manifest, field, index)
         cache = self._with_claims if what.has_claims else self._survey.admitted
@@ -98,10 +101,12 @@ class PodFactory:
 
     def release(self, pod: OwnedPod) -> None:
         """Take a Pod out of its quotas. For an existing Pod, the template shows which quotas those are."""
-        own = pod.item if pod.item.admitted is not None else self.typical(pod.revision)
-        if like := own or self.typical(self._applied):
-            is_exact = own is not None and own.requests == pod.item.requests
-            self._survey.creator.admission.release(pod.item, [like], is_exact=is_exact)
+        was_made_from_manifest = pod.item.admitted is not None
+        of_own_template = pod.item if was_made_from_manifest else self.typical(pod.revision)
+        # Without the Pod's own template, the request's new template gives an estimate.
+        if similar := of_own_template or self.typical(self._applied):
+            is_exact = of_own_template is not None and of_own_template.requests == pod.item.requests
+            self._survey.creator.admission.release(pod.item, [similar], is_exact=is_exact)
 
     def has_injected_containers(self) -> bool:
         """Whether Pods of the cluster have more containers than their template."""
@@ -113,31 +118,38 @@ class PodFactory:
         census = self._census
         items = census.by_revision.get(new.revision, [])
         if census.key.kind == "StatefulSet":
+            # Prefer the Pod with the same ordinal, which has the right claims. Without stored templates, look among the
+            # Pods of all revisions.
             named = census.live if items and not census.stored else items
             if same := next((item for item in named if item.name.endswith(f"-{new.slot}")), None):
                 return same
         # A DaemonSet's Pod is tied to its Node, and a StatefulSet's Pod to the claims of its ordinal. A copy of either
         # cannot stand in for another Node or ordinal.
-        is_tied = items and new.slot >= 0 and (items[-1].is_daemon or needs_of(items[-1]).claims)
+        has_slot = new.slot >= 0  # a Node or an ordinal
+        is_tied = items and has_slot and (items[-1].is_daemon or needs_of(items[-1]).claims)
         return items[-1] if items and not is_tied else None
 
     def _is_better_copied(self, pod: Item, from_template: Item) -> bool:
         """Whether an existing Pod differs from a Pod made from its template, in a way that its replacement will too."""
         existing = needs_of(pod)
         templated = needs_of(from_template)
-        # A Pod made from the template may lack the group, the annotations or the injected containers.
+        # A Pod made from the template may lack the group, the declared gang, the annotations or the injected
+        # containers.
         if pod.group or pod.declaration or pod.annotations or len(existing.images) > len(templated.images):
             return True
+        # A resize explains other requests, and the replacement will not have that resize.
         has_same_size = pod.requests == from_template.requests or _has_changed(pod)
         has_same_rules = (existing.selector, existing.nodes, existing.priority) == (
             templated.selector,
             templated.nodes,
             templated.priority,
         )
-        if (has_same_size and has_same_rules and set(existing.tolerations) <= set(templated.tolerations)) or _is_pinned(
-            from_template
-        ):
+        has_no_extra_tolerations = set(existing.tolerations) <= set(templated.tolerations)
+        if has_same_size and has_same_rules and has_no_extra_tolerations:
             return False
+        if _is_pinned(from_template):
+            return False  # a copy would lose the template's nodeName
+        # Berth cannot know why the Pods differ. `assumes` is True in the rehearsals in which no webhook is the cause.
         return not self._chance.assumes("whether a webhook changes new Pods, as the running ones suggest")
 
     def _copy(self, pod: Item) -> Item:
@@ -179,7 +191,8 @@ def resembles(pod: Item, made: Item) -> bool:
 
 def _has_changed(pod: Item) -> bool:
     """Whether the Pod's spec has changed since its creation, as by a resize. A deletion raises the generation too."""
-    return (pod.generation or 1) > 1 + pod.terminating
+    unchanged_generation = 2 if pod.terminating else 1
+    return (pod.generation or 1) > unchanged_generation
 
 
 def _is_pinned(made: Item) -> bool:

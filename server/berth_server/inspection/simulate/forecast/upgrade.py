@@ -36,9 +36,12 @@ from berth_server.objects.item import Item
 from berth_server.objects.template import at
 from berth_server.objects.updates import IntOrPercent, ReleasePhase, Strategy, UpdatePolicy
 
+# Caveats. Each names what Berth did not evaluate.
 _ON_DELETE: Final = "the new template for the Pods that run; its controller does not replace them"
 _INJECTED: Final = "the containers that a webhook adds; the running Pods have more than their template"
+
 _IMMUTABLE: Final = ("Job", POD)
+"""The kinds whose Pod template cannot be changed."""
 
 
 @dataclass
@@ -92,27 +95,30 @@ class UpgradeRehearsal:
             taken.add(key)
             template = owner.factory.admitted(step.what, step.manifest_field)
             owner.result = StepResult(step, StepName.of(template), [template.pool])
-            owner.is_asked_about = True
+            owner.is_asked_about = True  # as opposed to a workload that only competes for capacity
             if admitted := _admitted_pods(step.update, step.what):
                 template = owner.factory.admitted(admitted, step.manifest_field)
+            # An autoscaler keeps the present number of Pods, if that is above the manifest's.
             wanted = max(step.requested, owner.model.wanted) if step.autoscaled else step.requested
-            if step.update.phase is ReleasePhase.NEVER:
+            if step.update.phase is ReleasePhase.NEVER:  # such as an install hook, or a suspended Job
                 wanted = 0
             elif key.kind == "StatefulSet":
+                # Each replica gets claims of its own, so refuse a number that would create too many.
                 check_replicas(step.what, min(wanted, MAX_REPLICAS), f"{step.manifest_field}.spec.replicas")
             existing = sum(bool(pod.node) for pod in owner.model.active)
             self._rollouts.append(_Rollout(step, step.what, step.update, owner, template, wanted, existing))
 
-    async def play(self, place_others: Callable[[], Awaitable[None]], *, in_full: bool) -> None:
+    async def play(self, place_others: Callable[[], Awaitable[None]], *, forces_stuck_rollouts: bool) -> None:
         """Apply the release, and record how each workload ends.
 
-        `place_others` places the steps without a model, such as gangs. With `in_full`, a stuck rollout is then forced
-        to its end, to find out whether its final Pods would fit.
+        `place_others` places the steps without a model, such as gangs. With `forces_stuck_rollouts`, a stuck rollout is
+        then forced to its end, to find out whether its final Pods would fit.
         """
         each = self._survey.limits.pause.each
         await self._run_first_hooks()
 
-        # A DaemonSet has no other Node to go to, so it gets the free capacity first, unless the timing varies.
+        # A DaemonSet (a step that is `per_candidate`) has no other Node to go to, so it gets the free capacity first,
+        # unless the timing varies.
         rollouts = sorted(self._of_phase(ReleasePhase.ROLLOUT), key=lambda rollout: not rollout.step.per_candidate)
         async for rollout in each(rollouts):
             self._apply(rollout)
@@ -123,7 +129,7 @@ class UpgradeRehearsal:
             self._record_forecast(rollout)
 
         for rollout in rollouts:
-            if in_full and rollout.forecast is not blockers.COMPLETES:
+            if forces_stuck_rollouts and rollout.forecast is not blockers.COMPLETES:
                 await self._force_to_end(rollout.owner)
         await self._rehearsal.settle()
 
@@ -152,6 +158,7 @@ class UpgradeRehearsal:
         if not hooks:
             return
         async with self._survey.before_release():
+            # Helm waits for a Job or a Pod (phase BEFORE). Any other workload (phase ROLLOUT) is only started.
             for hook in sorted(hooks, key=_hook_order):
                 if hook.policy.phase is ReleasePhase.BEFORE:
                     await self._run_to_end(hook)
@@ -203,6 +210,8 @@ class UpgradeRehearsal:
         if rollout.forecast is not blockers.COMPLETES or not _awaits_deletion(rollout):
             return
         question = "whether the Pods are deleted to get the new template, as OnDelete requires"
+        # A SlottedModel is a StatefulSet or a DaemonSet. `assumes` is True in the rehearsals in which nobody deletes
+        # the Pods.
         if isinstance(rollout.owner.model, SlottedModel) and not self._rehearsal.chance.assumes(question):
             rollout.policy = replace(rollout.policy, strategy=Strategy.ROLLING, max_unavailable=IntOrPercent(1))
             rollout.forecast = None
@@ -244,9 +253,12 @@ class UpgradeRehearsal:
         """
         policy = rollout.policy
         census = rollout.owner.census
-        if policy.is_merged or policy.is_hook or census.newest is None:
-            return
+        if policy.is_merged:
+            return  # the manifest comes from an API server, and has such fields already
+        if policy.is_hook or census.newest is None:
+            return  # there is no running template to take the fields from
         template = msgspec.json.decode(policy.template)
+        # `keep_omitted` copies the missing fields into `template`, and returns their names.
         omitted = ", ".join(keep_omitted(at(template, "spec"), at(census.newest.spec.template, "spec")))
         question = f"whether {census.key.name} loses its {omitted}; an upgrade keeps what was set by hand (see --helm)"
         if omitted and not self._rehearsal.chance.assumes(question):
@@ -262,7 +274,7 @@ class UpgradeRehearsal:
         policy = rollout.policy
         model = owner.model
         census = owner.census
-        target = NEW
+        target = NEW  # the revision that the controller is to run
         if census.key.kind not in _IMMUTABLE:
             target = census.revision_with(policy.template) or self._likely_revision(rollout)
         elif policy.phase is ReleasePhase.ROLLOUT and all(resembles(item, rollout.template) for item in census.items):
@@ -322,15 +334,18 @@ class UpgradeRehearsal:
         result = replace(owner.result, step=replace(rollout.step, count=rollout.wanted), items=rollout.wanted)
         if rollout.policy.phase is ReleasePhase.NEVER:
             return result
+        # A workload that completes without a new Pod needs no scheduling, and gets no caveats about that.
         if owner.created or rollout.forecast is not blockers.COMPLETES:
             result = await self._with_caveats(result, rollout)
         kept = list(filter(owner.model.keeps, owner.model.pods))
         nodes = [pod.node for pod in kept if pod.node][: rollout.wanted]
-        if failure is not None and (rollout.forecast is None or len(nodes) < rollout.wanted):
+        # A result's `last` is the verdict on the last Pod that was tried, and so says why Pods are left without a Node.
+        is_unfinished = rollout.forecast is None or len(nodes) < rollout.wanted
+        if failure is not None and is_unfinished:
             result = replace(result, last=failure)
             rollout.progress = rollout.progress or _progress(rollout, failure)
         elif pending := [pod for pod in kept if not pod.node]:
-            result = blockers.with_rejection(self._rehearsal, result, pending)
+            result = blockers.with_why_pending(self._rehearsal, result, pending)
         elif len(nodes) < rollout.wanted and rollout.forecast is not None:
             result = replace(result, last=owner.refusal or rollout.forecast.verdict)
         return replace(
@@ -347,12 +362,13 @@ class UpgradeRehearsal:
     async def _with_caveats(self, result: StepResult, rollout: _Rollout) -> StepResult:
         """Add the scheduling caveats of a new Pod. If the Pods differ in their claims, take the first that has any."""
         placer = self._survey.placer
-        item = rollout.template
+        item = rollout.template  # stays if the rehearsal has created no Pod
+        # The created Pods have no UID. Equal ones share a single item, which is looked at once.
         new = {id(pod.item): pod.item for pod in rollout.owner.model.pods if not pod.item.uid}
         async for item in self._survey.limits.pause.each(new.values()):
             if not rollout.what.has_claims or placer.evaluation(item).caveats():
                 break
-        return replace(await placer.begun(result, item), last=placer.certainty(item))
+        return replace(await placer.with_scheduling_caveats(result, item), last=placer.verdict_if_placed(item))
 
     def _caveats(self, rollout: _Rollout) -> Iterator[str]:
         """Yield what the rehearsal could not take into account for a workload."""
@@ -364,7 +380,7 @@ class UpgradeRehearsal:
             yield _ON_DELETE
         if not owner.created or template.kind != POD:
             return
-        if survey.creator.admission.is_in_doubt:
+        if survey.creator.admission.is_in_doubt:  # an estimate of what the old Pods free has mattered for a quota
             yield OLD_LIMITS
         has_asked_webhooks = bool(rollout.policy.admitted)
         if owner.model.target == NEW and not has_asked_webhooks and owner.factory.has_injected_containers():
@@ -403,4 +419,11 @@ def _progress(rollout: _Rollout, verdict: Verdict) -> RolloutResult:
     """Return how far the rollout has got now."""
     model = rollout.owner.model
     surge, unavailable = (min(limit, model.wanted) for limit in model.limits)
-    return RolloutResult(not verdict.is_negative, rollout.replaces, model.updated, surge, unavailable, verdict)
+    return RolloutResult(
+        completes=not verdict.is_negative,
+        replaces_pods=rollout.replaces,
+        updated=model.updated,
+        max_surge=surge,
+        max_unavailable=unavailable,
+        verdict=verdict,
+    )
