@@ -78,7 +78,7 @@ class Admitted(Frozen):
     """The parts of admission that could not be predicted."""
     charges: tuple[Charge, ...] = ()
     pinned_to: str = ""
-    """The candidate that the manifest names, as in `spec.nodeName`, or empty. The new item only asks for it."""
+    """The candidate that the manifest names, as in `spec.nodeName`, or empty. The item is not bound there yet."""
 
     @property
     def size(self) -> int:

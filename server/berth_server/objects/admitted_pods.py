@@ -29,7 +29,7 @@ def annotated(workload: JSON, *, sent: JSON, returned: JSON) -> JSON:
     `sent` is the Pod of the dry run, and `returned` is the API server's version of that Pod. A bare Pod gets no
     annotation: the changes are applied to it directly.
     """
-    admitted = at(returned, "spec")
+    admitted = at(returned, "spec")  # `at` gives the object at a path, or {} if there is none
     spec = {field: admitted.get(field) for field in _OF_POD}
     for field in ("containers", "initContainers"):
         spec[field] = [
@@ -42,6 +42,7 @@ def annotated(workload: JSON, *, sent: JSON, returned: JSON) -> JSON:
     spec["affinity"] = at(sent, "spec", "affinity") | affinity
     if not _has_label_keys(admitted.get("topologySpreadConstraints")):
         spec["topologySpreadConstraints"] = admitted.get("topologySpreadConstraints")
+    # Keep only the labels that admission has added or changed.
     own_labels = at(sent, "metadata", "labels")
     labels = {key: value for key, value in at(returned, "metadata", "labels").items() if own_labels.get(key) != value}
     changes = {"labels": labels, "spec": spec}
@@ -63,7 +64,7 @@ def admitted_spec(workload: JSON) -> JSON | None:
         changes = msgspec.json.decode(annotation)
     except (msgspec.DecodeError, RecursionError):
         return None
-    path = TEMPLATES[workload["kind"]][1]
+    _api_version, path = TEMPLATES[workload["kind"]]  # the path of the Pod template
     admitted = _changed(at(workload, *path), changes)
     return at(_replaced(workload, path, admitted), "spec")
 
@@ -80,7 +81,10 @@ def _changed(template: JSON, changes: JSON) -> JSON:
 
 def _replaced(parent: JSON, path: tuple[str, ...], value: JSON) -> JSON:
     """Return a copy of `parent` with `value` at `path`."""
-    return parent | {path[0]: _replaced(at(parent, path[0]), path[1:], value)} if path else value
+    if not path:
+        return value
+    key = path[0]
+    return parent | {key: _replaced(at(parent, key), path[1:], value)}
 
 
 def _has_label_keys(rules: Any) -> bool:

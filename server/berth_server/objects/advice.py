@@ -93,7 +93,7 @@ class SelectorFix(NamedTuple):
 
 
 class ClaimFix(NamedTuple):
-    """A claim to create with a StorageClass or, without one, a claim whose selected Node is to be removed."""
+    """A claim to create with `storage_class`. If that is empty, the claim exists and is to lose its selected Node."""
 
     name: str
     storage_class: str = ""
@@ -142,7 +142,7 @@ class Remedy(Frozen):
 
     def placing(self, candidates: Sequence[str]) -> "Remedy":
         """Return the remedy with its result filled in. `candidates` has the candidate's name for each placed item."""
-        is_named = len(candidates) == 1 and not self.added
+        is_named = len(candidates) == 1 and not self.added  # a new candidate has no name that a user would know
         return replace(self, items=len(candidates), candidate=candidates[0] if is_named else "")
 
     @property

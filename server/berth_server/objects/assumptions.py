@@ -51,9 +51,9 @@ def of_copy(assumed: Assumptions, copy: int) -> Assumptions:
     A simulation may place several copies of one group. Under equal names, all copies would share the first one's
     claims.
     """
-    return tuple(
-        replace(assumption, claim=(assumption.claim[0], f"{assumption.claim[1]}/{copy}"))
-        if assumption.claim[1].startswith(OF_GROUP)
-        else assumption
-        for assumption in assumed
-    )
+    return tuple(_numbered(assumption, copy) for assumption in assumed)
+
+
+def _numbered(assumption: Assumption, copy: int) -> Assumption:
+    namespace, name = assumption.claim
+    return replace(assumption, claim=(namespace, f"{name}/{copy}")) if name.startswith(OF_GROUP) else assumption

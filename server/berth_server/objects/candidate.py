@@ -64,7 +64,7 @@ class Candidate:
     node: str = ""
     """The name of the candidate's Node, whose labels determine the topology domains. A Node has its own name here."""
     tallied: tuple[str, ...] = ()
-    """The names of the `Item.tally` amounts that are summed over the items on this candidate."""
+    """The amounts that are summed over the items here for scores, but have no capacity, such as `assumed:cpu`."""
     status: Any = None
     """Other kind-specific data."""
     by_name: bool = False
@@ -84,6 +84,7 @@ class Candidate:
         The state compares the traits of two versions to see whether the candidate has changed. `node` gives the
         topology.
         """
+        # A status with `traits` of its own, as that of a Node, leaves out its images there. Any other counts whole.
         return self.labels, getattr(self.status, "traits", self.status), self.node, self.annotations
 
     @property

@@ -58,8 +58,10 @@ def check_conditions(raw: msgspec.Raw) -> None:
     try:
         _LIST.decode(raw)
     except msgspec.ValidationError as error:
+        # msgspec ends a message with a path such as " - at `$[0]`", unless the whole value is wrong.
         problem, _, place = str(error).partition(" - at `$")
-        raise msgspec.ValidationError(f"{problem} - at `$.status.conditions{place or '`'}") from None
+        inner_path = place.removesuffix("`")
+        raise msgspec.ValidationError(f"{problem} - at `$.status.conditions{inner_path}`") from None
 
 
 def read_conditions(raw: bytes) -> dict[str, OwnCondition]:
@@ -101,8 +103,10 @@ def with_own(
         before = next((known for known in conditions if known.get("type") == condition.type), None)
         if condition.final and before is not None and before.get("status") == TRUE:
             continue
-        has_new_status = before is None or before.get("status") != condition.status
-        changed_at = format_time(now) if has_new_status or before is None else before.get("lastTransitionTime")
+        if before is not None and before.get("status") == condition.status:
+            changed_at = before.get("lastTransitionTime")
+        else:
+            changed_at = format_time(now)
         values: dict[str, Any] = {
             "type": condition.type,
             "status": condition.status,

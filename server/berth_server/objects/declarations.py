@@ -41,6 +41,7 @@ USE_THE_LABEL: Final = f"set the label {LABEL} and the annotation {MIN_COUNT} on
 TASK: Final = "volcano.sh/task-spec"
 _WORKER_INDEX: Final = "leaderworkerset.sigs.k8s.io/worker-index"
 _ALL_JOBS: Final = "jobset.sigs.k8s.io/global-replicas"
+"""The number of Jobs in a JobSet. The next label has the number in the Pod's own replicated Job."""
 _SIBLING_JOBS: Final = "jobset.sigs.k8s.io/replicatedjob-replicas"
 _UNREAD: Final = {
     "yunikorn.apache.org/task-groups": "YuniKorn",
@@ -171,9 +172,9 @@ def declaration_of_pod(metadata: ObjectMeta) -> Declaration | None:
     annotations = metadata.annotations or {}
     if _KEYS.isdisjoint(labels) and _KEYS.isdisjoint(annotations):
         return None
-    link = link_of(labels, annotations)
+    link = link_of(labels, annotations)  # the gang's name, and the project whose key names it
     if link is None:
-        # A label without a prefix belongs to the user.
+        # A label without a prefix, such as `pod-group-name`, may be the user's own, so it declares nothing.
         return _unlinked({*annotations, *(key for key in labels if "/" in key)})
     if not _NAME.fullmatch(link.name):
         return Declaration(refusal="the name of its group is not valid: use letters, digits, '-', '_' and '.'")
@@ -231,7 +232,8 @@ def _order_hint(source: str, labels: Mapping[str, str], annotations: Mapping[str
     if binds_leader_first(annotations):
         return LEADER_BOUND_FIRST
     # A Pod does not show the startup policy, only whether one could hold back the others.
-    if labels.get(_WORKER_INDEX) == "0" and source != VOLCANO:  # the operator lowers the minimum of its own PodGroup
+    is_leader = labels.get(_WORKER_INDEX) == "0"
+    if is_leader and source != VOLCANO:  # for Volcano, the operator lowers the minimum of its own PodGroup
         return f"check its LeaderWorkerSet: {LEADER_READY_FIRST}"
     has_other_replicated_jobs = labels.get(_ALL_JOBS) != labels.get(_SIBLING_JOBS)
     if has_other_replicated_jobs and annotations.get(MIN_COUNT) != ALL_PODS:
@@ -244,7 +246,9 @@ def _tasks(spec: ForeignGroupSpec) -> tuple[tuple[str, int], ...]:
 
     Volcano ignores the minimums of tasks if they exceed minMember in sum, as they do in every elastic Job.
     """
-    if _malformed(spec) or not spec.min_task_member or sum(spec.min_task_member.values()) > (spec.min_member or 0):
+    if _malformed(spec) or not spec.min_task_member:
+        return ()
+    if sum(spec.min_task_member.values()) > (spec.min_member or 0):
         return ()
     return tuple(sorted((task, count) for task, count in spec.min_task_member.items() if count))
 
@@ -262,8 +266,9 @@ def _sub_groups(spec: ForeignGroupSpec) -> tuple[tuple[str, int], ...]:
         if not (_is_count(size) and _is_count(count)):
             return ()
         pods[str(entry.get("name"))] += size * count
-    # The unary plus drops the subgroups that require no Pods.
-    return tuple(sorted((+pods).items())) if pods.total() == spec.min_member else ()
+    if pods.total() != spec.min_member:
+        return ()
+    return tuple(sorted((name, required) for name, required in pods.items() if required))
 
 
 def _is_hard(topology: Any) -> bool:

@@ -109,7 +109,7 @@ class Decoder:
             raise DecodeError(_undecodable(kind, data, TOO_DEEP))
         try:
             resource = decoder.decode(data)
-            resource.detach()
+            resource.detach()  # copies the raw fields out of the input buffer
         except REJECTED as error:
             raise DecodeError(_undecodable(kind, data, _unquoted(data) or str(error))) from None
         text = resource.metadata.resource_version
@@ -122,7 +122,7 @@ class Decoder:
         try:
             return self.decode(kind, data)
         except DecodeError:
-            readable = repaired(bytes(data))
+            readable = repaired(bytes(data))  # for example, without bytes that are not UTF-8
         try:
             return self.decode(kind, readable)
         except DecodeError as error:
@@ -143,14 +143,15 @@ class Decoder:
                     return None
                 # An object with a fault in each of its 500 entries loses whole sections, so that this ends soon.
                 removes_single_fields = len(lost) < _MOST_LOST_FIELDS // 2
-                lost.append(_remove(content, steps if removes_single_fields else steps[:2]))
+                section = steps[:2]  # such as spec.containers
+                lost.append(_remove(content, steps if removes_single_fields else section))
             else:
                 return Remains(resource, tuple(lost))
         return None
 
     def decode_change(self, kind: str, line: bytes) -> Change[Resource] | None:
         """Decode a watch event and its object in one pass. Return None for other lines, or if `decode` would fail."""
-        if is_too_deep(line, MAX_DEPTH + 1):
+        if is_too_deep(line, MAX_DEPTH + 1):  # the event wraps the object in one more level
             return None
         if kind not in self._changes:
             struct: Any = self._decoders[kind].type
@@ -212,9 +213,8 @@ def _unquoted(data: bytes | msgspec.Raw) -> str:
         metadata = msgspec.json.decode(data, type=_AnyMetadata).metadata
     except REJECTED:
         return ""
-    return next(
-        (f"metadata.{field} must be a string: write its value in quotes" for field, _ in no_texts(metadata)), ""
-    )
+    non_strings = (field for field, _ in no_texts(metadata))
+    return next((f"metadata.{field} must be a string: write its value in quotes" for field in non_strings), "")
 
 
 def _undecodable(kind: str, data: bytes | msgspec.Raw, fault: str) -> Undecodable:

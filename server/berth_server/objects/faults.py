@@ -95,4 +95,5 @@ def _cut(text: str, limit: int) -> str:
     data = text.encode(errors="replace")
     if len(data) <= limit:
         return data.decode()
+    # The ellipsis takes three bytes. "ignore" drops a character that the cut has split.
     return data[: limit - 3].decode(errors="ignore") + "…"

@@ -115,7 +115,7 @@ class Followed(Frozen):
     If this is empty, Berth does not start without the right to list the resource.
     """
     writes: tuple[tuple[str, str], ...] = ()
-    """The (verb, subresource) pairs that PreBind needs. A new leader waits until this watch has caught up."""
+    """The (verb, subresource) pairs that Berth needs before a bind. A new leader waits for this watch to catch up."""
     write_limitation: str = ""
     """A description of what Berth cannot do without the rights in `writes`."""
     older_versions: tuple[str, ...] = ()
@@ -162,8 +162,10 @@ def _merged(first: Followed, second: Followed) -> Followed:
     if not issubclass(first.struct, second.struct):
         structs = f"{first.struct.__name__} and as {second.struct.__name__}"
         raise TypeError(f"{first.kind} is read as {structs}: one must subclass the other")
+    # With different selectors, the watch takes all objects.
     selector = first.selector if first.selector == second.selector else ""
     heartbeat = first.heartbeat if second.heartbeat is no_heartbeat else second.heartbeat
+    # The resource stays optional only if both can do without it.
     limitation = first.limitation if second.optional else ""
     is_metadata_only = first.metadata_only and second.metadata_only
     return replace(

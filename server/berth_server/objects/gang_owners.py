@@ -63,7 +63,9 @@ class GangOwner(NamedTuple):
         few Pods at a time.
         """
         is_one_of_several = len(self.titles) > 1 and not self.workload.startswith("CronJob/")
-        return WorkloadStart(self.workload, self.job_set if is_one_of_several else f"{self.title} {self.uid}")
+        if is_one_of_several:
+            return WorkloadStart(self.workload, token=self.job_set)  # empty for the ReplicaSets of a Deployment
+        return WorkloadStart(self.workload, token=f"{self.title} {self.uid}")
 
     @property
     def is_job(self) -> bool:
@@ -83,7 +85,7 @@ class GangOwner(NamedTuple):
     def stored(self, related: Mapping[RelatedKey, Related], namespace: str) -> Related | None:
         """Return the controller's object, if Berth has it."""
         kind, _, name = self.title.partition("/")
-        found = related.get((BasePod.kind, kind, namespace, name))
+        found = related.get((BasePod.kind, kind, namespace, name))  # a key begins with the kind of the affected items
         return found if found is not None and self.uid in ("", found.uid) else None
 
 

@@ -28,8 +28,9 @@ class ClaimEntry(Frozen):
         name, claim, template = (
             raw.get(key) or "" for key in ("name", "resourceClaimName", "resourceClaimTemplateName")
         )
-        is_valid = all(isinstance(value, str) for value in (name, claim, template)) and bool(claim) != bool(template)
-        return ClaimEntry(name, claim, template) if name and is_valid else None
+        are_strings = all(isinstance(value, str) for value in (name, claim, template))
+        has_exactly_one_source = bool(claim) != bool(template)
+        return ClaimEntry(name, claim, template) if name and are_strings and has_exactly_one_source else None
 
 
 @read_only
@@ -70,7 +71,7 @@ class Group:
     has_priority: bool = True
     """False if `spec.priority` is unset, as on an API server that predates the field or has its gate closed."""
     source: str = ""
-    """Empty for the Workload API. Otherwise the group is derived from its members: see `groups.model.declared`."""
+    """Empty for the Workload API. For a derived group: Berth's gang label, or the API group of the other project."""
     refusal: str = ""
     """Why Berth cannot honour what the members of a derived group declare, with the fix. Empty if it can."""
     past_runs: frozenset[str] = frozenset()

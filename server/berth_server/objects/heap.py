@@ -54,7 +54,8 @@ class LazyHeap(Generic[KeyT, RankT]):
         heap = self._heap
         ranks = self._ranks
         while heap:
-            rank, key = first = heap[0]
+            first = heap[0]
+            rank, key = first
             # A key that was removed and pushed again with the same rank has two entries. Either one is valid.
             if ranks.get(key) == rank:
                 return first
@@ -67,8 +68,9 @@ class LazyHeap(Generic[KeyT, RankT]):
         if first is None:
             return None
         heappop(self._heap)
-        del self._ranks[first[1]]
-        return first[1]
+        _, key = first
+        del self._ranks[key]
+        return key
 
     def copy(self) -> "LazyHeap[KeyT, RankT]":
         """Return an independent copy."""

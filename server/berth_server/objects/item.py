@@ -75,7 +75,7 @@ class Item:
     declaration: Declaration | None = None
     """The gang that a Pod names outside the Workload API. It has joined that gang only if `group` is set."""
     terms: tuple[Hashable, ...] = ()
-    """The item's affinity terms, such as anti-affinity, that affect where other items go once this item is placed."""
+    """What affects where other items go once this item is placed: its affinity terms, host ports and volumes."""
     tally: Requests = ()
     """Amounts that are summed for each candidate, as requests are, but are never checked against a capacity."""
     nominated: str = ""
@@ -105,7 +105,7 @@ class Item:
     unready: bool = False
     """Whether the item reports that it is not ready."""
     eviction_mark: str = ""
-    """Set once the eviction of the item's whole group has been announced. See `placement.preemption.marks`."""
+    """Once the eviction of the item's whole group is announced: its time and a digest of the members. Else empty."""
     resizing_from: Requests | None = None
     """While the kubelet defers an in-place resize: the requests granted so far. `requests` includes the new size."""
     ended: int | None = None
@@ -122,7 +122,7 @@ class Item:
 
     @property
     def template(self) -> Hashable:
-        """A cheap key that only items with the same spec, labels and requests share, as those of one controller do.
+        """A cheap key. Items with the same key have the same spec, labels and requests, as replicas do.
 
         It compares identities, so it is valid only while the items are alive, and equal items may still differ in it.
         """

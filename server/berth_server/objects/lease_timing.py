@@ -59,6 +59,7 @@ class Timing(Frozen):
             yield f"{lease} must exceed {renew}, so that a leader gives up before another replica leads"
         if self.renew <= _RETRY_FACTOR * self.retry:
             yield f"{renew} must exceed {_RETRY_FACTOR} times {retry}, so that a leader has time to renew"
+        # Renewals come every `retry` seconds, so writes must be able to start for at least that long after each.
         if self.lease < (least := self.lease_for(self.retry)):
             yield f"{lease} must be at least {least:g}s with {retry}, so that a write ends before another replica leads"
         if self.lease > _LONGEST_LEASE:

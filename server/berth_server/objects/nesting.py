@@ -28,14 +28,16 @@ _NO_TOKENS: Final = bytes(set(range(256)) - set(b'"[]{}'))
 def is_too_deep(data: bytes, most: int = MAX_DEPTH) -> bool:
     """Whether JSON is nested deeper than `most` levels. Input with at most `most` opening brackets is not scanned."""
     # `replace` searches with memchr, which is twice as fast here as `count` or `translate`.
-    if len(data) - len(data.replace(b"{", b"").replace(b"[", b"")) <= most:
+    opening_brackets = len(data) - len(data.replace(b"{", b"").replace(b"[", b""))
+    if opening_brackets <= most:
         return False
     # Large objects with managedFields get here, so no step runs Python code for each token.
     # First drop the escapes, so that each remaining quote begins or ends a string. Then keep only quotes and brackets.
     tokens = data.replace(b"\\\\", b"").replace(b'\\"', b"").translate(_STEPS, _NO_TOKENS)
     # Every second part between quotes lies outside of strings. The running sum of its steps is the depth.
     steps = b"".join(tokens.split(b'"')[::2])
-    return max(accumulate(memoryview(steps).cast("b")), default=0) > most
+    depths = accumulate(memoryview(steps).cast("b"))  # "b" reads signed bytes: +1 opens, and -1 closes
+    return max(depths, default=0) > most
 
 
 def containers(data: bytes, level: int) -> list[Span]:

@@ -15,7 +15,8 @@ class PriorityClasses:
         every = {**{name: {"value": value} for name, value in SYSTEM_CLASSES.items()}, **manifests}
         self._valid = {name: body for name, body in every.items() if _is_int32(body.get("value"))}
         defaults = [(body["value"], name) for name, body in self._valid.items() if body.get("globalDefault")]
-        self.default = min(defaults)[1] if defaults else None
+        _priority, default_name = min(defaults, default=(0, None))
+        self.default = default_name
         """The name of the class with `globalDefault`. If there are several, the lowest priority wins."""
 
     def needed_by(self, spec: Mapping[str, Any]) -> str | None:

@@ -24,7 +24,9 @@ _QUANTITY: Final = re.compile(
     r"(?:(?P<binary>[KMGTPE]i)|(?P<decimal>[numkMGTPE])|[eE](?P<exponent>[+-]?[0-9]+))?",
 )
 _DECIMAL: Final = {"n": -9, "u": -6, "m": -3, "k": 3, "M": 6, "G": 9, "T": 12, "P": 15, "E": 18}
+"""The power of 10 for each suffix."""
 _BINARY: Final = {"Ki": 10, "Mi": 20, "Gi": 30, "Ti": 40, "Pi": 50, "Ei": 60}
+"""The power of 2 for each suffix."""
 
 
 def parse_quantity(text: str) -> int | Fraction | None:
@@ -61,6 +63,7 @@ def _parse(text: str) -> int | Fraction | None:
     exponent = _DECIMAL[match["decimal"]] if match["decimal"] else int(match["exponent"] or 0)
     if abs(exponent) > _MAX_EXPONENT:
         return None
+    # The mantissa includes the decimals: `1.5k` is 15 times 10^(3 - 1).
     return _scaled(mantissa, exponent - len(decimals))
 
 

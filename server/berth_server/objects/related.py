@@ -20,7 +20,8 @@ FORBIDDEN: Final = "ForbiddenResource"
 """The `kind` of a marker object, which records that Berth cannot list a resource.
 
 The marker's `name` is the kind of that resource. The marker is stored as a related object, so it wakes waiting items
-and is part of dumps, replays and simulations. Its value is true if the resource is unavailable, not forbidden.
+and is part of dumps, replays and simulations. Its value is True if the list fails or hangs, and None if, for example,
+Berth lacks the right to list the resource.
 """
 UNDECODABLE: Final = "Undecodable"
 """The value of a FORBIDDEN marker if the resource is unavailable because one of its objects cannot be decoded."""
@@ -56,7 +57,7 @@ class Related:
     """A related object as last observed."""
 
     near: PoolKey
-    """The affected pool. An empty pool name means all pools of that kind in that namespace."""
+    """The pool whose waiting items a change wakes. An empty pool name means all pools of that kind and namespace."""
     kind: str
     namespace: str
     name: str

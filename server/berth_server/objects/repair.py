@@ -86,5 +86,6 @@ def _unfolded_scalar(scalar: re.Match[bytes]) -> bytes:
         return scalar[0]
     value = msgspec.json.decode(scalar[0], type=str).encode().removeprefix(_FOLDED)
     # A user can write the prefix too. Text such as `1},"results":[...` must not become a part of Berth's patch.
-    is_one_value = re.fullmatch(_NUMBER, value) or containers(value, 1) == [(0, len(value))]
+    whole_span = (0, len(value))
+    is_one_value = re.fullmatch(_NUMBER, value) or containers(value, level=1) == [whole_span]
     return value if is_one_value else scalar[0]

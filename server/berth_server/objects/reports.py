@@ -100,7 +100,8 @@ class Event(_Part, frozen=True):
 
     def __post_init__(self) -> None:
         if self._last_time and micros(self._last_time) is None:
-            raise ValueError(f"the time of {self.metadata.name[:253]!r} is not like 2026-01-01T00:00:00Z")
+            name = self.metadata.name[:253]  # no valid name is longer
+            raise ValueError(f"the time of {name!r} is not like 2026-01-01T00:00:00Z")
 
     @property
     def about(self) -> Reference:
@@ -191,7 +192,7 @@ class _ControllerStatus(_WorkloadStatus, frozen=True):
     number_ready: int = 0
     updated_number_scheduled: int = 0
     # Job and CronJob
-    active: int | list[Reference] = 0
+    active: int | list[Reference] = 0  # a Job counts its Pods, and a CronJob lists its Jobs
     succeeded: int = 0
     failed: int = 0
     start_time: str | None = None

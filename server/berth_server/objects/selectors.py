@@ -50,7 +50,9 @@ class Requirement:
             return labels.get(self.key) in self.values
         if operator is _NOT_IN:
             return labels.get(self.key) not in self.values
-        return (self.key in labels) is (operator is _EXISTS)
+        if operator is _EXISTS:
+            return self.key in labels
+        return self.key not in labels
 
     def __str__(self) -> str:
         """Format the requirement in the syntax of `kubectl --selector`."""
@@ -186,7 +188,8 @@ def _requirement(raw: object, path: str, faults: Faults) -> Requirement | None:
     if key is None or values is None or operator is None:
         return None
     takes_values = operator in (_IN, _NOT_IN)
-    if bool(values) is not takes_values:
+    has_values = bool(values)
+    if has_values != takes_values:
         rule = "needs values" if takes_values else "takes no values"
         faults.invalid(INVALID_AFFINITY, path, f"operator {operator} {rule}")
         return None

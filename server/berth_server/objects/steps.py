@@ -48,13 +48,15 @@ class ShortSteps:
             return False
         while True:
             previous_end = self._step_end
-            await NEXT_STEP.get()()
+            wait_for_next_step = NEXT_STEP.get()
+            await wait_for_next_step()
             # Tasks can share an instance. The first to wake begins the next step, and the others get what it leaves.
             if self._step_end == previous_end:
                 self._step_end = self._clock.monotonic() + STEP_SECONDS
                 return True
             if not self.is_used_up():
                 return True
+            # Another task has begun the step and used it up, so wait again.
 
     async def each(self, values: Iterable[T]) -> AsyncIterator[T]:
         """Iterate over `values` in short steps. They must not change during the iteration."""

@@ -59,7 +59,8 @@ def pod_of(owner: JSON, field: str, complain: Complain) -> JSON:
     kind = owner["kind"]
     path = field
     template: Any = owner
-    for step in TEMPLATES[kind][1]:
+    _api_version, steps_to_template = TEMPLATES[kind]
+    for step in steps_to_template:
         template = template.get(step)
         path = f"{path}.{step}"
         if not isinstance(template, dict):
@@ -99,7 +100,7 @@ def with_unmade_claims(pod: JSON, owner: JSON) -> JSON:
 
 def is_numbered(pod: JSON, owner: JSON) -> bool:
     """Whether the Pods of `owner` differ in their labels or claims, as those of a StatefulSet or an Indexed Job do."""
-    return bool(_ordinal_labels(owner, "", 0) or claim_templates(pod, owner))
+    return bool(_ordinal_labels(owner, name="", ordinal=0) or claim_templates(pod, owner))
 
 
 def numbered(pod: JSON, owner: JSON, index: int) -> list[JSON]:
@@ -140,8 +141,11 @@ def claim_templates(pod: JSON, owner: JSON) -> dict[str, tuple[str, Any]]:
 def _with_volumes(pod: JSON, claims: dict[str, JSON]) -> JSON:
     """Add persistentVolumeClaim volumes. Each replaces any volume with the same name."""
     spec = pod.get("spec")
-    if not claims or not isinstance(spec, dict) or not isinstance(volumes := spec.get("volumes") or [], list):
+    if not claims or not isinstance(spec, dict):
         return pod
+    volumes = spec.get("volumes") or []
+    if not isinstance(volumes, list):
+        return pod  # the Pod adapter reports the malformed field
     taken = list(claims)  # not a set, because a malformed volume name may be unhashable
     kept = [volume for volume in volumes if not (isinstance(volume, dict) and volume.get("name") in taken)]
     added = [{"name": name, "persistentVolumeClaim": source} for name, source in claims.items()]
@@ -186,12 +190,14 @@ def _controller(owner: JSON, labels: JSON, fake_hash: str) -> JSON:
     kind = owner["kind"]
     name = owner["metadata"]["name"]
     selector = at(owner, "spec", "selector")
-    reference = {"apiVersion": TEMPLATES[kind][0], "kind": kind, "name": name, "controller": True}
+    api_version, _ = TEMPLATES[kind]
+    reference = {"apiVersion": api_version, "kind": kind, "name": name, "controller": True}
     match kind:
         case "Deployment":
             selector = {**selector, "matchLabels": {**at(selector, "matchLabels"), "pod-template-hash": fake_hash}}
             return {**reference, "kind": "ReplicaSet", "name": f"{name}-{fake_hash}", "selector": selector}
         case "ReplicationController":
+            # Its selector is a plain map of labels, and defaults to the labels of the template.
             return {**reference, "selector": {"matchLabels": selector or labels}}
         case "ReplicaSet" | "StatefulSet":
             return {**reference, "selector": selector}
@@ -210,7 +216,7 @@ def _on_every_node(spec: JSON) -> JSON:
     tolerations = spec.get("tolerations") or []
     if not isinstance(tolerations, list):
         return spec
-    taints = (*_ON_EVERY_NODE, *((_ON_HOST_NETWORK,) if spec.get("hostNetwork") is True else ()))
+    taints = (*_ON_EVERY_NODE, _ON_HOST_NETWORK) if spec.get("hostNetwork") is True else _ON_EVERY_NODE
     added = [{"key": key, "operator": "Exists", "effect": effect} for key, effect in taints]
     return {**spec, "tolerations": [*tolerations, *added]}
 

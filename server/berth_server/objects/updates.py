@@ -125,7 +125,7 @@ def update_of(owner: JSON, field: str, complain: Complain) -> UpdatePolicy:
         spec=msgspec.json.encode(spec | {"template": None}),
         is_hook=not at(owner, "metadata", "annotations").keys().isdisjoint(("helm.sh/hook", "argocd.argoproj.io/hook")),
         runs_twice={"pre-upgrade", "post-upgrade"} <= hooks_of(owner),
-        is_merged=bool(at(owner, "metadata").get("uid")),
+        is_merged=bool(at(owner, "metadata").get("uid")),  # only an API server gives an object a UID
         starts_early="pre-upgrade" in hooks_of(owner),
         hook_weight=_hook_weight(owner),
         admitted=msgspec.json.encode({"kind": kind, "spec": admitted}) if admitted else b"",
@@ -154,17 +154,18 @@ def _phase(kind: str, owner: JSON) -> ReleasePhase:
         return ReleasePhase.NEVER
     if hooks and kind in ("Job", "Pod"):  # Helm waits for the end of no other kind
         return ReleasePhase.BEFORE if "pre-upgrade" in hooks else ReleasePhase.AFTER
+    # A CronJob's Pods start at its next scheduled time, so they are taken to run after the rollouts.
     return ReleasePhase.AFTER if kind == "CronJob" else ReleasePhase.ROLLOUT
 
 
 def _strategy(kind: str, spec: JSON, path: str, complain: Complain) -> UpdatePolicy:
     """Read the strategy of a Deployment, StatefulSet or DaemonSet, with the API server's defaults and checks."""
-    key, allowed, surge, unavailable = _ROLLING[kind]
+    key, allowed, surge, unavailable = _ROLLING[kind]  # the last two are defaults, which the manifest may replace
     given = at(spec, key)
     names = [strategy.value for strategy in allowed]
     name = given.get("type") or Strategy.ROLLING.value
     if name not in names:
-        complain(f"{path}.{key}.type", f"must be {' or '.join(names)}")
+        complain(f"{path}.{key}.type", f"must be {' or '.join(names)}")  # and go on as for RollingUpdate
     elif name != Strategy.ROLLING.value:
         return UpdatePolicy(Strategy(name))
     rolling = at(given, "rollingUpdate")

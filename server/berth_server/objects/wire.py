@@ -28,10 +28,13 @@ def replaced(message: bytes, path: Sequence[int], values: Sequence[bytes]) -> by
     `path` has the field numbers that lead to that field. Raises ValueError if the message is malformed.
     """
     fields = list(_fields(message))
-    if len(path) > 1:
-        values = [replaced(b"".join(body for number, _, body in fields if number == path[0]), path[1:], values)]
-    kept = b"".join(whole for number, whole, _ in fields if number != path[0])
-    return kept + b"".join(_field(path[0], value) for value in values)
+    outer, *inner_path = path
+    if inner_path:
+        # A nested message may occur in several pieces, which protobuf reads as their concatenation.
+        nested = b"".join(payload for number, _, payload in fields if number == outer)
+        values = [replaced(nested, inner_path, values)]
+    kept = b"".join(whole for number, whole, _ in fields if number != outer)
+    return kept + b"".join(_field(outer, value) for value in values)
 
 
 def _fields(message: bytes) -> Iterator[tuple[int, bytes, bytes]]:
@@ -39,7 +42,8 @@ def _fields(message: bytes) -> Iterator[tuple[int, bytes, bytes]]:
     start = 0
     while start < len(message):
         tag, payload_start = _read(message, start)
-        wire_type = tag & 7
+        number = tag >> 3
+        wire_type = tag & 0b111
         if wire_type == _VARINT:
             _, end = _read(message, payload_start)
         elif wire_type == _DELIMITED:
@@ -50,15 +54,16 @@ def _fields(message: bytes) -> Iterator[tuple[int, bytes, bytes]]:
             end = payload_start + _FIXED_BYTES.get(wire_type, len(message))
         if end > len(message):
             raise ValueError("malformed protobuf message")
-        yield tag >> 3, message[start:end], message[payload_start:end]
+        yield number, message[start:end], message[payload_start:end]
         start = end
 
 
 def _read(message: bytes, start: int) -> tuple[int, int]:
     """Return the varint at `start`, and the position after it."""
     value = 0
-    for offset, byte in enumerate(message[start : start + 10]):
-        value |= (byte % _MORE) << 7 * offset
+    for offset, byte in enumerate(message[start : start + 10]):  # 64 bits take at most ten bytes
+        seven_bits = byte % _MORE
+        value |= seven_bits << (7 * offset)
         if byte < _MORE:
             return value, start + offset + 1
     raise ValueError("malformed protobuf message")
@@ -69,4 +74,7 @@ def _field(number: int, payload: bytes) -> bytes:
 
 
 def _varint(value: int) -> bytes:
-    return bytes([value]) if value < _MORE else bytes([value % _MORE | _MORE]) + _varint(value >> 7)
+    if value < _MORE:
+        return bytes([value])
+    seven_bits = value % _MORE
+    return bytes([seven_bits | _MORE]) + _varint(value >> 7)

@@ -20,7 +20,7 @@ from berth_server.objects.item import Item
 
 
 class Tenant(NamedTuple):
-    """The items of one kind in one namespace. Kinds are kept apart, because each is written with its own right."""
+    """The items of one kind in one namespace. Kinds are kept apart, because each needs its own RBAC right."""
 
     kind: str
     namespace: str

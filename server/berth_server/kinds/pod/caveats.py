@@ -27,14 +27,16 @@ _NO_NAMESPACES: Final = "InterPodAffinity (cannot list namespaces)"
 def blockers(item: Item, view: View) -> tuple[str, ...]:
     """Return the caveats that could make a Node look feasible when it is not. Berth does not bind a Pod with any."""
     needs = needs_of(item)
+    # `needs.caveats` follow from the spec alone. "Forbidden" means that Berth cannot list a resource, here the Nodes.
     found = (*needs.caveats, _NO_NODES) if view.is_forbidden(CANDIDATES) else needs.caveats
     if needs.claims or needs.disks or needs.claim_templates:
         found = (*found, *binding_caveats(item, view), *limit_blockers(item, view))
     if needs.resource_claims:
         found = (*found, *device_blockers(item, view))
     if view.is_forbidden(NAMESPACE):
-        required_terms = (*needs.affinities.required, *needs.affinities.repelled)
-        if any(map(_needs_namespaces, required_terms)) or _selected_by_others(item, view, {TermRole.REPELS}):
+        # Required terms filter: the Pod's own affinity and anti-affinity, and the anti-affinity of other Pods.
+        own_terms = (*needs.affinities.required, *needs.affinities.repelled)
+        if any(map(_needs_namespaces, own_terms)) or _selected_by_others(item, view, {TermRole.REPELS}):
             return (*found, _NO_NAMESPACES)
     return found
 
@@ -43,10 +45,10 @@ def caveats(item: Item, view: View) -> tuple[str, ...]:
     """Return all caveats of a Pod: the blockers, and those that do not keep Berth from binding the Pod."""
     found = (*blockers(item, view), *limit_caveats(item, view), *device_caveats(item, view))
     if view.is_forbidden(NAMESPACE) and _NO_NAMESPACES not in found:
-        preferred_terms = (term for _, term in needs_of(item).affinities.preferred)
-        if any(map(_needs_namespaces, preferred_terms)) or _selected_by_others(
-            item, view, {TermRole.REQUIRES, TermRole.PREFERS}
-        ):
+        # These terms only score: the Pod's preferred terms, and those of other Pods except required anti-affinity.
+        own_terms = (term for _weight, term in needs_of(item).affinities.preferred)
+        scoring_roles = {TermRole.REQUIRES, TermRole.PREFERS}
+        if any(map(_needs_namespaces, own_terms)) or _selected_by_others(item, view, scoring_roles):
             return (*found, "InterPodAffinity (cannot list namespaces; affects scores only)")
     return found
 
@@ -62,7 +64,7 @@ def _selected_by_others(item: Item, view: View, roles: set[TermRole]) -> bool:
     Only terms whose match depends on the labels of this Pod's namespace are considered.
     """
 
-    def selects(term: PlacedTerm) -> bool:
-        return term.role in roles and _needs_namespaces(term.term) and term.selector.matches(item.labels)
+    def selects(placed: PlacedTerm) -> bool:
+        return placed.role in roles and _needs_namespaces(placed.term) and placed.selector.matches(item.labels)
 
     return bool(view.terms_selecting(item, selects))

@@ -6,7 +6,8 @@ The checks run in this order:
 2. The Pod's scheduler. A Pod is "ours" if this server schedules it: see `Ownership`.
 3. Scheduling gates, and membership of a group. A member is placed only together with its group.
 
-`PodEligibility` also answers the other questions of `KindEligibility`, which documents its methods.
+`needs_of` returns a Pod's parsed spec. `routing_of` returns its scheduler, its gates and what Berth reads of its
+status. `PodEligibility` also answers the other questions of `KindEligibility`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -82,7 +83,10 @@ class PodEligibility(KindEligibility):
 
     @override
     def settled(self, item: Item) -> Settled | None:
-        """The Pod's scheduler is ignored, so that a dry run works for any Pod."""
+        """Return what in the Pod's own state rules out placing it, or None if nothing does.
+
+        The Pod's scheduler is ignored, so that a dry run works for any Pod.
+        """
         fault = needs_of(item).fault
         if item.stage is Stage.TERMINAL:
             return Ineligible(IneligibleReason.TERMINAL, detail=f"status.phase is {item.phase}")
@@ -117,15 +121,17 @@ class PodEligibility(KindEligibility):
 
     @override
     def next_scheduler(self, item: Item) -> str:
+        """Return the scheduler that a replacement of this Pod would get from the routing policy."""
         return self._ownership.router.scheduler_of(item.scheduler, item.namespace, item.priority, item.labels)
 
     @override
     def is_exempt(self, item: Item) -> bool:
+        """Whether the routing policy leaves the Pod to kube-scheduler on purpose, as in kube-system."""
         return self._ownership.router.is_exempt(item.scheduler, item.namespace, item.priority)
 
     @override
     def is_independent(self, item: Item) -> bool:
-        """A later Pod can invalidate this Pod's required affinity or topology spread.
+        """Whether the Pod's place stays valid wherever later Pods go.
 
         A required affinity term may be waived only while no other Pod matches it, and a later Pod can increase a
         domain's skew.
@@ -141,13 +147,14 @@ class PodEligibility(KindEligibility):
 
     @override
     def caveats(self, item: Item, view: View, profile: Profile) -> Sequence[str]:
-        item = profile.with_defaults(item, view)
+        item = profile.with_defaults(item, view)  # adds rules such as the profile's default spread constraints
         scheduler = item.scheduler
         of_profile = [*self._ownership.unsupported.get(scheduler, ())]
         if scheduler in self._ownership.extended:
             of_profile.append("Extenders")
         of_pod = [*caveats(item, view), *spread_caveats(item, view)]
-        if item.declaration is not None and item.declaration.source == LABEL and not self.is_ours(item):
+        has_gang_label = item.declaration is not None and item.declaration.source == LABEL
+        if has_gang_label and not self.is_ours(item):
             of_pod.append(f"Gang (only Berth reads {LABEL}: set spec.schedulerName)")
         return *of_pod, *(f"{part} (of {scheduler})" for part in of_profile)
 
@@ -157,7 +164,7 @@ class PodEligibility(KindEligibility):
 
     @override
     def is_unclaimed(self, item: Item) -> bool:
-        """A Pod has started once the kubelet moves it out of the Pending phase."""
+        """Whether the Pod is bound, but its kubelet has not started it. This has nothing to do with volume claims."""
         return item.assigned and item.phase in ("", "Pending")
 
     @override
@@ -171,8 +178,10 @@ class PodEligibility(KindEligibility):
 
 def is_rival(item: Item, kind: Kind) -> bool:
     """Whether the item is a pending Pod that another scheduler would place as soon as it fits."""
-    if item.kind != POD or item.scheduler in kind.schedulers or item.gates or kind.eligibility.settled(item):
+    if item.kind != POD or item.scheduler in kind.schedulers:
         return False
+    if item.gates or kind.eligibility.settled(item):
+        return False  # no scheduler places it now: it is gated, bound, ended, being deleted or invalid
     # A scheduler with another name may not exist. It shows that it does by reporting why the Pod waits.
     return item.scheduler == "default-scheduler" or bool(item.message)
 
@@ -192,6 +201,7 @@ def is_rejected_by_kubelet(before: Item, after: Item) -> bool:
     if after.kind != POD:
         return False
     routing = routing_of(after)
+    # A Pod that was running already has been evicted by its kubelet, not refused.
     return routing.is_ours and routing.failed_by_node and before.phase in ("", "Pending")
 
 
@@ -200,6 +210,7 @@ def with_ownership(item: Item, ownership: Ownership) -> Item:
     needs = needs_of(item)
     if not (needs.resource_claims or needs.extended) or _not_ours(item, ownership) is not None:
         return item
+    # If the server allocates the devices, a hold for the waiting Pod keeps them too.
     allocates = ownership.allocates_devices
     return replace(item, status=replace(routing_of(item), allocates=allocates, holds_devices=allocates))
 
@@ -227,14 +238,14 @@ def _not_ours(item: Item, ownership: Ownership) -> Ineligible | None:
     # for this server, so the message points to the configuration.
     if not ownership.schedulers and routing.scheduler != "default-scheduler":
         detail = f"it names scheduler {routing.scheduler}, and this server only reads Pods (see kinds.pod)"
-    elif routing.scheduler not in ownership.schedulers:
+        return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail)
+    if routing.scheduler not in ownership.schedulers:
         detail = f"it is left to {routing.scheduler}, the scheduler in its spec.schedulerName"
         return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail, scheduler=routing.scheduler)
-    elif routing.is_runtime and not ownership.runtime_pods:
+    if routing.is_runtime and not ownership.runtime_pods:
         detail = "this server does not schedule Pods with the label runtime (see kinds.pod in its configuration)"
-    else:
-        return None
-    return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail)
+        return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail)
+    return None
 
 
 def _awaits_claims(item: Item) -> bool:
@@ -244,8 +255,11 @@ def _awaits_claims(item: Item) -> bool:
     """
     entries = needs_of(item).resource_claims
     routing = routing_of(item)
-    if not entries or item.group is not None or not routing.allocates:
-        return False
+    if not entries or not routing.allocates:
+        return False  # this server allocates no devices for the Pod
+    if item.group is not None:
+        return False  # a member is queued with its group, whose claims it may share
+    # `made_claims` has the entries for which the Pod's status names the created claim.
     return any(entry.template and entry.name not in dict(routing.made_claims) for entry in entries)
 
 

@@ -28,11 +28,16 @@ def held_domains(view: View, key: str, holds: Iterable[HeldRow]) -> Mask:
     """
     domains = view.domains(key)
     size = len(view.columns)
-    whole = np.zeros(size, np.int64)
-    alone = np.zeros(size, np.bool_)
+    holds_of_ours = np.zeros(size, np.int64)
+    held_by_others = np.zeros(size, np.bool_)
     for row, owner in holds:
-        (whole if routing_of(owner).is_ours else alone)[row] = 1
-    return (domains.around(whole) > 0) | (alone & domains.present)
+        if routing_of(owner).is_ours:
+            holds_of_ours[row] = 1
+        else:
+            held_by_others[row] = True
+    in_held_domain = domains.around(holds_of_ours) > 0  # `around` sums over each Node's domain
+    has_topology_key = domains.present  # a term does not apply to a Node without that label
+    return in_held_domain | (held_by_others & has_topology_key)
 
 
 def with_held_claims(
@@ -45,12 +50,15 @@ def with_held_claims(
     """
     holds = view.holds
     assumed = view.assumed(plugin)
+    if not holds:
+        return assumed
     # A reserved item has made its choice already, and the owners of holds must choose around it.
-    if not holds or view.is_placed(item.uid):
+    if view.is_placed(item.uid):
         return assumed
     assumed = dict(assumed)
     for row, owner in holds:
-        # The members of a group choose in turn. A choice for a later member could take what an earlier one needs.
+        # Skip the members of the item's own group. They choose in turn, and a choice for a later member could take
+        # what an earlier one needs. Also skip another scheduler's Pod, for which Berth chooses nothing.
         is_peer = item.group and (owner.namespace, owner.group) == (item.namespace, item.group)
         if routing_of(owner).is_ours and not is_peer:
             for assumption in choose(owner, row, assumed):

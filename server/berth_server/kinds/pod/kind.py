@@ -50,18 +50,22 @@ class _PodDecoding(KindDecoding):
 
     def __init__(self, ownership: Ownership) -> None:
         self._ownership = ownership
-        devices = device_resources(allocates=ownership.allocates_devices and bool(ownership.schedulers))
+        schedules = bool(ownership.schedulers)  # without a scheduler name, the server only reads Pods
+        devices = device_resources(allocates=ownership.allocates_devices and schedules)
         self._is_ours = PodEligibility(ownership).is_ours
-        gangs = foreign_groups(schedules=bool(ownership.schedulers))
+        gangs = foreign_groups(schedules=schedules)  # the PodGroups of other projects, such as Volcano
+        # The resources to watch. `policies` are those of admission, such as LimitRanges. The last entry has Pods,
+        # Nodes, Namespaces, volumes and controllers.
         self.follows = (*policies.FOLLOWS, *devices, *STORAGE, BUDGETS, *gangs, JOBS, *FOLLOWS)
 
     @override
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
+        """Translate a watched object. For a Pod, `before` is the translation of its previous version, if any."""
         if isinstance(resource, Pod):
             item = item_of(resource, before=before, schedulers=self._ownership.schedulers)
             item = with_ownership(item, self._ownership)
             item = with_gang(item, resource, self._is_ours, accepts_split=self._ownership.accepts_split)
-            return self.kept.added_to(item, resource)
+            return self.kept.added_to(item, resource)  # adds the annotations that custom plugins read
         if isinstance(resource, policies.PolicyResource):
             return policies.policy_of(resource)
         if isinstance(resource, PodDisruptionBudget):
@@ -72,6 +76,7 @@ class _PodDecoding(KindDecoding):
 
     @override
     def stand_in(self, remains: Remains, translated: Seen) -> Seen | Hides:
+        """Return what counts in place of an undecodable object. `remains` has the fields that are readable."""
         return stand_in_for(remains, translated)
 
     @override

@@ -74,13 +74,15 @@ MESSAGES: Final = Messages(
     member="a Node",
     named_member="Node {name}",
     pool_metadata=lambda _: {"kind": POD},
-    none="NoNodes",
+    none="NoNodes",  # the reason if the cluster has no Nodes
     rights="pods/binding",
     # kube-scheduler's text, by which Kubernetes' e2e suite recognizes a binding.
     scheduled="Successfully assigned {namespace}/{name} to {candidate}",
-    unavailable=("", INVALID_NODE),
+    unavailable=("", INVALID_NODE),  # the reason for each value of `Candidate.unavailable`; 0 is available
     phrases=PHRASES,
-    errors=frozenset({INVALID_REQUEST}),
+    errors=frozenset({INVALID_REQUEST}),  # for these reasons, the Pod's condition also quotes the error
+    # The label that metrics give each event that wakes a Pod. `wakeups` has the events that can add free capacity, and
+    # `causes` the others.
     wakeups={
         ChangeKind.CANDIDATE_ADDED: "node",
         ChangeKind.CANDIDATE_AVAILABLE: "node",
@@ -96,5 +98,6 @@ MESSAGES: Final = Messages(
         ChangeKind.RELATED_CHANGED: "volume_or_namespace",
     },
     remedies=REMEDIES,
+    # Names the Pod's constraint that is at fault, such as the label that the Nodes lack.
     culprit=lambda item, view, rows, reason: culprit(needs_of(item), view, rows, reason),
 )

@@ -32,7 +32,7 @@ from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
-from berth_server.objects.selectors import NOTHING, Selector, compile_selector
+from berth_server.objects.selectors import MAX_LABEL, NOTHING, Selector, compile_selector
 from berth_server.objects.writes import PatchObject
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import View
@@ -46,7 +46,8 @@ _RESOLVABLE: Final = frozenset(reason for plugin in PLUGINS for reason in getatt
 
 def is_doomed(item: Item, state: ClusterState) -> bool:
     """Whether a pending Pod is about to be deleted with its namespace, so that nothing may be evicted for it."""
-    namespace = state.related.get((item.kind, NAMESPACE, "", item.namespace))
+    namespace = state.related.get((item.kind, NAMESPACE, "", item.namespace))  # "": a Namespace is cluster-scoped
+    # The stored value has the Namespace's labels, and the key TERMINATING while it is being deleted.
     return namespace is not None and TERMINATING in namespace.value
 
 
@@ -57,7 +58,8 @@ def is_replaced_at_once(item: Item) -> bool:
     """
     needs = needs_of(item)
     is_replica = any(owner.startswith(("ReplicaSet/", "ReplicationController/")) for owner in item.owners)
-    return is_replica and not (needs.resource_claims or needs.ephemeral)
+    may_need_new_claims = needs.resource_claims or needs.ephemeral
+    return is_replica and not may_need_new_claims
 
 
 def released_soon(pending: Item, state: ClusterState) -> Departed:
@@ -72,8 +74,10 @@ def released_soon(pending: Item, state: ClusterState) -> Departed:
     if pending.kind != POD:
         return None
     needs = needs_of(pending)
-    if not (needs.resource_claims or needs.extended):
-        return frozenset() if any(isinstance(term, VOLUME_TERMS) for term in pending.terms) else None
+    may_need_devices = needs.resource_claims or needs.extended  # a device may back an extended resource
+    if not may_need_devices:
+        has_volumes = any(isinstance(term, VOLUME_TERMS) for term in pending.terms)
+        return frozenset() if has_volumes else None
     consumers = (user for claim in state.indexes.get(DeviceIndex).claims.values() for user in claim.consumers)
     pods = {consumer.uid for consumer in consumers if consumer.resource == "pods"}
     return frozenset(uid for uid in pods if uid not in state.items or state.items[uid].stage is Stage.TERMINAL)
@@ -84,7 +88,8 @@ def own_taint(schedulers: Collection[str]) -> Taint:
 
     The value is a scheduler name, cut to be a valid label value. It tells this taint from that of another Berth.
     """
-    return Taint(PREEMPTING, min(schedulers, default="")[:63].rstrip("-."), NO_SCHEDULE)
+    first_name = min(schedulers, default="")
+    return Taint(PREEMPTING, first_name[:MAX_LABEL].rstrip("-."), NO_SCHEDULE)
 
 
 def tainting(candidate: Candidate, own: Taint, *, present: bool) -> PatchObject | None:
@@ -93,9 +98,12 @@ def tainting(candidate: Candidate, own: Taint, *, present: bool) -> PatchObject 
     A Node can have only one taint with this key. The taint of another Berth serves too, and is left to its owner.
     """
     facts = facts_of(candidate)
-    is_needed = all(taint.key != PREEMPTING for taint in facts.taints) if present else own in facts.taints
+    has_any_preempting = any(taint.key == PREEMPTING for taint in facts.taints)
+    is_needed = not has_any_preempting if present else own in facts.taints
+    if not is_needed:
+        return None
     # The patch replaces all taints. If the Node has a malformed one, which Berth could not read, it would be lost.
-    if not is_needed or facts.fault is not None:
+    if facts.fault is not None:
         return None
     taints = [*facts.taints, own] if present else [taint for taint in facts.taints if taint != own]
     body = {"spec": {"taints": list(map(_json_of, taints)) or None}}
@@ -132,6 +140,7 @@ def blocking_keys(placed: Item, pending: Item) -> list[str]:
     if pending.kind != POD:
         return []
     own = needs_of(pending)
+    # `repelled` has the required anti-affinity terms. Those of either Pod count.
     keys = [term.topology_key for term in needs_of(placed).affinities.repelled if term.selector.matches(pending.labels)]
     keys += [term.topology_key for term in own.affinities.repelled if term.selector.matches(placed.labels)]
     return keys + [spread.topology_key for spread in own.spreads if spread.selector.matches(placed.labels)]
@@ -143,7 +152,8 @@ def blocking_nodes(pending: Item, view: View) -> list[str]:
         return []
     own = needs_of(pending)
     # Each entry is an array with the number of blocking Pods on each Node, for one term or constraint.
-    counts = [owners for _, owners in view.terms_selecting(pending, lambda term: term.role is TermRole.REPELS)]
+    repelling = view.terms_selecting(pending, lambda term: term.role is TermRole.REPELS)  # of placed Pods
+    counts = [pods_by_node for _term, pods_by_node in repelling]
     counts += [view.counts(term.selector, *view.namespaces(term.selector)) for term in own.affinities.repelled]
     counts += [view.counts(spread.selector, pending.namespace) for spread in own.spreads]
     return [view.columns.uids[row] for row in np.flatnonzero(sum(counts)).tolist()]
@@ -205,13 +215,15 @@ def budget_of(resource: PodDisruptionBudget) -> Related:
     spec = resource.spec or BudgetSpec()
     # Two rules of the Eviction API. A budget whose status is older than its spec allows no eviction. And while a budget
     # has all the healthy Pods that it needs, the eviction of an unready Pod does not count.
-    is_outdated = 0 < (status.observed_generation or 0) < (metadata.generation or 0)
+    observed = status.observed_generation or 0  # 0 if the status does not say
+    is_outdated = 0 < observed < (metadata.generation or 0)
     healthy = status.current_healthy or 0
     is_healthy = 0 < (status.desired_healthy or 0) <= healthy
     needed = None if is_outdated else status.desired_healthy
     allowed = 0 if is_outdated else status.disruptions_allowed or 0
     has_spare_pods = needed is not None and healthy > needed
-    # Such a budget allows nothing however many Pods are ready, as when their controller has no scale subresource.
+    # A failing budget allows nothing however many Pods are ready, as when their controller has no scale subresource.
+    # The signs are that it expects no Pods, or that it allows no eviction although it has Pods to spare.
     is_failing = status.expected_pods == 0 or (has_spare_pods and status.disruptions_allowed == 0)
     evicts_unready = spec.unhealthy_pod_eviction_policy == "AlwaysAllow"
     value = Budget(

@@ -24,6 +24,7 @@ from berth_server.kinds.pod.model.pod_selectors import DaemonSet, ReplicaSet, Re
 from berth_server.kinds.pod.model.revisions import revision_of
 from berth_server.kinds.pod.model.stored import deleted_controller, stored_controller
 from berth_server.kinds.pod.volumes.facts import storage_value
+from berth_server.objects.advice import MissingReplicas
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.declarations import ForeignGroup, declaration_of_group
 from berth_server.objects.related import Related
@@ -33,62 +34,96 @@ from berth_server.state.view import View
 NAMESPACE: Final = Namespace.kind
 TERMINATING: Final = "/terminating"
 """Marks the labels of a Namespace that is being deleted. It is no valid key, so no selector can name it."""
-_NO_POOL: Final = PoolKey(NODES.kind, "", "jobs")
-"""A pool that no Pod is in, so that a change to a Job or a DaemonSet wakes no Pod.
+_WAKES_NO_POD: Final = PoolKey(NODES.kind, "", "jobs")
+"""A change to a related object wakes the waiting Pods of the object's pool. No Pod is in this pool.
 
-`DeclaredGroups` wakes the gang of a Job.
+Jobs and DaemonSets get it, because no filter reads them. `DeclaredGroups` wakes the gang of a Job.
 """
 
 
 def related_of(resource: Resource) -> Related | None:
-    """Translate a related resource, or return None if the resource is of another type or has no effect.
-
-    The stored value depends on the type:
-    - Namespace: its labels.
-    - Service or controller: its Selector.
-    - Job: its JobProgress. One that has ended is stored only if it names a group.
-    - Objects of resource.k8s.io: a DeviceObject.
-    - Another project's PodGroup: its Declaration.
-    - Storage objects: see `storage_value`.
-    """
-    metadata = resource.metadata
-    identity = resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version
-    value: object
+    """Translate a related resource, or return None if the resource is of another type or has no effect."""
     match resource:
         case Job():
-            job = progress_of_job(resource)
-            matters = job.ended is None or job.target  # the target is the group that the Job names
-            return Related(_NO_POOL, *identity, job, missing_of_job(resource, job.owed)) if matters else None
+            return _of_job(resource)
         case DaemonSet():
-            related = Related(_NO_POOL, *identity, None, missing_daemons(resource), parent=parent_of(resource.metadata))
-            return _with_template(related, resource)
+            return _of_daemon_set(resource)
+        case Replicating():  # a ReplicaSet, a StatefulSet or a ReplicationController
+            return _of_replicating(resource)
+        case Selecting():  # a Service
+            selector = resource.selector()
+            return None if selector is None else _related(resource, selector)
         case Namespace():
-            value = (metadata.labels or {}) | ({TERMINATING: ""} if metadata.deletion_timestamp else {})
-        case Selecting():
-            value = resource.selector()
-        case ForeignGroup():
-            value = declaration_of_group(resource)
+            metadata = resource.metadata
+            mark = {TERMINATING: ""} if metadata.deletion_timestamp else {}
+            return _related(resource, (metadata.labels or {}) | mark)
+        case ForeignGroup():  # the PodGroup of another project, such as Volcano
+            return _related(resource, declaration_of_group(resource))
         case _:
-            value = storage_value(resource)
-    if value is None:
-        return device_related_of(resource)
-    if not isinstance(resource, Replicating):
-        return Related(NODES, *identity, value)
-    gang = template_gang(resource)
-    parent = parent_of(resource.metadata)
-    replicas = wanted_replicas(resource)
-    related = Related(NODES, *identity, value, missing_replicas(resource), gang=gang, parent=parent, replicas=replicas)
-    return _with_template(related, resource)
+            return _of_storage_or_device(resource)
 
 
-def _with_template(related: Related, resource: Resource) -> Related:
+def _related(
+    resource: Resource, value: object, *, pool: PoolKey = NODES, missing: MissingReplicas | None = None
+) -> Related:
+    """Return the record that the state stores for `resource`.
+
+    Args:
+        resource: The watched object, which gives the record its name, UID and version.
+        value: What plugins get when they look the object up.
+        pool: The pool whose waiting Pods a change wakes. All Pods are in the pool NODES.
+        missing: For a controller, the Pods that it has yet to create.
+    """
+    metadata = resource.metadata
+    return Related(
+        pool, resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value, missing
+    )
+
+
+def _of_job(job: Job) -> Related | None:
+    """Translate a Job. The value says how many Pods the Job has finished, and how many it still needs."""
+    progress = progress_of_job(job)
+    names_group = bool(progress.target)
+    if progress.ended is not None and not names_group:
+        return None  # only gangs need to know about a Job that has ended
+    return _related(job, progress, pool=_WAKES_NO_POD, missing=missing_of_job(job, wanted=progress.owed))
+
+
+def _of_daemon_set(daemon_set: DaemonSet) -> Related:
+    """Translate a DaemonSet, for explanations and forecasts. No plugin reads it, so it has no value."""
+    related = _related(daemon_set, value=None, pool=_WAKES_NO_POD, missing=missing_daemons(daemon_set))
+    return _with_template(replace(related, parent=parent_of(daemon_set.metadata)), daemon_set)
+
+
+def _of_replicating(controller: Replicating) -> Related | None:
+    """Translate a controller that keeps a number of Pods. The value is its selector, for default topology spreading."""
+    selector = controller.selector()
+    if selector is None:  # absent, empty or malformed
+        return None
+    related = replace(
+        _related(controller, selector, missing=missing_replicas(controller)),
+        gang=template_gang(controller),
+        parent=parent_of(controller.metadata),
+        replicas=wanted_replicas(controller),
+    )
+    return _with_template(related, controller)
+
+
+def _of_storage_or_device(resource: Resource) -> Related | None:
+    """Translate an object of storage, such as a claim, or of resource.k8s.io. Return None for any other."""
+    storage = storage_value(resource)
+    return device_related_of(resource) if storage is None else _related(resource, storage)
+
+
+def _with_template(related: Related, resource: Replicating) -> Related:
     """Add a controller's Pod template and its digest, from which forecasts predict the controller's next Pods."""
-    if not isinstance(resource, Replicating) or resource.spec is None:
+    if resource.spec is None:
         return related
     # Most ReplicaSets are history and have no Pods, so their template is not worth its time and memory.
     if isinstance(resource, ReplicaSet) and resource.spec.replicas == 0:
         return related
     if resource.metadata.deletion_timestamp:
+        # The controller creates no more Pods, so it is stored with 0 replicas and no template.
         return replace(related, controller=deleted_controller(resource))
     digest = revision_of(resource.spec.template, is_stored=True)
     return replace(related, revision=digest, controller=stored_controller(resource, resource.spec))
@@ -96,5 +131,5 @@ def _with_template(related: Related, resource: Resource) -> Related:
 
 def namespace_labels(view: View, namespace: str) -> Mapping[str, str]:
     """Return the labels of a namespace, or an empty mapping if the namespace is unknown."""
-    labels: Mapping[str, str] | None = view.related(NAMESPACE, "", namespace)
+    labels: Mapping[str, str] | None = view.related(NAMESPACE, namespace="", name=namespace)
     return labels or {}

@@ -32,8 +32,8 @@ class Router(Frozen):
         has_opted_out = labels.get(_OPT_OUT_LABEL) == "false"
         if has_opted_out or not self._covers(named) or self.is_exempt(named, namespace, priority):
             return named
-        is_chosen = not self.config.namespaces or namespace in self.config.namespaces
-        return self.target if is_chosen else named
+        routes_all_namespaces = not self.config.namespaces
+        return self.target if routes_all_namespaces or namespace in self.config.namespaces else named
 
     def is_exempt(self, named: str, namespace: str, priority: int) -> bool:
         """Whether routing leaves a Pod to kube-scheduler on purpose, so that it can start while Berth is down."""

@@ -2,7 +2,7 @@
 
 A stand-in is built from the fields that are readable. If a lost field says how much the object holds, the stand-in
 holds all that it could. For example, a bound Pod whose containers are unreadable takes its whole Node, and a
-ResourceClaim whose shares are unreadable takes the whole of each of its devices.
+ResourceClaim that does not show how much of a shared device it uses takes the whole device.
 """
 
 from dataclasses import replace
@@ -39,15 +39,18 @@ _HIGHEST_PRIORITY: Final = 2**31 - 1
 def stand_in_for(remains: Remains, translated: Seen) -> Seen | Hides:
     """Return the stand-in, `Hides.OBJECTS` if the object could hold anything, or None if no stand-in is needed.
 
-    This implements `KindDecoding.stand_in`. `translated` is the translation of the readable fields.
+    This implements `KindDecoding.stand_in`. `translated` is the translation of the readable fields, and
+    `remains` says which fields are lost. With `Hides.OBJECTS`, Berth acts as if it could not list the object's kind.
     """
     resource = remains.resource
     if isinstance(translated, Item):
+        # A Pod that is pending or has ended holds nothing.
         return _of_pod(translated, remains) if translated.holds_capacity else None
     if isinstance(resource, ResourceClaim):
         if remains.lacks(*_DEVICE_IDS):
             return Hides.OBJECTS
-        return unreadable_claim(resource, knows_shares=not remains.lacks_part_of("status.allocation.devices"))
+        has_whole_allocation = not remains.lacks_part_of("status.allocation.devices")
+        return unreadable_claim(resource, knows_shares=has_whole_allocation)
     if isinstance(resource, _RESTRICTIONS):
         return Hides.OBJECTS if remains.lacks_part_of("spec", "status") else translated
     return None

@@ -19,8 +19,10 @@ def unmade_claims(state: ClusterState, item: Item) -> set[str]:
     These are the ResourceClaims from the Pod's templates, and the PersistentVolumeClaims of its ephemeral volumes. Left
     out are a claim whose template does not exist, which is never created, and a kind that Berth may not list.
     """
-    if item.kind != POD or item.fault is not None:
+    if item.kind != POD:
         return set()
+    if item.fault is not None:
+        return set()  # the spec has an error, so no claim would make the Pod fit
     needs = needs_of(item)
     if not (needs.ephemeral or needs.resource_claims):
         return set()
@@ -28,14 +30,15 @@ def unmade_claims(state: ClusterState, item: Item) -> set[str]:
     kinds = set()
     if any(view.related(CLAIM, item.namespace, use.name) is None for use in needs.ephemeral):
         kinds.add(CLAIM)
-    made = dict(routing_of(item).made_claims)
+    made = dict(routing_of(item).made_claims)  # from the Pod's status: entry's name -> name of its created claim
     for entry in needs.resource_claims:
         name = made.get(entry.name)
         if entry.claim or name == "":
             continue  # the entry names an existing claim, or the Pod's status says with "" that it needs none
         if name is not None and view.related(ResourceClaim.kind, item.namespace, name) is not None:
-            continue
+            continue  # the claim has been created, and the watch has shown it
         has_template = view.related(ResourceClaimTemplate.kind, item.namespace, entry.template) is not None
+        # If Berth may not list templates, it assumes that this one exists.
         if has_template or view.is_forbidden(ResourceClaimTemplate.kind):
             kinds.add(ResourceClaim.kind)
     return {kind for kind in kinds if not view.is_forbidden(kind)}

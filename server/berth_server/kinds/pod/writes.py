@@ -44,7 +44,11 @@ class PodWrites(KindWrites):
 
     @override
     def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
-        status = {} if nominated is None else {"nominatedNodeName": nominated or None}
+        """Return the patch that says why a Pod waits. `nominated` is a Node, "" to clear the field, or None to keep it.
+
+        Here and below, `observes` gives a condition the Pod's generation as its observedGeneration.
+        """
+        status = {} if nominated is None else {"nominatedNodeName": nominated or None}  # null removes the field
         return StatusPatch(
             status, [OwnCondition(POD_SCHEDULED, "False", reason or UNSCHEDULABLE, message, observes=True)]
         )
@@ -59,10 +63,11 @@ class PodWrites(KindWrites):
         """Return a patch that bumps the Pod's resourceVersion, so that a binding sent at version `sent` fails.
 
         Only a real change bumps the version. The message includes `sent`, so it differs from that of any earlier call.
+        `message` is what the Pod's condition says now, and `cause` is why the outcome of the binding is unknown.
         """
         unknown = f"the outcome of a binding at version {sent} was unknown" + (f" ({cause})" if cause else "")
-        # The message stores a caller's reservation, which must not be lost.
-        if record := message.partition(RECORD_PREFIX)[2]:
+        _, _, record = message.partition(RECORD_PREFIX)
+        if record:  # the message stores a caller's reservation, which must not be lost
             return self.waiting(f"{unknown}; {RECORD_PREFIX}{record}", RESERVED_BY_CALLER)
         return self.waiting(f"{unknown}: scheduling again", SCHEDULER_ERROR)
 
@@ -70,8 +75,12 @@ class PodWrites(KindWrites):
     def eviction(self, member: Item | None, preemptor: str, mark: str) -> EvictionWrites:
         """Return three writes: a condition that announces the eviction, the deletion, and the condition's withdrawal.
 
-        As in kube-scheduler, the Pod is deleted, because the Eviction API would enforce its budgets. `mark` is set if
-        the Pod's whole group is evicted: see `placement.preemption.marks`.
+        As in kube-scheduler, the Pod is deleted, because the Eviction API would enforce its budgets.
+
+        Args:
+            member: A Pod that the capacity is freed for, if one is known.
+            preemptor: The preemptor's kind in lowercase, such as `pod` or `podgroup`.
+            mark: If the victim's whole group is evicted, a text that identifies that eviction. Otherwise "".
         """
         scheduler = "berth" if member is None else routing_of(member).scheduler
         message = f"{scheduler}: preempting to accommodate a higher priority {preemptor}"

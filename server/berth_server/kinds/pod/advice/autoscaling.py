@@ -47,6 +47,6 @@ def _shows_key(member: Item, key: str) -> bool:
     """Whether the Pod's own spec ties it to a domain, by a node selector or by a required affinity."""
     needs = needs_of(member)
     keys = {label for label, _ in needs.selector}
-    keys |= {rule.key for term in needs.nodes or () for rule in term.requirements}
-    keys |= {term.topology_key for term in needs.affinities.required}
+    keys |= {rule.key for term in needs.nodes or () for rule in term.requirements}  # required node affinity
+    keys |= {term.topology_key for term in needs.affinities.required}  # required Pod affinity
     return key in keys

@@ -2,6 +2,9 @@
 
 `proposals` calls the three public functions. Each yields `Ladder`s: a list of parts, and a function that turns some of
 the parts into a `Proposal`. `inspection.remedies` simulates the proposals, and reports the mildest that helps.
+
+`rejections` has the filters' results for the Pod as masks, with one boolean for each Node. `rejections.of(reasons)` are
+the Nodes that are rejected for one of these reasons, and `for_other_than(reasons)` those rejected for any other.
 """
 
 import json
@@ -65,15 +68,18 @@ def tolerations(rejections: NodeRejections) -> Iterator[Ladder]:
     Any other taint, such as that of an unhealthy Node, says that the Node must be left alone.
     """
     forbidden = rejections.tainted(*(role for role in TaintRole if role is not TaintRole.DEDICATED))
+    # The startup taints of Karpenter can have any key, so they may look like those of a dedicated Node.
     starting = rejections.view.facet(
         "being set up", lambda nodes: np.array(list(map(is_being_set_up, nodes)), np.bool_)
     )
     forbidden = forbidden | starting | rejections.tainted_by(lambda taint: taint.key == _FARGATE)
-    rows = np.flatnonzero(rejections.of([TAINT]) & ~forbidden & ~rejections.besides([TAINT, _SPREAD]))
+    rows = np.flatnonzero(rejections.of([TAINT]) & ~forbidden & ~rejections.for_other_than([TAINT, _SPREAD]))
     # One part for each distinct set of taints, the smallest set first.
-    _, firsts = np.unique(taint_sets(rejections.view).codes[rows], return_index=True)
-    if taints := sorted(dict.fromkeys(rejections.taints(row) for row in rows[firsts].tolist()), key=len):
-        yield Ladder(taints, _tolerating, is_set=True)
+    set_index_of_row = taint_sets(rejections.view).codes[rows]
+    _, first_of_each_set = np.unique(set_index_of_row, return_index=True)
+    distinct = dict.fromkeys(rejections.taints(row) for row in rows[first_of_each_set].tolist())
+    if taints := sorted(distinct, key=len):
+        yield Ladder(taints, _tolerating, is_set=True)  # `is_set`: any subset of the parts may be proposed
 
 
 def _tolerating(of_nodes: Sequence[tuple[Taint, ...]]) -> Proposal:
@@ -99,16 +105,20 @@ def selector_fixes(rejections: NodeRejections) -> Iterator[Ladder]:
     """
     needs = rejections.needs
     view = rejections.view
-    rows = np.flatnonzero(rejections.of(["NodeAffinity"]) & ~rejections.besides(["NodeAffinity", _SPREAD]))
+    rows = np.flatnonzero(rejections.of(["NodeAffinity"]) & ~rejections.for_other_than(["NodeAffinity", _SPREAD]))
     requirements = [rule for term in needs.nodes or () for rule in term.requirements]
     rules = [rule for rule in requirements if rule.operator is NodeOperator.IN]
     wanted = [*((key, (value,)) for key, value in needs.selector), *((rule.key, rule.values) for rule in rules)]
     if not len(rows):
         return
     for key, values in wanted[:_ALTERNATIVES]:
-        if view.domains(key).values.keys().isdisjoint(values) and values[0] not in _PLATFORMS.get(key, ()):
-            for label in _similar_labels(rejections, rows, key, values[0])[:_ALTERNATIVES]:
-                yield Ladder([SelectorFix(key, values[0], *label)], _selecting)
+        if not view.domains(key).values.keys().isdisjoint(values):
+            continue  # some Node has this label
+        value = values[0]  # of several values, only the first is corrected
+        if value in _PLATFORMS.get(key, ()):
+            continue
+        for new_key, new_value in _similar_labels(rejections, rows, key, value)[:_ALTERNATIVES]:
+            yield Ladder([SelectorFix(key, value, new_key, new_value)], _selecting)
 
 
 def _similar_labels(rejections: NodeRejections, rows: Rows, key: str, value: str) -> list[tuple[str, str]]:
@@ -124,8 +134,8 @@ def _similar_labels(rejections: NodeRejections, rows: Rows, key: str, value: str
     else:
         nodes = view.pool.candidates()
         every = (label for row in rows[:_MAX_COMPARED].tolist() for label in (nodes[row].labels or {}).items())
-        same_value = dict.fromkeys(label for label in every if label[1] == value)
-        labels = [label for label in islice(same_value, _MAX_COMPARED) if _is_similar_key(key, label[0])]
+        keys_with_value = dict.fromkeys(other_key for other_key, other_value in every if other_value == value)
+        labels = [(other, value) for other in islice(keys_with_value, _MAX_COMPARED) if _is_similar_key(key, other)]
     return sorted(labels[:_MAX_COMPARED], key=lambda label: (-_similarity(f"{key}={value}", "=".join(label)), label))
 
 
@@ -177,10 +187,12 @@ def lower_requests(rejections: NodeRejections, shortage: Shortage) -> Iterator[L
     placed = np.zeros(len(view.columns), np.int64)
     for name, count in shortage.placed.items():
         placed[view.columns.row_of_name[name]] = count
-    usable = ~rejections.besides([*CAPACITY, _SPREAD]) | (placed > 0)
-    if not (usable & rejections.of(CAPACITY)).any() and shortage.missing == 1:
+    usable = ~rejections.for_other_than([*CAPACITY, _SPREAD]) | (placed > 0)
+    # A single Pod that lacks capacity on no usable Node has another problem. Several copies may still fill the Nodes.
+    if shortage.missing == 1 and not (usable & rejections.of(CAPACITY)).any():
         return
-    requests = dict(rejections.counted)
+    requests = dict(rejections.checked_requests)
+    # The copies that must fit at once. In a rollout, the `replacing` ones take the capacity that old Pods give up.
     wanted = shortage.missing - shortage.replacing + int(placed.sum())
     # If no Node has one of the resources at all, no lower request helps.
     if not requests.keys() <= view.columns.resources.keys():
@@ -192,19 +204,21 @@ def lower_requests(rejections: NodeRejections, shortage: Shortage) -> Iterator[L
     }
     # For each resource, how many copies its free amount allows on each usable Node.
     copies = {name: np.clip(free[name] // amount, 0, wanted) for name, amount in requests.items()}
+    # Each option has the new total request for one or more resources.
     options = []
     for name in sorted(requests.keys() - {PODS}):
         max_copies = np.minimum.reduce([count for other, count in copies.items() if other != name])
         largest = _largest(free[name], max_copies, wanted, requests[name])
         # Counting ignores the topology of a group and the rules between its Pods, so it is only an upper bound.
+        # For several copies it may even allow the present request, which does not fit. So start just below that.
         options.append({name: min(largest, requests[name] - 1) if wanted > 1 else largest})
     options.append(_of_nearest_node(requests, free))
     overhead = dict(rejections.needs.asked.overhead)
     for option in options:
         without_overhead = {name: amount - overhead.get(name, 0) for name, amount in option.items()}
-        most = {name: amount - amount % _unit(name) for name, amount in without_overhead.items()}
-        if most and all(0 < option[name] < requests[name] for name in most):
-            yield from _lowering(most, _minimums(item, shortage))
+        rounded_down = {name: amount - amount % _unit(name) for name, amount in without_overhead.items()}
+        if option and all(0 < amount < requests[name] for name, amount in option.items()):
+            yield from _lowering(rounded_down, _minimums(item, shortage))
 
 
 def _unit(resource: str) -> int:
@@ -266,12 +280,15 @@ def _lowering(most: Mapping[str, int], least: Mapping[str, int]) -> Iterator[Lad
     """
     name = next(iter(most))
     if all(amount >= max(least.get(other, 0), 1) for other, amount in most.items()):
-        yield Ladder(range(most[name], max(least.get(name, 0), 1) - 1, -_unit(name)), partial(_requesting, most))
+        lowest = max(least.get(name, 0), 1)
+        descending = range(most[name], lowest - 1, -_unit(name))
+        yield Ladder(descending, partial(_requesting, most))
 
 
 def _requesting(most: Mapping[str, int], amounts: Sequence[int]) -> Proposal:
     """Propose the requests in `most`, with the last of `amounts` for the first resource."""
-    lowered = {**most, next(iter(most)): amounts[-1]}
+    first_resource = next(iter(most))
+    lowered = {**most, first_resource: amounts[-1]}
 
     def edit(item: Item) -> Item:
         needs = needs_of(item)
@@ -287,7 +304,8 @@ def _requesting(most: Mapping[str, int], amounts: Sequence[int]) -> Proposal:
 def _to_write(resource: str, units: int) -> str:
     """Format a request exactly, because users copy it into a manifest. A long number also gets its rounded size."""
     exact = of_item(POD, resource, units)
-    return exact if exact == needed(POD, resource, units) else f"{exact} ({rounded(POD, resource, units)})"
+    is_short = exact == needed(POD, resource, units)  # `needed` rounds only long numbers
+    return exact if is_short else f"{exact} ({rounded(POD, resource, units)})"
 
 
 def _yaml(fields: Mapping[str, str]) -> str:

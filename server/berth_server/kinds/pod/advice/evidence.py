@@ -48,13 +48,15 @@ def with_evidence(cause: Cause, shortage: Shortage, row: int) -> Cause:
     if cause.reason in _NOT_MEANT:
         return cause
     rejections = NodeRejections(shortage.cycle, shortage.verdicts)
-    reasons = [cause.reason] if cause.reason in OF_CLAIMS else list(map(rejections.reason, rejections.codes_at(row)))
+    # A problem with a claim itself rejects every Node, so the other rejections of the example say nothing.
+    is_about_claim = cause.reason in OF_CLAIMS
+    reasons = [cause.reason] if is_about_claim else list(map(rejections.reason, rejections.codes_at(row)))
     facts = list(cause.facts)
     mentions = []
     for reason in reasons:
         if found := _pod_in_the_way(rejections, shortage.state, row, reason):
-            blocker, predicate = found
-            facts.append(f"{blocker.title} {predicate}.")
+            blocker, rest_of_sentence = found
+            facts.append(f"{blocker.title} {rest_of_sentence}.")
             mentions.append(Mention(blocker.namespace, blocker.title))
         elif reason in ("ClaimUnbound", "NoVolumeToBind"):
             facts += unusable_volumes(rejections.item, rejections.view, shortage.state.related.values())
@@ -118,7 +120,7 @@ def _rows_in_reach(rejections: NodeRejections, row: int, reason: str) -> list[in
     with an anti-affinity anywhere in the topology domain. One Node is returned for each such claim or term.
     """
     view = rejections.view
-    counts = []
+    counts = []  # for each claim or term, an array with the number of such Pods on each Node
     if reason in ("PortsTaken", "DiskConflict"):
         return [row]
     if reason == "ClaimInUse":
@@ -139,9 +141,9 @@ def _reach(rejections: NodeRejections, term: Term, row: int) -> Mask:
     item = rejections.item
     domains = rejections.view.domains(term.topology_key)
     if not term.matches(item.namespace, namespace_labels(rejections.view, item.namespace), item.labels):
-        return rejections.nothing
-    same: Mask = domains.present & (domains.codes == domains.codes[row])
-    return same
+        return rejections.nothing  # no Node: the term does not select the pending Pod
+    in_same_domain: Mask = domains.present & (domains.codes == domains.codes[row])
+    return in_same_domain
 
 
 def _of_node(rejections: NodeRejections, row: int, reason: str) -> Iterator[str]:
@@ -153,6 +155,7 @@ def _of_node(rejections: NodeRejections, row: int, reason: str) -> Iterator[str]
         limit = (node.capacity or {}).get(PODS, 0)
         yield f"{node.name} has reached its limit of {counted(limit, 'Pod')}, the kubelet's maxPods."
     elif reason == "TooManyVolumes" and (drivers := drivers_on(view, node.name)):
+        # A slot is a volume that counts against the attach limit of its CSI driver.
         wanted = slots_of(view, (*needs.claims, *needs.disks)) | planned_slots(rejections.item, view)
         for driver in sorted({slot.driver for slot in wanted} & drivers.limits.keys()):
             limit = drivers.limits[driver]
@@ -166,7 +169,8 @@ def _of_tainted_node(rejections: NodeRejections, row: int) -> Iterator[str]:
     node = rejections.view.pool.candidates()[row]
     if any(taint.key == _UNINITIALIZED for taint in rejections.taints(row)):
         yield "The cloud controller manager removes that taint: check that it runs."
-    if len(rejections.view.columns) > 1 and with_shared_defect(rejections)[row]:
+    has_other_nodes = len(rejections.view.columns) > 1
+    if has_other_nodes and with_shared_defect(rejections)[row]:
         group = node_group_of(node)
         peer = f"Node of group {group}" if group else "worker"
         yield f"Every {peer} has this defect, so a new one may have it too."
@@ -182,17 +186,19 @@ def _origins(rejections: NodeRejections, lack: Lack) -> Iterator[str]:
     item = rejections.item
     asked = rejections.needs.asked
     resource = lack.resource
+    # The container that requests the most, or None for the plain request of a single container.
     source = next((source for source in asked.sources if source.resource == resource), None)
     overhead = dict(asked.overhead).get(resource, 0)
     units = source.units if source else lack.needs - overhead
     defaults = _default_requests(rejections, resource)
     shown = f"{needed(POD, resource, units)} {resource}"
+    # A request that equals its limit was probably left out, unless a LimitRange has the same amount as its default.
     if source and source.is_limit and units not in defaults.values():
         yield f"Its {source.title} requests {shown}, which is its limit: a missing request defaults to the limit."
     elif source:
         kept = ", which the Pod keeps while it runs" if source.is_init else ""
         yield f"Its {source.title} requests {shown}{kept}."
-    is_defaulted = resource in routing_of(item).defaulted
+    is_defaulted = resource in routing_of(item).defaulted  # the Pod's annotation says that a LimitRange has set it
     for name, default in defaults.items():
         if is_defaulted or default == units:
             yield f"LimitRange {name} sets a default request of {needed(POD, resource, default)} {resource}."

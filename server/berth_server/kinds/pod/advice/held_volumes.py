@@ -26,7 +26,7 @@ def may_wait_for_volume(item: Item) -> bool:
     """Whether the item is a bound Pod with volumes, of which no container has been created yet."""
     if item.kind != POD or item.phase != "Pending" or not item.assigned or item.terminating:
         return False
-    stall = routing_of(item).stall
+    stall = routing_of(item).stall  # what the kubelet reports, if anything
     return bool(volumes_of(item)) and (stall is None or stall.reason == "ContainerCreating")
 
 
@@ -43,6 +43,7 @@ def holder_of(pod: Item, state: ClusterState) -> tuple[Item, VolumeUse] | None:
     for use in exclusive_volumes(pod, state.view(pod)):
         # Of two Pods that both wait, neither is known to have the disk.
         holders = [user for user in _users(pod, use, state) if not may_wait_for_volume(user)]
+        # If a holder is on the Pod's own Node, the disk is attached there already.
         if holders and all(holder.assigned_name != pod.assigned_name for holder in holders):
             # Prefer a holder that is not being deleted, because it keeps the disk longest.
             return min(holders, key=lambda holder: (holder.terminating, holder.name)), use
@@ -60,6 +61,7 @@ def cause(pod: Item, holder: Item, use: VolumeUse) -> Cause:
         clause,
         [fact],
         summary="bound, but its volume is in use on another Node",
+        # A caller who may not list Nodes gets the message, but not the fact that names the other Node.
         public=clause,
         private_facts=[fact],
         mentions=[Mention(holder.namespace, holder.title)],
@@ -69,8 +71,11 @@ def cause(pod: Item, holder: Item, use: VolumeUse) -> Cause:
 def _users(pod: Item, use: VolumeUse, state: ClusterState) -> Iterator[Item]:
     """Yield the bound Pods in the namespace of `pod` that use the volume and have not ended."""
     view = state.view(pod)
+    # `having` counts the users of the volume on each Node.
     for row in np.flatnonzero(view.having(use, pod.namespace)).tolist():
         for uid in state.occupancy.ledger.items_on(view.columns.uids[row]):
             other = state.items.get(uid)
-            if other and other.stage is Stage.ACTIVE and other.namespace == pod.namespace and use in volumes_of(other):
+            if other is None or other.stage is not Stage.ACTIVE:
+                continue
+            if other.namespace == pod.namespace and use in volumes_of(other):
                 yield other

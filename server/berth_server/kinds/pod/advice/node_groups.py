@@ -27,12 +27,13 @@ def with_shared_defect(rejections: NodeRejections) -> Mask:
     A new Node of that group would probably have the defect too. The Nodes without a node group count as one group.
     """
     groups = _groups(rejections.view)
-    shared = rejections.nothing
+    shared = rejections.nothing  # an empty mask
     workers = ~rejections.tainted(TaintRole.CONTROL_PLANE)
-    for affected in rejections.by_defect():
+    for affected in rejections.by_defect():  # for each defect, the Nodes that have it
         # One broken Node among sound ones is no pattern, even if it is alone in its group.
         if np.count_nonzero(affected) > 1 or affected.all():
-            shared = shared | (affected & ~np.isin(groups, groups[workers & ~affected]))
+            groups_with_sound_worker = groups[workers & ~affected]
+            shared = shared | (affected & ~np.isin(groups, groups_with_sound_worker))
     return shared
 
 
@@ -45,11 +46,13 @@ def like(view: View, row: int, keys: Iterable[str]) -> str:
     node = view.pool.candidates()[row]
     labels = node.labels or {}
     group = node_group_of(node)
-    traits = [labels[key] for key in _INSTANCE_TYPES if labels.get(key)][:1]
+    traits = [labels[key] for key in _INSTANCE_TYPES if labels.get(key)][:1]  # the instance type, if known
     if group:
         for key in sorted((labels.keys() & keys) - {HOSTNAME, *_INSTANCE_TYPES}):
             values = view.domains(key).codes
-            if (values != values[row]).any() and labels[key] != group:
+            differs_between_nodes = (values != values[row]).any()
+            repeats_group_name = labels[key] == group
+            if differs_between_nodes and not repeats_group_name:
                 traits.append(f"{key}={labels[key]}")
     where = f"in node group {group}" if group else f"like {node.name}"
     return f"{where} ({', '.join(traits)})" if traits else where

@@ -43,13 +43,17 @@ class _Sieve(NamedTuple):
 
 
 def obstacle(cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
-    """Return the cause, and the row of the Node that its facts describe."""
+    """Return the cause, and the row of the Node that its facts describe.
+
+    `verdicts` has the result of each filter for each Node: the code of a reason, or 0 if the filter accepts the Node.
+    """
     rejections = NodeRejections(cycle, verdicts)
-    left = ~rejections.nothing  # all Nodes
+    no_nodes = rejections.nothing
+    left = ~no_nodes
     earlier: list[wording.RuledOut] = []
     for sieve in _sieves(rejections):
-        if sieve.rules_out is rejections.nothing:
-            continue
+        if sieve.rules_out is no_nodes:
+            continue  # a shortcut: most sieves are this one shared, empty mask
         count = int(np.count_nonzero(left & sieve.rules_out))
         ruled_out = wording.RuledOut(sieve.reason, count, sieve.resource)
         if count == np.count_nonzero(left):
@@ -63,18 +67,18 @@ def obstacle(cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
 
 def _sieves(rejections: NodeRejections) -> Iterator[_Sieve]:
     """Yield the sieves in order: from what never changes about a Node, to what changes all the time."""
-    for reason in OF_CLAIMS:
+    for reason in OF_CLAIMS:  # such as a claim that does not exist
         yield _Sieve(reason, rejections.of([reason]))
     yield _Sieve("OtherNode", _not_named(rejections))
     for reason in SELECTION:
         yield _Sieve(reason, rejections.of([reason]))
-    for resource, _ in rejections.counted:
-        yield _Sieve(wording.NO_RESOURCE, rejections.below(resource, 1), resource)
+    for resource, _ in rejections.checked_requests:
+        yield _Sieve(wording.NO_RESOURCE, rejections.below(resource, 1), resource)  # none of it even when empty
     yield _Sieve(wording.CONTROL_PLANE, rejections.tainted(TaintRole.CONTROL_PLANE))
     yield _Sieve(wording.OTHER_PLATFORM, rejections.other_platform)
     for reason in (*VOLUME_REACH, "NoVolumeToBind", "MissingTopologyLabel", "InvalidNode"):
         yield _Sieve(reason, rejections.of([reason]))
-    for resource, amount in rejections.counted:
+    for resource, amount in rejections.checked_requests:
         yield _Sieve(wording.TOO_SMALL, rejections.below(resource, amount), resource)
     yield _Sieve(TAINT, rejections.tainted(TaintRole.DEDICATED))
     yield _Sieve(wording.UNHEALTHY, rejections.unhealthy)
@@ -94,9 +98,12 @@ def _not_named(rejections: NodeRejections) -> Mask:
     The Pod of a DaemonSet names its Node in its affinity, so what any other Node lacks is of no interest.
     """
     terms = rejections.needs.nodes
-    if not terms or not all(any(is_equal for _, is_equal in term.names) for term in terms):
+    # `term.names` has the matchFields on the Node's name, as (name, True for In or False for NotIn).
+    every_term_names_node = all(any(is_in for _, is_in in term.names) for term in terms or ())
+    if not terms or not every_term_names_node:
         return rejections.nothing
     named = reduce(or_, (term_rows(rejections.view, NodeTerm(names=term.names)) for term in terms))
+    # If no named Node exists, a later sieve gives the node affinity as the cause.
     return ~named & rejections.of(SELECTION) if named.any() else rejections.nothing
 
 
@@ -110,16 +117,18 @@ def _example(rejections: NodeRejections, rows: Rows, sieve: _Sieve) -> int:
     if sieve.reason == wording.TOO_SMALL:
         sizes = columns.capacity[columns.resources[sieve.resource], rows]
         rows = rows[sizes == sizes.max()]
-    # A control-plane Node is an example only if no other Node is.
-    penalty = np.count_nonzero(rejections.verdicts[:, rows], axis=0)
-    penalty += len(rejections.verdicts) * rejections.tainted(TaintRole.CONTROL_PLANE)[rows]
+    rejecting_filters = np.count_nonzero(rejections.verdicts[:, rows], axis=0)
+    # Being on the control plane weighs as much as all filters, so such a Node is an example only if no other is.
+    filter_count = len(rejections.verdicts)
+    penalty = rejecting_filters + filter_count * rejections.tainted(TaintRole.CONTROL_PLANE)[rows]
+    # Among the Nodes with the lowest penalty, ask the filter of the cause, or that of capacity, for its nearest miss.
     rows = rows[penalty == penalty.min()]
     for code, mask in rejections.by_code.items():
         reason = rejections.reason(code)
         if (reason == sieve.reason or reason in CAPACITY) and mask[rows].any():
             # The filter for capacity compares all resources, so it can rank the rows of its other codes too.
             ranked = rejections.of(CAPACITY) if reason in CAPACITY else mask
-            nearest = wording.miss(cycle, rows[ranked[rows]], code)
-            if nearest is not None and nearest.row >= 0:
+            nearest = wording.nearest_miss(cycle, rows[ranked[rows]], code)
+            if nearest is not None and nearest.row >= 0:  # -1 means that no Node is nearer than the others
                 return nearest.row
     return int(rows[0])

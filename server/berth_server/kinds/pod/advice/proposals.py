@@ -3,6 +3,9 @@
 `edits` proposes changes to the Pods themselves, and `ladders` collects both. A `Ladder` is a series of ever larger
 proposals, such as one, two and three more Nodes. `inspection.remedies` simulates them, and reports the first that
 helps.
+
+`rejections` has the filters' results for the Pod as masks, with one boolean for each Node. `rejections.of(reasons)` are
+the Nodes that are rejected for one of these reasons, and `for_other_than(reasons)` those rejected for any other.
 """
 
 from collections.abc import Iterator, Sequence
@@ -39,6 +42,8 @@ _MAX_ADDED: Final = 5000
 """The most new Nodes that a proposal asks for."""
 _ALTERNATIVES: Final = 4
 """How many Nodes to copy, or StorageClasses to use, are proposed."""
+_CODE_OF_NO_NODE: Final = -2
+"""The values of a label are numbered from 0, and a Node without the label has -1. So this code matches no Node."""
 
 
 def ladders(shortage: Shortage) -> Iterator[Ladder]:
@@ -55,15 +60,15 @@ def ladders(shortage: Shortage) -> Iterator[Ladder]:
 def _recoveries(rejections: NodeRejections) -> Iterator[Ladder]:
     """Propose to uncordon, and to repair, the Nodes that nothing else keeps the Pod from."""
     # Spreading may reject a Node only for now, until other Pods of the request are placed.
-    is_otherwise_fine = ~rejections.besides([CORDON, TAINT, "TopologySpread"])
-    is_otherwise_fine &= ~rejections.tainted(*LASTING, TaintRole.TRANSITION)
-    is_otherwise_fine &= ~rejections.starting
+    is_otherwise_fine = ~rejections.for_other_than([CORDON, TAINT, "TopologySpread"])
+    is_otherwise_fine &= ~rejections.tainted(*LASTING, TaintRole.TRANSITION)  # no repair removes such taints
+    is_otherwise_fine &= ~rejections.starting  # a new Node gets ready by itself
     unhealthy = rejections.unhealthy
     cordoned = rejections.of([CORDON]) | rejections.tainted(TaintRole.CORDON)
     nodes = rejections.view.pool.candidates()
     for kind, mask in ((RemedyKind.UNCORDON, cordoned & ~unhealthy), (RemedyKind.REPAIR, unhealthy)):
         if chosen := [nodes[row] for row in np.flatnonzero(mask & is_otherwise_fine).tolist()]:
-            yield Ladder(chosen, partial(_recovered, kind), is_set=True)
+            yield Ladder(chosen, partial(_recovered, kind), is_set=True)  # any subset of the Nodes may do
 
 
 def _recovered(kind: RemedyKind, nodes: Sequence[Candidate]) -> Proposal:
@@ -96,12 +101,16 @@ def _additions(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladde
     unsuitable = unsuitable | rejections.of([*OF_CLAIMS, "ClaimInUse"])
     unsuitable = unsuitable | rejections.other_platform | node_groups.with_shared_defect(rejections)
     rows = np.flatnonzero(~(unsuitable | rejections.tainted(*LASTING) | rejections.too_small()))
-    penalty = rejections.besides(CAPACITY)[rows].astype(np.int64) + rejections.of(["TopologySpread"])[rows]
-    if shortage.domain is not None:
+    lacks_more_than_capacity = rejections.for_other_than(CAPACITY)[rows]
+    breaks_spread = rejections.of(["TopologySpread"])[rows]
+    penalty = lacks_more_than_capacity.astype(np.int64) + breaks_spread  # 0, 1 or 2
+    group_keys: set[str] = set()
+    if shortage.domain is not None:  # the domain in which the Pod's group comes nearest to fitting
         key, value = shortage.domain
+        group_keys = {key}
         of_group = rejections.view.domains(key)
-        is_elsewhere = of_group.codes[rows] != of_group.values.get(value, -2)  # no Node has the code -2
-        penalty[is_elsewhere] += 3  # the group's domain comes first
+        is_elsewhere = of_group.codes[rows] != of_group.values.get(value, _CODE_OF_NO_NODE)
+        penalty[is_elsewhere] += 3  # more than any penalty above, so that the group's domain comes first
     rows = rows[np.argsort(penalty, kind="stable")]
 
     # Two Nodes are alike if their columns of `traits` are equal: the same capacity, the same domains for the Pod's
@@ -112,10 +121,10 @@ def _additions(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladde
     keys |= {term.topology_key for term in (*affinities.required, *affinities.repelled)}
     domains = [rejections.view.domains(key) for key in sorted(keys)]
     traits = np.vstack([columns.capacity, *(by_key.codes for by_key in domains if not by_key.are_rows)])
-    traits = np.vstack([traits, rejections.besides([*CAPACITY, CORDON, TAINT])])
+    traits = np.vstack([traits, rejections.for_other_than([*CAPACITY, CORDON, TAINT])])
 
     # The description of the new Nodes also names the other labels that matter to the Pod.
-    keys |= rejections.selected_keys | set((shortage.domain or ())[:1]) | ({ZONE} if rejections.needs.claims else set())
+    keys |= rejections.selected_keys | group_keys | ({ZONE} if rejections.needs.claims else set())
     for _ in range(_ALTERNATIVES):
         if not len(rows):
             return
@@ -140,16 +149,20 @@ def _claim_fixes(rejections: NodeRejections, shortage: Shortage) -> Iterator[Lad
     view = rejections.view
     for use in rejections.needs.claims:
         claim = claim_of(view, use)
-        if use in rejections.needs.ephemeral or view.is_forbidden(CLAIM) or (claim is not None and claim.volume):
+        if use in rejections.needs.ephemeral:
+            continue  # Kubernetes creates this claim, not the user
+        if view.is_forbidden(CLAIM):
+            continue  # Berth may not list claims, so it cannot tell what is wrong
+        if claim is not None and claim.volume:
             continue
         if claim is not None and claim.selected_node:
             message = f"the annotation {SELECTED_NODE} removed from claim {use.name}"
-            yield _with_claim(use, replace(claim, selected_node=None), message, "")
+            yield _with_claim(use, replace(claim, selected_node=None), message, storage_class="")
         elif claim is None or class_of(view, claim) is None:
             # The class of a claim cannot be changed.
             verb = "created" if claim is None else "created again"
             for name in _waiting_classes(shortage):
-                fixed = replace(claim or ClaimFacts(""), storage_class=name)
+                fixed = replace(claim or ClaimFacts(volume=""), storage_class=name)
                 yield _with_claim(use, fixed, f"claim {use.name} {verb} with the StorageClass {name}", name)
 
 
@@ -167,6 +180,7 @@ def _waiting_classes(shortage: Shortage) -> list[str]:
 
 def _with_claim(use: ClaimUse, claim: ClaimFacts, message: str, storage_class: str) -> Ladder:
     """Return a ladder with one proposal, in which the claim `use` has become `claim`."""
-    stored = Related(NODES, CLAIM, use.namespace, use.name, f"fixed:{use.namespace}/{use.name}", 0, claim)
+    made_up_uid = f"fixed:{use.namespace}/{use.name}"
+    stored = Related(NODES, CLAIM, use.namespace, use.name, made_up_uid, version=0, value=claim)
     proposal = Proposal(Remedy(RemedyKind.CLAIM, message, claim=ClaimFix(use.name, storage_class)), related=[stored])
     return Ladder([proposal], lambda _: proposal)

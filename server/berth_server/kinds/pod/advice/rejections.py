@@ -63,19 +63,21 @@ class NodeRejections:
         """The Nodes with each code that occurs, in the order of the filters."""
         for of_filter in verdicts:
             if of_filter.any():
+                # `bincount` finds the distinct codes of this filter.
                 for code in np.flatnonzero(np.bincount(of_filter)).tolist():
                     self.by_code[code] = of_filter == code
-        self.by_code.pop(0, None)
+        self.by_code.pop(0, None)  # 0 is no rejection
 
     def reason(self, code: int) -> str:
         """Return the reason of a code."""
-        return self.cycle.profile.reasons[code - 1][1]
+        _plugin, reason = self.cycle.profile.reasons[code - 1]  # codes start at 1
+        return reason
 
     def of(self, reasons: Collection[str]) -> Mask:
         """Return the Nodes that are rejected for one of the reasons."""
         return self._union([mask for code, mask in self.by_code.items() if self.reason(code) in reasons])
 
-    def besides(self, reasons: Collection[str]) -> Mask:
+    def for_other_than(self, reasons: Collection[str]) -> Mask:
         """Return the Nodes that are rejected for a reason outside `reasons`, or that are of another platform."""
         others = [mask for code, mask in self.by_code.items() if self.reason(code) not in reasons]
         return self._union([*others, self.other_platform])
@@ -92,7 +94,7 @@ class NodeRejections:
 
         A scheduler would bind the Pod to such a Node unless a taint prevents it, but advice must not lead there.
         """
-        systems = self.view.domains(OS)
+        systems = self.view.domains(OS)  # `values` numbers the label's values, and `codes` has each Node's number
         masks = []
         if OS not in self.selected_keys and "windows" in systems.values:
             masks.append(systems.codes == systems.values["windows"])
@@ -106,7 +108,8 @@ class NodeRejections:
 
     def taints(self, row: int) -> tuple[Taint, ...]:
         """Return the taints that keep the Pod from a Node."""
-        return self._untolerated[int(taint_sets(self.view).codes[row])]
+        set_index = int(taint_sets(self.view).codes[row])  # Nodes with equal taints share one set
+        return self._untolerated[set_index]
 
     def tainted(self, *roles: TaintRole) -> Mask:
         """Return the Nodes that reject the Pod for a taint with one of these roles."""
@@ -137,16 +140,17 @@ class NodeRejections:
         by_set = [any(map(matches, taints)) for taints in self._untolerated]
         if not any(by_set):
             return self.nothing
-        return np.array(by_set, np.bool_)[taint_sets(self.view).codes] & self.of([TAINT])
+        set_index_of_node = taint_sets(self.view).codes
+        return np.array(by_set, np.bool_)[set_index_of_node] & self.of([TAINT])
 
     def below(self, resource: str, amount: int) -> Mask:
         """Return the Nodes that lack capacity, and have less than `amount` of a resource even when they are empty."""
-        index = self.view.columns.resources.get(resource)
+        index = self.view.columns.resources.get(resource)  # None if no Node has the resource
         short = self.of(CAPACITY)
         return short if index is None else short & (self.view.columns.capacity[index] < amount)
 
     @cached_property
-    def counted(self) -> list[tuple[str, int]]:
+    def checked_requests(self) -> list[tuple[str, int]]:
         """The Pod's requests that the profile checks, as (resource, amount).
 
         An extended resource is left out if devices from ResourceSlices provide it in place of the Node.
@@ -158,7 +162,7 @@ class NodeRejections:
 
     def too_small(self) -> Mask:
         """Return the Nodes that could not hold the Pod even if they were empty."""
-        return self._union([self.below(name, amount) for name, amount in self.counted])
+        return self._union([self.below(name, amount) for name, amount in self.checked_requests])
 
     def codes_at(self, row: int) -> list[int]:
         """Return the codes of all rejections of a Node."""
@@ -170,9 +174,11 @@ class NodeRejections:
 
     def _is_provided(self, resource: str) -> bool:
         """Whether devices provide the resource: a Node has none, and yet the filter does not report it missing."""
-        for row in np.flatnonzero(self.below(resource, 1))[:1].tolist():
-            return all(lack.resource != resource for lack in self.lacks(row))
-        return False
+        without_resource = np.flatnonzero(self.below(resource, 1))
+        if not len(without_resource):
+            return False
+        example = int(without_resource[0])
+        return all(lack.resource != resource for lack in self.lacks(example))
 
     @cached_property
     def _untolerated(self) -> list[tuple[Taint, ...]]:

@@ -37,7 +37,8 @@ def unserved(item: Item) -> Cause | None:
     A scheduler that runs either binds a Pod, or gives it the condition PodScheduled within moments.
     """
     scheduler = routing_of(item).scheduler
-    if scheduler == DEFAULT_SCHEDULER or item.conditions or item.message:
+    has_answered = item.conditions or item.message  # both come from the condition PodScheduled
+    if scheduler == DEFAULT_SCHEDULER or has_answered:
         return None
     fact = f"Check spec.schedulerName, and that a scheduler named {scheduler} runs."
     summary = f"no scheduler named {scheduler} has answered"
@@ -53,19 +54,20 @@ def without_candidates(item: Item, view: View) -> Cause:
     scheduler = routing_of(item).scheduler
     report = f"{scheduler} reports: {item.message.removesuffix('.')}" if item.message else ""
     facts = [f"{report}."] if report else []
-    if volumes := refusal(item, view):
-        problem = volumes.note or volumes.message
-        return Cause(volumes.reason, problem, facts, summary=problem)
-    is_listed = needs_of(item).resource_claims and not view.is_forbidden(ResourceClaim.kind)
-    if is_listed and isinstance(devices := pod_claims(item, view), DeviceRefusal):
-        return Cause(WORDS[devices.reason][0], devices.message, facts, summary=devices.message)
+    if claim_problem := refusal(item, view):
+        problem = claim_problem.note or claim_problem.message
+        return Cause(claim_problem.reason, problem, facts, summary=problem)
+    can_check_devices = needs_of(item).resource_claims and not view.is_forbidden(ResourceClaim.kind)
+    if can_check_devices and isinstance(device_problem := pod_claims(item, view), DeviceRefusal):
+        reason, _phrase, _remedy = WORDS[device_problem.reason]
+        return Cause(reason, device_problem.message, facts, summary=device_problem.message)
     report = report or f"{scheduler} has not reported on it"
     return Cause(SCHEDULER_MESSAGE, report, summary=report)
 
 
 def uncreated(controllers: Sequence[Related], related: Mapping[RelatedKey, Related]) -> list[Cause]:
     """Return why each controller has fewer Pods than it wants."""
-    policies = Policies(related.values() if controllers else ())
+    policies = Policies(related.values() if controllers else ())  # without controllers, skip the search for quotas
     return [_uncreated(controller, policies) for controller in controllers]
 
 
@@ -78,7 +80,8 @@ def skipped_nodes(daemon: Item, view: View) -> Iterator[str]:
     total = len(view.columns)
     is_selected = selected(view, needs)
     labels = [f"{key}={value}" for key, value in needs.selector]
-    rules = listed(filter(None, [*labels, listed(map(term_text, needs.nodes or ()), " or ")]))
+    node_affinity = listed(map(term_text, needs.nodes or ()), " or ")
+    rules = listed(filter(None, [*labels, node_affinity]))
     reasons = {
         f"it selects only {rules or 'an empty term'}": ~is_selected,
         "it does not tolerate their taints": is_selected & ~tolerated(view, needs.tolerations),
@@ -99,7 +102,8 @@ def _uncreated(controller: Related, policies: Policies) -> Cause:
     if missing.reason == SUSPENDED:
         return Cause(SUSPENDED, "it is suspended", ["A Job creates no Pods while its spec.suspend is true."])
     if missing.reason == REFUSED:
-        return Cause(REFUSED, "the API server refuses them" + (missing.message and f": {missing.message}"))
+        detail = f": {missing.message}" if missing.message else ""
+        return Cause(REFUSED, f"the API server refuses them{detail}")
     # The other controllers report a refusal only as an Event. A quota is the usual reason.
     quotas = policies.of(ResourceQuota, controller.namespace)
     clause = f"ResourceQuota {listed(quotas, ' or ')} may refuse them" if quotas else "they have not been created"
@@ -120,6 +124,7 @@ def provisioning(item: Item, view: View) -> Cause | None:
     """Return a cause if a claim of the Pod has a selected Node and still waits for its new volume, or else None."""
     for use in needs_of(item).claims:
         claim = claim_of(view, use)
+        # `waiting_class` is the StorageClass of an unbound claim, if its mode is WaitForFirstConsumer.
         storage_class = None if claim is None else waiting_class(view, claim)
         if claim is not None and storage_class is not None and claim.selected_node:
             # An in-tree name, such as kubernetes.io/aws-ebs, stands for a CSI driver that must be installed.

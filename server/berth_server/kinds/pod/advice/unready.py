@@ -66,7 +66,8 @@ def cause_of(pod: Item, view: View) -> Cause | None:
         pod_cause = replace(pod_cause, facts=[*pod_cause.facts, *resize.as_facts("Besides")])
     node = view.candidate_named(node_name)
     is_live = not (pod.terminating or pod.phase == "Failed")
-    if node is None and is_live and len(view.columns):
+    knows_nodes = len(view.columns) > 0  # without any Nodes in the view, a missing one proves nothing
+    if node is None and is_live and knows_nodes:
         return Cause(
             NODE_GONE, f"it is bound to {node_name}, which does not exist", summary="bound to a Node that is gone"
         )
@@ -76,23 +77,25 @@ def cause_of(pod: Item, view: View) -> Cause | None:
     cause = replace(
         pod_cause, facts=[*conditions, *pod_cause.facts], public=pod_cause.message, private_facts=conditions
     )
-    if not any(condition.startswith("Ready=Unknown") for condition in facts_of(node).conditions):
+    is_unreachable = any(condition.startswith("Ready=Unknown") for condition in facts_of(node).conditions)
+    if not is_unreachable:
         return cause
+    if pod.phase == "Failed" and not pod.terminating:
+        return cause  # the Pod has ended, and waits for nothing from its Node
     if pod.terminating:
         advice = (
             f"Bring {node_name} back or, only if its machine is shut down, run {_kubectl('delete', 'node', node_name)}."
         )
         state = "terminating on"
         # The message no longer names the finalizers, which keep the Pod even after its Node is deleted.
-        finalizers = pod_cause.as_facts("Besides")[:1] if routing_of(pod).deletion else []
+        old_message, *_ = pod_cause.as_facts("Besides")
+        finalizers = [old_message] if routing_of(pod).deletion else []
         facts = [*conditions, *finalizers, *pod_cause.facts, advice]
         cause = replace(cause, private_facts=[*conditions, advice])
-    elif is_live:
+    else:
         # What its kubelet has last reported may no longer be true, so it is not the cause.
         state = "on"
         facts = [*conditions, *_facts(pod, routing_of(pod).obstacles)]
-    else:
-        return cause
     clause = f"it is {state} {node_name}, which is unreachable"
     return replace(cause, message=clause, facts=facts, summary=f"{state} an unreachable Node")
 
@@ -114,6 +117,7 @@ def _cause_of_ready(pod: Item) -> Cause | None:
     if resize:
         return replace(resize, facts=[*resize.facts, *facts], summary=summary)
     clause = f"it is ready on {pod.assigned_name}, but its {_state(latest)}"
+    # The first fact would repeat the clause.
     return Cause(readiness.RESTARTED, clause, facts[1:], summary=summary)
 
 
@@ -140,6 +144,7 @@ def _own_cause(pod: Item) -> Cause:
         return Cause("Terminal", f"it ended {where}", facts or [f"See {logs}."], summary="failed")
     if obstacles:
         first = obstacles[0]
+        # The summary names no container, so that it is equal for all Pods with this problem.
         summary = f"bound, but a {_state(replace(first, container='', is_init=False))}"
         return Cause(first.reason, f"it is {where}, and its {_state(first)}", facts[1:], summary=summary)
     if pod.phase in ("", "Pending"):
@@ -155,7 +160,7 @@ def _terminating(pod: Item, where: str, of_containers: Sequence[str]) -> Cause:
     `where` is a phrase such as `on node-1`, and `of_containers` has the facts about the containers.
     """
     stall = routing_of(pod).stall
-    deletion = routing_of(pod).deletion
+    deletion = routing_of(pod).deletion  # set if finalizers keep the Pod
     clause = f"it is terminating {where}"
     summary = "terminating"
     facts = list(of_containers)

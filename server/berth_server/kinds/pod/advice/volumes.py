@@ -42,7 +42,7 @@ def unusable_volumes(item: Item, view: View, related: Iterable[Related]) -> Iter
     for use in needs_of(item).claims:
         claim = claim_of(view, use)
         if claim is None or claim.is_completed:
-            continue
+            continue  # the claim does not exist, or its binding is complete
         if claim.volume and claim.volume not in volumes and not view.is_forbidden(VOLUME):
             yield f"PersistentVolume {claim.volume} does not exist."
         mismatches = {
@@ -55,7 +55,7 @@ def unusable_volumes(item: Item, view: View, related: Iterable[Related]) -> Iter
         name = min(mismatches, key=lambda name: (volumes[name].claim != use, len(mismatches[name]), name))
         if mismatches[name]:
             yield f"PersistentVolume {name} {', and '.join(mismatches[name])}."
-        elif terms := volumes[name].nodes:
+        elif terms := volumes[name].nodes:  # the volume matches, so its node affinity must be in the way
             site = listed(map(term_text, terms), " or ")
             absent = "" if any_term(view, terms).any() else ", which no Node has"
             yield f"PersistentVolume {name} matches claim {use.name}, but needs a Node with {site}{absent}."
@@ -97,15 +97,17 @@ def of_lost_nodes(item: Item, view: View) -> Iterator[str]:
 def _lost_node(volume: VolumeFacts, view: View) -> str:
     """Return the name of the one Node that a local volume is on, if the cluster no longer has that Node, or else ""."""
     terms = volume.nodes or ()
-    if len(terms) != 1 or any_term(view, terms).any():
-        return ""
+    if len(terms) != 1:
+        return ""  # the volume's node affinity does not tie it to a single Node
+    if any_term(view, terms).any():
+        return ""  # an existing Node matches
     for rule in terms[0].requirements:
         if rule.key.endswith(NAME_LABELS) and rule.operator is NodeOperator.IN and len(rule.values) == 1:
             (name,) = rule.values
             # A Node that is there may only lack the label, as while its CSI driver is down.
             is_there = view.candidate_named(name) or any_term(view, [NodeTerm((rule,))]).any()
-            is_labelled = rule.key == HOSTNAME or view.domains(rule.key).present.all()
-            return name if is_labelled and not is_there else ""
+            every_node_has_key = rule.key == HOSTNAME or view.domains(rule.key).present.all()
+            return name if every_node_has_key and not is_there else ""
     return ""
 
 
@@ -114,8 +116,12 @@ def _has_nodes(volume: VolumeFacts, view: View) -> bool:
     if volume.nodes:
         return bool(any_term(view, volume.nodes).any())
     # The scheduler also accepts Nodes without any zone label, and the stable label in place of a beta one.
-    labelled = [(view.domains(key), values) for key, values in volume.zones]
-    return all(not nodes.present.all() or any(value in nodes.values for value in values) for nodes, values in labelled)
+    for key, allowed_values in volume.zones:
+        domains = view.domains(key)
+        every_node_has_key = domains.present.all()
+        if every_node_has_key and domains.values.keys().isdisjoint(allowed_values):
+            return False
+    return True
 
 
 def _may_be_meant(view: View, name: str, volume: VolumeFacts, use: ClaimUse, claim: ClaimFacts) -> bool:

@@ -216,7 +216,8 @@ def cause(rejections: NodeRejections, last: RuledOut, row: int, earlier: Sequenc
     facts = list(_facts(rejections, last, row))
     others = [_other(rejections, ruled) for ruled in earlier]
     missing_kind = "" if nearest is None else nearest.missing_kind
-    return Cause(reason, clause, facts, others, summary, f"no Node can take it ({reason})", missing_kind)
+    public = f"no Node can take it ({reason})"  # the message for a caller who may not list Nodes
+    return Cause(reason, clause, facts, others, summary, public, missing_kind)
 
 
 def _other(rejections: NodeRejections, ruled: RuledOut) -> str:
@@ -245,16 +246,17 @@ def conditions_of(node: Candidate) -> list[str]:
     return [f"{node.name} has {condition.removesuffix('.')}." for condition in facts_of(node).conditions]
 
 
-def miss(cycle: Cycle, rows: Rows, code: int) -> Nearest | None:
+def nearest_miss(cycle: Cycle, rows: Rows, code: int) -> Nearest | None:
     """Return the nearest miss among `rows`, which are rejected with this code. None if the filter reports none."""
-    reason = cycle.profile.reasons[code - 1][1]
+    _plugin, reason = cycle.profile.reasons[code - 1]  # codes start at 1
+    # `culprit` names the Pod's constraint that is at fault. If it has nothing to say, the filter is asked.
     return culprit(needs_of(cycle.item), cycle.view, rows, reason) or cycle.nearest(rows, code)
 
 
 def _miss_at(rejections: NodeRejections, row: int, reason: str) -> Nearest | None:
     """Return what one Node misses for this reason, or None if no filter rejects it so or gives details."""
     code = next((code for code in rejections.codes_at(row) if rejections.reason(code) == reason), 0)
-    return miss(rejections.cycle, np.array([row]), code) if code else None
+    return nearest_miss(rejections.cycle, np.array([row]), code) if code else None
 
 
 def _values(ruled: RuledOut) -> dict[str, str]:
@@ -305,6 +307,7 @@ def _what(rejections: NodeRejections, ruled: RuledOut, row: int) -> str:
 def _nearest_miss_note(rejections: NodeRejections, row: int, reason: str) -> str:
     """Return the filter's own note on why it rejects the Node, or else kube-scheduler's phrase for the reason."""
     nearest = _miss_at(rejections, row, reason)
+    # With a row, the note describes only that Node, and `_about_nearest_node` quotes it. With -1 it holds for all.
     if reason == "NodeAffinity" and (nearest is None or nearest.row >= 0):
         return "no Node meets all conditions of the node selector and affinity"
     return (nearest and nearest.note) or PHRASES.get(reason, reason)
@@ -332,7 +335,8 @@ def _about_nearest_node(rejections: NodeRejections, last: RuledOut, row: int) ->
     node = view.pool.candidates()[row]
     if reason in (TAINT, CONTROL_PLANE, IN_TRANSITION):
         free = " and ".join(_free_extended(rejections, row))
-        yield f"{node.name} has {free and f'{free} free, and '}the taint {listed(map(str, rejections.taints(row)))}."
+        free_and = f"{free} free, and " if free else ""
+        yield f"{node.name} has {free_and}the taint {listed(map(str, rejections.taints(row)))}."
     elif reason == OTHER_PLATFORM:
         yield f"{node.name} runs {_platform_of(node)}. A Pod that is built for it must select it."
     elif reason in (UNHEALTHY, STARTING):
@@ -340,12 +344,13 @@ def _about_nearest_node(rejections: NodeRejections, last: RuledOut, row: int) ->
     elif reason == TOO_SMALL:
         yield f"{node.name} is the largest, with {_available(last.resource, (node.capacity or {})[last.resource])}."
     elif reason == INSUFFICIENT and [lack.resource for lack in rejections.lacks(row)] != [PODS]:
+        # If only the limit of Pods is reached, the message says all, and there is no free amount to show.
         yield f"{node.name} comes nearest, with {' and '.join(_free(rejections, row))}."
     elif reason == "InsufficientStorage":
         yield f"{node.name} comes nearest."
     elif reason == "NodeAffinity":
         nearest = culprit(rejections.needs, view, np.array([row]), reason)
-        if nearest is not None and nearest.row >= 0:
+        if nearest is not None and nearest.row >= 0:  # -1 means that no Node is nearer than the others
             yield f"{node.name} comes nearest, and {nearest.note}."
 
 
@@ -353,6 +358,7 @@ def _further(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[s
     """Yield what would still keep the Pod from the Node if the cause were gone."""
     if last.reason in (NO_RESOURCE, CONTROL_PLANE, OTHER_PLATFORM, *SELECTION, *OF_CLAIMS):
         return  # nothing says that the Pod is meant for this Node
+    # Each branch leaves out what the cause has said already. A cordon has a reason of its own, so its taint is skipped.
     for reason in map(rejections.reason, rejections.codes_at(row)):
         if reason in CAPACITY:
             if last.reason not in (INSUFFICIENT, TOO_SMALL):
@@ -381,15 +387,17 @@ def _free_extended(rejections: NodeRejections, row: int) -> Iterator[str]:
     view = rejections.view
     for resource, amount in rejections.item.requests:
         index = view.columns.resources.get(resource)
-        if "/" in resource and index is not None and (free := view.free().item(index, row)) >= amount:
+        is_extended = "/" in resource
+        if is_extended and index is not None and (free := view.free().item(index, row)) >= amount:
             yield _available(resource, free)
 
 
 def _spread_counts(rejections: NodeRejections) -> Iterator[str]:
     """Yield a sentence for each spread constraint, with the matching Pods of each domain, the emptiest first."""
     for rule in rejections.needs.spreads:
-        counts = sorted(domain_counts(rule, rejections.item, rejections.view).items(), key=lambda pair: pair[::-1])
-        shown = listed((f"{domain} has {count}" for domain, count in counts), most=8)
+        by_domain = domain_counts(rule, rejections.item, rejections.view)
+        counts = sorted((count, domain) for domain, count in by_domain.items())
+        shown = listed((f"{domain} has {count}" for count, domain in counts), most=8)
         too_few = f" minDomains is {rule.min_domains}." if len(counts) < rule.min_domains else ""
         yield f"Matching Pods by {rule.topology_key}: {shown}.{too_few}"
 

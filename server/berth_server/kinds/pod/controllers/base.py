@@ -99,6 +99,7 @@ class ControllerModel(ABC):
 
     def lift_limits(self) -> None:
         """Let the controller create all wanted Pods at once, to find out whether they would fit."""
+        # A partition of None would give some new Pods of a StatefulSet the old template, so it becomes 0.
         self.policy = replace(self.policy, is_parallel=True, is_paused=False, partition=self.policy.partition or 0)
 
     @property
@@ -149,7 +150,7 @@ class ControllerModel(ABC):
             return []
         on_node = Counter(pod.node for pod in self.active)
         # The newest go first, but the controller rounds the ages so coarsely that they mostly tie.
-        ranked = chance.ranked(reversed(pods))
+        ranked = chance.ranked(reversed(pods))  # newest first, or shuffled if this rehearsal varies the ties
         ranked.sort(key=lambda pod: (bool(pod.node), pod.has_started, pod.is_ready, _cost(pod), -on_node[pod.node]))
         return ranked[: len(pods) - size]
 
@@ -195,7 +196,8 @@ class SlottedModel(ControllerModel):
             self._unsettled.discard(slot)
             self._outdated.discard(slot)
             pods = self._by_slot.setdefault(slot, [])
-            if len(pods) != int(self._is_wanted(slot)) or not all(pod.is_available for pod in pods):
+            wanted_pods = 1 if self._is_wanted(slot) else 0
+            if len(pods) != wanted_pods or not all(pod.is_available for pod in pods):
                 self._unsettled.add(slot)
             elif not all(map(self.keeps, pods)):
                 self._outdated.add(slot)

@@ -42,6 +42,8 @@ _STORED: Final = "(stored)"
 """The revision of a stored template whose hash is not known."""
 _SLOTTED: Final = ("StatefulSet", "DaemonSet")
 """The kinds whose Pods carry their revision in a label, and whose models are `SlottedModel`s."""
+_NO_SLOT: Final = -1
+"""A Pod's *slot* is its ordinal in a StatefulSet, or the row of its Node in a DaemonSet. Any other Pod has this."""
 
 
 class OwnerKey(NamedTuple):
@@ -90,6 +92,8 @@ class Census:
     @property
     def newest(self) -> StoredController | None:
         """The controller with the latest template, among those that are not being deleted. None if there is none."""
+        # A controller that is being deleted is stored without a selector and a template. `serial` numbers the
+        # templates.
         present = (stored for stored in self.stored.values() if stored.spec.selector or stored.spec.template)
         return max(present, key=lambda stored: stored.serial, default=None)
 
@@ -120,6 +124,7 @@ class Census:
         Each Pod of a Job or of an operator may have its own template, so there it is the Pod's UID.
         """
         if self.key.kind in _SLOTTED:
+            # A Pod without the label counts as having the controller's current revision.
             return item.labels.get(REVISION_LABEL) or next(iter(self.stored), _STORED)
         return direct_owner(item.owners) if self.key.kind in ("Deployment", *REPLICA_SETS) else item.uid
 
@@ -143,13 +148,14 @@ class Census:
         for pod in pods:
             model.observe(pod)
         if isinstance(model, DaemonSetModel):
-            rows = {pod.slot for pod in active} - {-1}
-            model.select(rows, rows)
+            rows = {pod.slot for pod in active} - {_NO_SLOT}
+            model.select(rows, allowed=rows)
         return model
 
     def _direct_owner(self, active: list[OwnedPod]) -> ControllerModel:
         """Build the model of any workload but a Deployment. `active` are the Pods that are not being deleted."""
         kind = self.key.kind
+        # The target is the revision that new Pods get: that of the one stored controller, or else of the newest Pod.
         target = next(iter(self.stored), "")
         if not target and active and kind in (*_SLOTTED, *REPLICA_SETS):
             target = active[-1].revision
@@ -162,11 +168,13 @@ class Census:
             if kind == "StatefulSet" and active:
                 wanted = max(pod.slot for pod in active) - first + 1
         else:
-            policy = update_of(stored.manifest(""), "", no_complaint)
+            policy = update_of(stored.manifest(namespace=""), field="", complain=no_complaint)
             wanted = stored.replicas
         wanted = min(wanted, MAX_REPLICAS)
+        if kind == "DaemonSet":
+            return DaemonSetModel(policy, wanted, target)
         if kind != "StatefulSet":
-            return DaemonSetModel(policy, wanted, target) if kind == "DaemonSet" else PlainModel(wanted, target)
+            return PlainModel(wanted, target)
         current = stored.status.current_revision if stored else None
         # An API server with the feature MaxUnavailableStatefulSet fills in maxUnavailable. Without the feature, the
         # controller replaces one Pod at a time.
@@ -181,16 +189,20 @@ class Census:
         maxUnavailable, so it is taken to be the value at which the rollout has stopped. For example, 10 Pods are
         wanted, the old ReplicaSet has shrunk to 8, and no new Pod is available. Then maxUnavailable is 2.
         """
-        stored = dict(sorted(self.stored.items(), key=lambda pair: (pair[1].created, pair[1].serial)))
+        oldest_first = sorted(self.stored, key=lambda name: (self.stored[name].created, self.stored[name].serial))
+        stored = {revision: self.stored[revision] for revision in oldest_first}
+        # The size of each ReplicaSet, by revision. One that is not stored is as large as the number of its Pods.
         sizes = dict(Counter(pod.revision for pod in active if pod.revision not in stored))
         sizes |= {revision: min(known.replicas, MAX_REPLICAS) for revision, known in stored.items()}
+        # New Pods get the revision with the highest number. Among equals, the youngest ReplicaSet wins.
         target = max(reversed(sizes), key=lambda name: stored[name].serial if name in stored else 0, default="")
         newest = stored.get(target)
         total = sum(sizes.values())
         wanted = min((newest.desired if newest else None) or total, MAX_REPLICAS)
         allowed = (newest.allowed if newest else None) or total
-        old = total - sizes.get(target, 0)
-        unavailable = wanted - old - sum(pod.is_available for pod in active if pod.revision == target)
+        old_replicas = total - sizes.get(target, 0)
+        available_new = sum(pod.is_available for pod in active if pod.revision == target)
+        unavailable = wanted - old_replicas - available_new
         surge = IntOrPercent(max(allowed - wanted, 0))
         # Nothing shows that a rollout is under way, unless the Deployment has annotated its ReplicaSet.
         is_paused = newest is None or newest.desired is None
@@ -210,8 +222,12 @@ class Census:
                 return item.labels.get(REVISION_LABEL, _STORED)
         # After a rollback, the Pods have the right hash and an earlier generation.
         hashes = Counter(item.labels.get(REVISION_LABEL, _STORED) for item in self.live)
-        has_pods = hashes and (stored.status.updated_number_scheduled or not stored.serial)
-        return hashes.most_common(1)[0][0] if has_pods else _STORED
+        reports_updated_pods = bool(stored.status.updated_number_scheduled)
+        lacks_generation = not stored.serial
+        if hashes and (reports_updated_pods or lacks_generation):
+            [(commonest, _count)] = hashes.most_common(1)
+            return commonest
+        return _STORED
 
     def _pod(self, item: Item, state: ClusterState) -> OwnedPod:
         """Return an item as its controller sees it. A Pod that is only reserved counts as placed."""
@@ -223,19 +239,22 @@ class Census:
         return OwnedPod(item, self.revision_of(item), slot, node, has_started, is_ready, item.terminating)
 
     def _slot(self, item: Item, node: str, state: ClusterState) -> int:
-        """Return the ordinal of a StatefulSet's Pod, the row of the Node that a DaemonSet's Pod is for, or else -1.
+        """Return the ordinal of a StatefulSet's Pod, the row of the Node that a DaemonSet's Pod is for, or _NO_SLOT.
 
         Follows `getOrdinal` and `GetTargetNodeName`.
         """
         if self.key.kind == "StatefulSet":
             ordinal = item.name.rpartition("-")[2]
+            # A name without an ordinal gets its position among the live Pods.
             return int(ordinal) if ordinal.isdecimal() else self.live.index(item)
         if self.key.kind != "DaemonSet":
-            return -1
+            return _NO_SLOT
         view = state.view(item)
         if node:
-            return view.columns.row_of_name.get(node, -1)
-        return next(map(int, np.flatnonzero(selected(view, needs_of(item)))), -1)
+            return view.columns.row_of_name.get(node, _NO_SLOT)
+        # A pending Pod of a DaemonSet names its Node in its node affinity.
+        selected_rows = np.flatnonzero(selected(view, needs_of(item)))
+        return int(selected_rows[0]) if len(selected_rows) else _NO_SLOT
 
 
 def is_left_outdated(pending: Item, state: ClusterState) -> bool:
@@ -246,13 +265,16 @@ def is_left_outdated(pending: Item, state: ClusterState) -> bool:
     """
     key = OwnerKey.of_item(pending)
     stored = state.related.get((POD, key.kind, key.namespace, key.name)) if key.kind == "StatefulSet" else None
-    if stored is None or not stored.controller or not pending.uid or pending.stage is Stage.TERMINAL:
-        return False
+    if stored is None or not stored.controller:
+        return False  # Berth does not know the StatefulSet's template
+    if not pending.uid or pending.stage is Stage.TERMINAL:
+        return False  # the Pod is only a manifest, or has ended
     model = Census(key, [pending], [stored]).model(state)
     (pod,) = model.pods
     policy = model.policy
     waits = policy.strategy is Strategy.ON_DELETE or (policy.strategy is Strategy.ROLLING and not policy.is_parallel)
-    return waits and model.target not in (_STORED, pod.revision) and model.must_be_deleted(pod)
+    has_newer_template = model.target not in (_STORED, pod.revision)
+    return waits and has_newer_template and model.must_be_deleted(pod)
 
 
 class _Owners(msgspec.Struct):
@@ -284,5 +306,6 @@ def take_census(state: ClusterState, found: dict[OwnerKey, Census], namespace: s
             known = of_direct_owner.get((related.namespace, direct_owner(owners)))
             (known or census_of(OwnerKey.of(related.namespace, owners))).controllers.append(related)
         elif related.parent is not None and related.parent.kind == "Deployment":
+            # A ReplicaSet with 0 replicas is stored without its template. Its value is its selector.
             census_of(OwnerKey(related.namespace, "Deployment", related.parent.name)).idle_selector = related.value
         yield

@@ -74,5 +74,6 @@ class Chance:
         """
         if not self.varies_timing:
             return actors[0]
+        # A speed lies between 1 and 1,000, and is the weight of its actor in the draw.
         speeds = [self._speeds.setdefault(actor, 1000 ** self._random.random()) for actor in actors]
         return self._random.choices(actors, speeds)[0]

@@ -45,14 +45,15 @@ class DaemonSetModel(SlottedModel):
         surge = self.policy.max_surge.of(self.wanted, round_up=True)
         unavailable = self.policy.max_unavailable.of(self.wanted, round_up=True)
         if not surge and not unavailable:
-            return RolloutLimits(max_surge=0, max_unavailable=1)
+            return RolloutLimits(max_surge=0, max_unavailable=1)  # otherwise the rollout could never move
         return RolloutLimits(surge, unavailable)
 
     @property
     @override
     def is_complete(self) -> bool:
         """Follows `updateDaemonSetStatus`."""
-        # The status describes the oldest Pod of each Node, even while it terminates.
+        # The status describes the oldest Pod of each Node, even while it terminates, so a busy Node is not done.
+        # `_outdated` has the slots whose one available Pod is old, and `_unsettled` those of the busy Nodes.
         return not self._outdated and self._selected.isdisjoint(self._unsettled)
 
     @override
@@ -76,6 +77,7 @@ class DaemonSetModel(SlottedModel):
         empty = [slot for slot, pods in busy.items() if not pods]
         if not max_surge:  # a new Pod waits until the old one is gone
             empty = [slot for slot in empty if not self._by_slot[slot]]
+        # The Pods are created at about the same time, so `raced` may shuffle them.
         create = [NewPod(self.target, slot) for slot in chance.raced(empty) if self._is_wanted(slot)]
         delete = [pod for slot, pods in busy.items() for pod in self._superfluous(slot, pods)]
         return NextStep(create, delete)
@@ -89,7 +91,7 @@ class DaemonSetModel(SlottedModel):
         if slot not in self._allowed:
             return pods
         if not self.policy.max_surge.amount:
-            return pods[1:]
+            return pods[1:]  # no surge: all but the oldest
         new = [pod for pod in pods if pod.revision == self.target]
         old = [pod for pod in pods if pod.revision != self.target]
         is_replaced = new and old and (new[0].is_available or not old[0].is_ready)
@@ -133,7 +135,8 @@ class DaemonSetModel(SlottedModel):
         slots = sorted([*self._outdated, *of_busy_nodes])
         picked = []
         for _ in range(min(count, len(slots))):
-            slot = slots.pop(chance.one_of(range(len(slots))))
+            position = chance.one_of(range(len(slots)))
+            slot = slots.pop(position)
             picked += [pod for pod in self._by_slot[slot] if pod.is_available]
         return picked
 

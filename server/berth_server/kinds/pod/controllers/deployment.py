@@ -42,14 +42,16 @@ class DeploymentModel(ControllerModel):
         if self.policy.strategy is not Strategy.ROLLING:
             return RolloutLimits(max_surge=0, max_unavailable=0)
         surge = self.policy.max_surge.of(self.wanted, round_up=True)
+        unavailable = self.policy.max_unavailable.of(self.wanted, round_up=False)
         # If both limits are rounded to 0, the controller allows one unavailable Pod.
-        unavailable = self.policy.max_unavailable.of(self.wanted, round_up=False) or int(not surge)
+        if not surge and not unavailable:
+            unavailable = 1
         return RolloutLimits(surge, min(unavailable, self.wanted))
 
     @override
     def lift_limits(self) -> None:
         super().lift_limits()
-        self._sets = {}
+        self._sets = {}  # without old ReplicaSets, the new one grows to its full size at once
 
     @override
     def sync(self, chance: Chance) -> NextStep:
@@ -66,7 +68,8 @@ class DeploymentModel(ControllerModel):
         for revision, pods in by_revision.items():
             create += [NewPod(revision)] * (self._size(revision) - len(pods))
             delete += self._surplus(pods, self._size(revision), chance)
-        return NextStep(chance.raced(create), delete, has_scaled)
+        # `raced` may shuffle the new Pods. After a resize, the next sync may resize again even if no Pod has changed.
+        return NextStep(chance.raced(create), delete, goes_on=has_scaled)
 
     def _scale(self) -> bool:
         """Resize the ReplicaSets once. Return whether one has changed.
@@ -74,7 +77,8 @@ class DeploymentModel(ControllerModel):
         Follows `syncDeployment` and `isScalingEvent`.
         """
         before = dict(self._sets)
-        if self.policy.is_paused or any(replica_set.desired != self.wanted for replica_set in before.values()):
+        have_replicas_changed = any(replica_set.desired != self.wanted for replica_set in before.values())
+        if self.policy.is_paused or have_replicas_changed:
             self._follow_replicas()
         elif self.policy.strategy is Strategy.ROLLING:
             self._roll()
@@ -101,14 +105,15 @@ class DeploymentModel(ControllerModel):
         """
         allowed = self._allowed if self.wanted else 0
         to_add = allowed - self._total  # negative if the Deployment shrinks
-        bounded = min if to_add > 0 else max
+        at_most = min if to_add > 0 else max  # limits a change to what is left of `to_add`, in either direction
         # Among equals, the newer one grows and the older one shrinks.
         largest_first = sorted(reversed(self._sets) if to_add > 0 else self._sets, key=self._size, reverse=True)
         sizes = {}
         for revision in largest_first:
             replica_set = self._sets[revision]
-            share = int(replica_set.size * allowed / max(replica_set.allowed, 1) + 0.5)
-            change = bounded(share - replica_set.size, to_add) if to_add else 0
+            # The ReplicaSet keeps its share of the allowed total: 6 of 12 become 9 of 18. Halves are rounded up.
+            scaled_size = int(replica_set.size * allowed / max(replica_set.allowed, 1) + 0.5)
+            change = at_most(scaled_size - replica_set.size, to_add) if to_add else 0
             sizes[revision] = replica_set.size + change
             to_add -= change
         sizes[largest_first[0]] += to_add
@@ -139,6 +144,7 @@ class DeploymentModel(ControllerModel):
         # Unavailable old Pods go first, as long as the old Pods and the available new ones still add up to `needed`.
         old_total = self._total - size
         self._shrink_old(old_total + available[self.target] - needed, down_to=available)
+        # Then available old Pods go, as long as `needed` Pods stay available.
         self._shrink_old(available.total() - needed, down_to=Counter())
 
     def _shrink_old(self, count: int, down_to: Counter[str]) -> None:

@@ -47,8 +47,11 @@ class BudgetModel:
     def allows(self, pod: OwnedPod) -> bool:
         """Whether a Pod that has started may be evicted. Follows `EvictionREST.Create` and `checkAndDecrement`."""
         healthy = self.healthy
-        if not pod.is_ready and (self.budget.evicts_unready or 0 < self.needed <= healthy):
+        has_enough_healthy = 0 < self.needed <= healthy
+        always_evicts_unready = self.budget.evicts_unready  # unhealthyPodEvictionPolicy: AlwaysAllow
+        if not pod.is_ready and (always_evicts_unready or has_enough_healthy):
             return True  # an unready Pod uses none of the budget
+        # A failing budget allows nothing, as when the controller of its Pods has no scale subresource.
         return healthy > self.needed and not self.budget.is_failing
 
 

@@ -39,12 +39,15 @@ def is_dead(candidate: Candidate, chance: Chance) -> bool:
     if candidate.pool != NODES:
         return False
     facts = facts_of(candidate)
+    # Taints give signs such as "NotReady". A condition reads "Ready=False: message", and gives "Ready=False".
     signs = {taint.condition for taint in facts.taints} | {text.partition(":")[0] for text in facts.conditions}
     if "OutOfService" in signs:
         return False
     if signs & {"Unreachable", "Ready=Unknown"}:
         return True
-    return bool(signs & {"NotReady", "Ready=False"}) and not chance.assumes("whether the NotReady Nodes recover")
+    is_not_ready = bool(signs & {"NotReady", "Ready=False"})
+    # Berth cannot know whether such a Node recovers, so each rehearsal assumes one answer.
+    return is_not_ready and not chance.assumes("whether the NotReady Nodes recover")
 
 
 def leaves_dead_node(item: Item, controller: StoredController | None) -> bool:
@@ -57,14 +60,15 @@ def leaves_dead_node(item: Item, controller: StoredController | None) -> bool:
         return False
     tolerations = needs_of(item).tolerations
     # A DaemonSet's Pod tolerates a dead Node for ever. So may a Pod with a toleration for every key.
-    return not item.is_daemon and all(toleration.key or toleration.effect == NO_SCHEDULE for toleration in tolerations)
+    may_tolerate_any_key = any(not toleration.key and toleration.effect != NO_SCHEDULE for toleration in tolerations)
+    return not item.is_daemon and not may_tolerate_any_key
 
 
 def is_failing(item: Item) -> bool:
     """Whether an existing Pod is not ready for a reason of its own, such as its image or its probes."""
     if item.phase != "Pending" or item.kind != POD:
         return item.unready
-    stall = routing_of(item).stall
+    stall = routing_of(item).stall  # what the kubelet reports. The two reasons below are part of a normal start.
     return stall is not None and stall.reason not in ("ContainerCreating", INIT_RUNNING)
 
 
@@ -77,6 +81,7 @@ def lacks_image(pod: Item) -> bool:
 def exclusive_volumes(item: Item, view: View) -> Iterator[VolumeUse]:
     """Yield the Pod's volumes that can be attached to only one Node at a time. No scheduler takes that into account."""
     if item.kind == POD:
+        # Of the inline disks, only those that have moved to a CSI driver are known to be attached.
         yield from (disk for disk in needs_of(item).disks if disk.driver and not disk.read_only)
         yield from (use for use in existing_claims(item) if _is_exclusive(use, view))
 
@@ -95,8 +100,10 @@ def _is_exclusive(use: ClaimUse, view: View) -> bool:
     if volume := volume_of(view, claim):
         attaches = driver_named(view, volume.driver).attaches if volume.driver else volume.is_attachable
         modes = volume.offer.access_modes
-    elif claim and (made_by := class_of(view, claim)) and view.related(CSIDriver.kind, "", made_by.provisioner):
-        attaches = driver_named(view, made_by.provisioner).attaches
+    elif claim and (storage_class := class_of(view, claim)):
+        if not view.related(CSIDriver.kind, "", storage_class.provisioner):
+            return False  # without a CSIDriver object, nothing says that the new volume will be attached
+        attaches = driver_named(view, storage_class.provisioner).attaches
         modes = claim.request.access_modes
     else:
         return False

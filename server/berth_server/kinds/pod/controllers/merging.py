@@ -18,23 +18,26 @@ _RULES: Final = (
 
 def keep_omitted(spec: JSON, running: JSON) -> list[str]:
     """Add to a manifest's Pod `spec`, in place, what only the `running` spec has. Return a name for each addition."""
-    kept = [rule for rule in _RULES if _keep(spec, rule, running.get(rule))]
+    # `_fill_in` changes `spec`, and says whether it has added anything.
+    kept = [rule for rule in _RULES if _fill_in(spec, rule, running.get(rule))]
     stated = {str(container.get("name")): container for container in containers(spec)}
     for container in entries(running.get("containers")):
         name = str(container.get("name"))
         if name not in stated:
             spec["containers"] = [*entries(spec.get("containers")), container]
             kept.append(f"container {name}")
-        elif _keep(stated[name], "resources", container.get("resources")):
+        elif _fill_in(stated[name], "resources", container.get("resources")):
             kept.append(f"resources of {name}")
     return kept
 
 
-def _keep(parent: JSON, key: str, running: Any) -> bool:
+def _fill_in(parent: JSON, key: str, running: Any) -> bool:
     """Copy `running` to `parent[key]` if that is missing, and merge two objects key by key. Return True on a change."""
     if isinstance(parent.get(key), dict):
-        kept = [inner for inner, value in at(running).items() if _keep(parent[key], inner, value)]
-        return bool(kept)
+        running_fields = at(running)  # empty unless `running` is an object
+        # A list and not a generator, so that `any` does not stop before all keys are filled in.
+        changes = [_fill_in(parent[key], inner, value) for inner, value in running_fields.items()]
+        return any(changes)
     if parent.get(key) is not None or running in (None, {}, []):
         return False
     parent[key] = running

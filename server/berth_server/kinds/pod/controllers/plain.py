@@ -31,8 +31,10 @@ class PlainModel(ControllerModel):
     def sync(self, chance: Chance) -> NextStep:
         """Follows `manageReplicas` and `manageJob`."""
         active = self.active
+        # An upgrade may set this strategy, as for a Job: all old Pods must be gone before a new one is created.
         if self.policy.strategy is Strategy.RECREATE and any(pod.revision != self.target for pod in self.pods):
             return NextStep(delete=[pod for pod in active if not self.keeps(pod)])
         missing = max(self.wanted - len(active), 0)
+        # Without a common template, the Pods that were lost last are replaced first.
         revisions = [self.target] * missing if self.target else list(reversed(self._lost))[:missing]
-        return NextStep(map(NewPod, revisions), self._surplus(active, self.wanted, chance))
+        return NextStep(create=map(NewPod, revisions), delete=self._surplus(active, self.wanted, chance))

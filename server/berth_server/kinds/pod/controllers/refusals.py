@@ -48,6 +48,9 @@ def refusal_of_update(census: Census, policy: UpdatePolicy, chance: Chance) -> t
         return None  # a hook is deleted and created again, so the rules for updates do not apply
     if changed := _changed_immutable(census, spec):
         return f"spec.{changed} cannot be changed", f"keep its present value, or delete the {kind} first"
+    # The running workload has `rollingUpdate`, which the new strategy forbids, so the upgrade must remove that field.
+    # A manifest that `is_merged` comes from an API server, and shows the result. For any other, Berth cannot know, and
+    # each rehearsal assumes one answer.
     leaves_rolling = strategy_field and forbids_rolling_update and _has_rolling_update(census.newest)
     question = "whether the upgrade removes the default rollingUpdate, which server-side apply does not"
     if leaves_rolling and not policy.is_merged and not chance.assumes(question):
@@ -73,10 +76,12 @@ def _changed_immutable(census: Census, spec: JSON) -> str | None:
 
     Follows `ValidateStatefulSetUpdate`, `ValidateDeploymentUpdate` and `ValidateDaemonSetUpdate`.
     """
+    # `newest` is the stored controller with the latest template. Of a Deployment that is scaled to 0, only the
+    # selector is known.
     if census.newest is None:
         before: JSON = {"selector": _without_hash(census.idle_selector)}
     else:
-        before = _immutable(census.newest.manifest("")["spec"])
+        before = _immutable(census.newest.manifest(namespace="")["spec"])
     after = _immutable(spec)
     if not (before["selector"] and after["selector"]):  # a file that was written by hand may lack it
         del before["selector"]

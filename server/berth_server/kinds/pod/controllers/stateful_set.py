@@ -4,6 +4,9 @@ A sync first creates the missing Pods and deletes the surplus ones. With the pol
 time, and waits for each. With Parallel it takes all at once. Only then does a rolling update delete outdated Pods, from
 the highest ordinal down to the partition. A later sync creates them again from the new template.
 
+`SlottedModel` keeps two sets of slots. `_unsettled` has those whose Pod is missing, unavailable or surplus. `_outdated`
+has those whose Pod is available, but is to be replaced.
+
 "Follows" names the function of Kubernetes that a rule follows.
 """
 
@@ -43,6 +46,7 @@ class StatefulSetModel(SlottedModel):
 
     @override
     def keeps(self, pod: OwnedPod) -> bool:
+        """Whether the controller has no reason to replace the Pod. Below the partition it keeps an old revision."""
         is_below_partition = self._is_wanted(pod.slot) and pod.slot not in self._replaced
         return super().keeps(pod) or (is_below_partition and not pod.is_terminating)
 
@@ -53,12 +57,14 @@ class StatefulSetModel(SlottedModel):
 
     @override
     def awaited(self) -> OwnedPod | None:
+        """Return the Pod that holds the controller up. With OrderedReady, that is the lowest unavailable one."""
         if self.policy.is_parallel:
             return super().awaited()
         return min((pod for pod in self.pods if not pod.is_available), key=lambda pod: pod.slot, default=None)
 
     @override
     def must_be_deleted(self, pod: OwnedPod) -> bool:
+        """Whether an awaited Pod is surplus, or would get another revision if somebody deleted it."""
         return pod.revision != self._new_pod(pod.slot).revision or not self._is_wanted(pod.slot)
 
     @override
@@ -96,7 +102,10 @@ class StatefulSetModel(SlottedModel):
         """
         first = next(filter(self._is_wanted, sorted(self._unsettled)), None)
         if first is not None:
-            return NextStep(() if self._by_slot[first] else [self._new_pod(first)])
+            if self._by_slot[first]:
+                return NextStep()  # wait for that Pod to become available
+            return NextStep(create=[self._new_pod(first)])
+        # Only surplus Pods are left. An unavailable one goes only if no lower Pod is unavailable too.
         last = self._by_slot[max(self._unsettled)][0]
         may_go = not last.is_terminating and (last.is_available or last is self.awaited())
         return NextStep(delete=[last] if may_go else ())
@@ -109,7 +118,7 @@ class StatefulSetModel(SlottedModel):
         """
         unavailable = sorted(slot for slot in self._unsettled if slot in self._replaced)
         if self._is_serial:
-            slots = sorted({*unavailable, *self._outdated})[-1:]
+            slots = sorted({*unavailable, *self._outdated})[-1:]  # only the highest
         else:
             may_stop = max(self.limits.max_unavailable - len(unavailable), 0)
             slots = unavailable + sorted(self._outdated, reverse=True)[:may_stop]

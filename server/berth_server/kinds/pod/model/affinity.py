@@ -67,7 +67,8 @@ class PlacedTerm(SelectingTerm):
     @override
     def only_namespace(self) -> str | None:
         names = self.term.namespaces
-        return min(names) if len(names) == 1 and self.term.namespace_selector == NOTHING else None
+        has_one_namespace = len(names) == 1 and self.term.namespace_selector == NOTHING
+        return next(iter(names)) if has_one_namespace else None
 
 
 class Spread(Frozen):
@@ -114,9 +115,10 @@ class TermOwner(Frozen):
 
 def parse_affinities(affinity: Mapping[str, Any], owner: TermOwner, faults: Faults) -> Affinities:
     """Read podAffinity and podAntiAffinity of `spec.affinity`."""
-    toward, wanted = _direction(affinity, "podAffinity", owner, faults)
-    away, unwanted = _direction(affinity, "podAntiAffinity", owner, faults)
-    return Affinities(toward, away, (*wanted, *((-weight, term) for weight, term in unwanted)))
+    required, preferred = _direction(affinity, "podAffinity", owner, faults)
+    required_anti, preferred_anti = _direction(affinity, "podAntiAffinity", owner, faults)
+    negated = [(-weight, term) for weight, term in preferred_anti]
+    return Affinities(required, repelled=required_anti, preferred=(*preferred, *negated))
 
 
 def _direction(
@@ -177,10 +179,11 @@ def _term(raw: Any, path: str, owner: TermOwner, faults: Faults) -> Term | None:
 def _narrowed(selector: Selector, keys: tuple[str, ...], operator: Operator, owner: TermOwner) -> Selector:
     """Add a requirement on the owner's value of each label in `keys`. Labels that the owner lacks are skipped."""
     if selector.requirements is None:
-        return selector
+        return selector  # it matches nothing already
     own = {Requirement(key, operator, frozenset((owner.labels[key],))) for key in keys if key in owner.labels}
     if not own:
         return selector
+    # Sorted, so that equal selectors compare equal.
     every = {*selector.requirements, *own}
     return Selector(
         tuple(
@@ -272,7 +275,8 @@ def texts(raw: Any, path: str, faults: Faults) -> tuple[str, ...]:
 
 def _entries(direction: Mapping[str, Any], path: str, faults: Faults) -> list[tuple[Any, str]]:
     """Like `_listed`, for the field of `direction` that the last part of `path` names."""
-    return _listed(direction.get(path.rpartition(".")[2]), path, faults)
+    _, _, field_name = path.rpartition(".")
+    return _listed(direction.get(field_name), path, faults)
 
 
 def _listed(raw: Any, path: str, faults: Faults) -> list[tuple[Any, str]]:

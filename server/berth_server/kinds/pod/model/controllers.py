@@ -122,7 +122,8 @@ def missing_replicas(controller: Replicating) -> MissingReplicas | None:
     wanted = wanted_replicas(controller)
     # By default, a StatefulSet creates a Pod only once the earlier ones are ready.
     in_order = isinstance(controller, StatefulSet) and spec.pod_management_policy != "Parallel"
-    if status.replicas >= wanted or (in_order and (status.ready_replicas or 0) < status.replicas):
+    waits_for_earlier_pod = in_order and (status.ready_replicas or 0) < status.replicas
+    if status.replicas >= wanted or waits_for_earlier_pod:
         return None
     missing = _missing(controller.kind, controller.metadata, status.replicas, wanted)
     for condition in status.conditions or ():
@@ -147,7 +148,7 @@ def template_gang(controller: Replicating) -> Declaration | None:
     declaration = _declared_by(template.get("metadata")) if isinstance(template, dict) else None
     if declaration is None or not declaration.minimum:
         return None
-    revision = (controller.metadata.annotations or {}).get(_REVISION, "")[:18]
+    revision = (controller.metadata.annotations or {}).get(_REVISION, "")[:18]  # 18 digits fit into an int64
     return replace(declaration, revision=int(revision) if revision.isdecimal() else 0)
 
 
@@ -163,6 +164,7 @@ def progress_of_job(job: Job) -> JobProgress:
     if (done and not owed) or any(ending.type in _SUCCESS for ending in endings):
         done = max(done, size)
     created = micros(metadata.creation_timestamp) or 0
+    # The Job ended with its first ending condition. One without a valid time counts from the creation of the Job.
     ended = min((micros(str(ending.last_transition_time)) or created for ending in endings), default=None)
     group, declaration = _group_of(spec, metadata)
     target = f"{metadata.namespace}/{group}" if group else ""
@@ -203,7 +205,8 @@ def _action_on_eviction(policy: Any, exit_code: int) -> str:
     for rule in rules:
         match rule:
             case {"action": str(action), "onExitCodes": {"operator": operator, "values": list(codes)}}:
-                if (exit_code in codes) == (operator == "In"):
+                matches = exit_code in codes if operator == "In" else exit_code not in codes
+                if matches:
                     return action
             case {"action": str(action), "onPodConditions": list(patterns)}:
                 if any(at(pattern).get("type") == "DisruptionTarget" for pattern in patterns):
@@ -214,7 +217,8 @@ def _action_on_eviction(policy: Any, exit_code: int) -> str:
 def _count_done(status: JobStatus) -> int:
     """Count the Pods that will not be replaced: those that have succeeded, and the indexes without retries left."""
     uncounted = (status.uncounted_terminated_pods or UncountedPods()).succeeded or ()
-    failed = sum(int(last or first) - int(first) + 1 for first, last in _INDEXES.findall(status.failed_indexes or ""))
+    ranges = _INDEXES.findall(status.failed_indexes or "")  # `3,5-7` gives ("3", "") and ("5", "7")
+    failed = sum(int(last or first) - int(first) + 1 for first, last in ranges)
     return (status.succeeded or 0) + len(uncounted) + failed
 
 
@@ -237,7 +241,8 @@ def _group_of(spec: JobSpec, job: PodMeta) -> tuple[str, Declaration | None]:
     match template.spec:
         case JobPodSpec(scheduling_group={"podGroupName": str(name)}):
             return name, None
-    if spec.scheduling is not None or not _DELEGATION.isdisjoint(job.annotations or ()):
+    uses_workload_api = spec.scheduling is not None or not _DELEGATION.isdisjoint(job.annotations or ())
+    if uses_workload_api:
         return "", None
     declaration = _declared_by(template.metadata)
     return declaration.name if declaration else "", declaration
@@ -266,7 +271,8 @@ def missing_of_job(job: Job, wanted: int) -> MissingReplicas | None:
     missing = _missing(job.kind, job.metadata, active, wanted)
     if spec.suspend:
         return replace(missing, reason=SUSPENDED)
-    return missing if status.start_time is not None and not status.failed else None
+    has_controller_started_job = status.start_time is not None
+    return missing if has_controller_started_job and not status.failed else None
 
 
 def _missing(kind: str, metadata: PodMeta, created: int, wanted: int) -> MissingReplicas:

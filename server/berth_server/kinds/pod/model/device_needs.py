@@ -53,7 +53,9 @@ def extended_requests(spec: PodSpec) -> tuple[ExtendedRequest, ...]:
     for position, container in enumerate((*init, *(spec.containers or ()))):
         exits = position < len(init) and container.restart_policy != "Always"
         name = container.name if isinstance(container.name, str) else ""
-        for rank, (resource, amount) in enumerate(sorted(requests_of(container.resources, "", Faults()).items())):
-            if amount and "/" in resource:
+        requests = requests_of(container.resources, path="", faults=Faults())
+        for rank, (resource, amount) in enumerate(sorted(requests.items())):
+            is_extended = "/" in resource
+            if amount and is_extended:
                 entries.append(ExtendedRequest(resource, ceil(amount), name, position, rank, exits))
     return tuple(entries)

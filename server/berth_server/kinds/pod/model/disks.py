@@ -92,11 +92,14 @@ def translated_affinity(
     The standard zone key becomes the driver's `zone_key`. If the affinity names no zone, the zone in the volume's
     `labels` is added, where `a__b` means two zones. None means that the volume has no affinity.
     """
-    if not zone_key or terms == ():
-        return terms
+    if not zone_key:
+        return terms  # the driver has no topology label of its own
+    if terms == ():
+        return terms  # this affinity selects no Node, and stays so
     keys = {requirement.key for term in terms or () for requirement in term.requirements}
     zone_keys = [key for key in (ZONE, BETA_ZONE) if key in keys]
     zone_labels = [key for key in (ZONE, BETA_ZONE) if key in labels]
+    # The key under which the volume states its zone: from its affinity, or else its labels. The stable key wins.
     zone = (zone_keys or zone_labels or [ZONE])[0]
     renamed = {zone: zone_key, BETA_REGION: REGION} if zone == BETA_ZONE else {zone: zone_key}
     added: tuple[NodeRequirement, ...] = ()
@@ -120,7 +123,8 @@ def _inline(source: str, raw: Mapping[str, Any]) -> InlineDisk:
     migration = _MIGRATIONS.get(source)
     identity: tuple[str, ...] = ()
     if source == "rbd":
-        identity = _text(raw, "pool") or "rbd", _text(raw, "image")
+        pool = _text(raw, "pool") or "rbd"  # the API server's default
+        identity = pool, _text(raw, "image")
     elif source == "iscsi":
         identity = (_text(raw, "iqn"),)
     elif source in (_EBS, _GCE):
@@ -134,7 +138,7 @@ def _inline(source: str, raw: Mapping[str, Any]) -> InlineDisk:
         raw.get("readOnly") is True,
         frozenset(monitor for monitor in monitors if isinstance(monitor, str)),
         migration.driver if migration else "",
-        _handle(source, raw, "") if migration else "",
+        _handle(source, raw, zones="") if migration else "",
     )
 
 
@@ -142,11 +146,12 @@ def _handle(source: str, raw: Mapping[str, Any], zones: str) -> str:
     """Return the ID by which the CSI driver knows an in-tree disk. `zones` is the volume's zone label."""
     name = _text(raw, _MIGRATIONS[source].id_field)
     if source == _EBS and name.startswith("aws://"):
-        return name.rstrip("/").rpartition("/")[2]
+        return name.rstrip("/").rpartition("/")[2]  # `aws://us-east-1a/vol-1` gives `vol-1`
     if source == _GCE:
         # A regional disk has several zones, such as `us-central1-a__us-central1-b`.
-        first, several, _ = zones.partition("__")
-        place = f"regions/{first.rpartition('-')[0]}" if several else f"zones/{first or 'UNSPECIFIED'}"
+        first_zone, separator, _ = zones.partition("__")
+        region, _, _ = first_zone.rpartition("-")
+        place = f"regions/{region}" if separator else f"zones/{first_zone or 'UNSPECIFIED'}"
         return f"projects/UNSPECIFIED/{place}/disks/{name}"
     return name
 

@@ -31,10 +31,12 @@ def with_gang(item: Item, pod: Pod, is_ours: Callable[[Item], bool], *, accepts_
         declaration = _WORKLOAD_REF
     if declaration is None:
         return item
+    # Berth cannot keep another scheduler from splitting a gang, so such a Pod always accepts a split.
     declaration = _shared(declaration, accepts_split=accepts_split or not is_ours(item))
     if declaration.name:
         group = declaration.name if is_ours(item) else None
         return replace(item, declaration=declaration, group=group, owner_uid=owner_uid_of(pod.metadata))
+    # Without a name, the declaration has only a `refusal`: the text of what Berth cannot honour.
     if declaration.accepts_split:
         return item
     # Berth cannot tell which gang this is, so there is no group that could wait. A caveat blocks the Pod itself.
@@ -44,5 +46,5 @@ def with_gang(item: Item, pod: Pod, is_ours: Callable[[Item], bool], *, accepts_
 
 @lru_cache(maxsize=1024)
 def _shared(declaration: Declaration, *, accepts_split: bool) -> Declaration:
-    """The result is cached, so that the members of a gang share it."""
+    """Return the declaration with `accepts_split` set. The result is cached, so that the members of a gang share it."""
     return replace(declaration, accepts_split=accepts_split)

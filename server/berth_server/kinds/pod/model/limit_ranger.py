@@ -20,9 +20,10 @@ class DefaultedResource(NamedTuple):
 
 def defaulted_resources(annotation: str) -> Iterator[DefaultedResource]:
     """Read `LimitRanger plugin set: cpu, memory request for container app; cpu limit for init container setup`."""
-    for entry in annotation.partition(": ")[2].split("; "):
-        values, _, container = entry.partition(" for ")
-        resources, _, part = values.rpartition(" ")
+    _prefix, _, entries = annotation.partition(": ")
+    for entry in entries.split("; "):
+        values, _, container = entry.partition(" for ")  # "cpu, memory request" and "container app"
+        resources, _, part = values.rpartition(" ")  # "cpu, memory" and "request"
         if container and part in ("request", "limit"):
-            name = container.rpartition(" ")[2]
+            _, _, name = container.rpartition(" ")
             yield from (DefaultedResource(name, f"{part}s", resource) for resource in resources.split(", "))

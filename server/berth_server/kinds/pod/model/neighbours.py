@@ -79,5 +79,6 @@ def runs_program(item: Item, program: str) -> bool:
     A Helm chart puts the name of its release first, so `prod-karpenter` runs `karpenter`.
     """
     is_labelled = program in (item.labels.get("app"), item.labels.get("k8s-app"))
+    # The test of the Pod's name is only a shortcut: it is cheaper than building the controller's name.
     is_named = is_labelled or (program in item.name and controller_name(item).endswith(program))
     return is_named and item.kind == BasePod.kind and item.stage is not Stage.TERMINAL

@@ -92,11 +92,11 @@ def candidate_of(node: Node) -> Candidate:
         size = min(max(image.size_bytes or 0, 0), _MAX_IMAGE)
         images |= dict.fromkeys(map(intern, image.names or ()), size)
     facts = NodeFacts(
-        taints,
-        bool(spec.unschedulable),
-        images or None,
-        fault,
-        frozenset(map(intern, status.declared_features or ())),
+        taints=taints,
+        unschedulable=bool(spec.unschedulable),
+        images=images or None,
+        fault=fault,
+        features=frozenset(map(intern, status.declared_features or ())),
         resize_preemption=not (spec.pod_preemption_policy or {}).get("disableResizePreemption"),
         conditions=unhealthy,
         is_starting=is_new,
@@ -108,11 +108,12 @@ def candidate_of(node: Node) -> Candidate:
         pool=NODES,
         name=metadata.name,
         version=metadata.version,
+        # `is_counted` keeps the resources that a Node can run out of.
         capacity={name: min(ceil(amount), MAX_UNITS) for name, amount in allocatable.items() if is_counted(name)},
         unavailable=Unavailable.INVALID_NODE if fault else Unavailable.NO,
         labels=metadata.labels or {},
         node=metadata.name,
-        tallied=TALLIED,
-        by_name=True,
+        tallied=TALLIED,  # for scores: cpu and memory in use, with defaults for missing requests
+        by_name=True,  # a Pod names its Node without the Node's UID
         status=facts,
     )

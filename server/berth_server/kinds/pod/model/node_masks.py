@@ -32,7 +32,7 @@ def term_rows(view: View, term: NodeTerm) -> Mask:
     mask = np.ones(size, np.bool_)
     for requirement in term.requirements:
         mask &= _holding(view.domains(requirement.key), requirement)
-    for name, must_equal in term.names:
+    for name, must_equal in term.names:  # matchFields on the Node's name: True for In, False for NotIn
         is_named = np.zeros(size, np.bool_)
         row = view.columns.row_of_name.get(name)
         if row is not None:
@@ -55,6 +55,6 @@ def _holding(domains: Domains, requirement: NodeRequirement) -> Mask:
             holds[:-1] = True
         case NodeOperator.DOES_NOT_EXIST:
             holds[-1] = True
-        case _:
+        case _:  # Gt and Lt
             holds[:-1] = [requirement.holds(value) for value in domains.values]
     return holds[domains.codes]

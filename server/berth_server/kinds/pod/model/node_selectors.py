@@ -48,7 +48,7 @@ class NodeRequirement(Frozen):
                 return value is not None
             case NodeOperator.DOES_NOT_EXIST:
                 return value is None
-            case _:
+            case _:  # Gt and Lt
                 number = integer(value)
                 bound = integer(self.values[0])
                 if number is None or bound is None:
@@ -67,7 +67,7 @@ class NodeTerm(Frozen):
         """Whether the term selects a Node with this name and these labels."""
         if not self.requirements and not self.names:
             return False
-        if not all((name == wanted) is must_equal for wanted, must_equal in self.names):
+        if not all(name == named if must_equal else name != named for named, must_equal in self.names):
             return False
         return all(requirement.holds(labels.get(requirement.key)) for requirement in self.requirements)
 
@@ -130,10 +130,10 @@ def _requirement(raw: Any, path: str, faults: Faults) -> NodeRequirement | None:
     parts = _parts(raw, path, faults)
     if parts is None:
         return None
-    key, name, values = parts
-    operator = _OPERATORS.get(name) if isinstance(name, str) else None
+    key, raw_operator, values = parts
+    operator = _OPERATORS.get(raw_operator) if isinstance(raw_operator, str) else None
     if operator is None:
-        faults.unsupported(f"{path}.operator", name)
+        faults.unsupported(f"{path}.operator", raw_operator)
         return None
     problem = _problem(operator, values)
     if problem:

@@ -420,6 +420,8 @@ class CSINode(Resource, frozen=True, rename="camel"):
 
 _NO_VOLUMES: Final = "Pods with persistent volume claims are not bound"
 
+# The resources to watch. `limitation` says what Berth cannot do if it may not list one, and `write_limitation` if it
+# lacks the rights in `writes`, which are (verb, subresource). `moderation` is the pause between reads of a busy watch.
 FOLLOWS: Final = (
     Followed(
         Api("Namespace", plural="namespaces", namespaced=False),
@@ -452,6 +454,6 @@ FOLLOWS: Final = (
         writes=(("patch", ""),),
         write_limitation="Pods whose claims need a new volume are not bound",
     ),
-    *WORKLOADS,
+    *WORKLOADS,  # Services and controllers
     Followed(Api("Pod", plural="pods", merges_conditions=True), Pod, Role.ITEM),
 )

@@ -15,7 +15,7 @@ from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.objects.gang_owners import NAMESAKE
 from berth_server.objects.related import ParentRef
 
-_OF_CRON_JOB: Final = re.compile(r"(.+)-[2-9][0-9]{7}")
+_OF_CRON_JOB: Final = re.compile(r"(?P<cron_job>.+)-[2-9][0-9]{7}")
 """A CronJob names a Job after itself and the scheduled time, in minutes since 1970."""
 _LABELS: Final = {
     "jobset.sigs.k8s.io/jobset-name": "JobSet",
@@ -31,7 +31,8 @@ def owners_of(metadata: PodMeta) -> tuple[str, ...]:
     """Return the `Kind/name` of the workloads that a Pod belongs to, top first."""
     for reference in metadata.owner_references or ():
         if reference.controller:
-            return _owners(reference.kind, reference.name, *map((metadata.labels or {}).get, _READ))
+            label_values = map((metadata.labels or {}).get, _READ)
+            return _owners(reference.kind, reference.name, *label_values)
     return ()
 
 
@@ -43,7 +44,8 @@ def owner_uid_of(metadata: PodMeta) -> str:
     """
     for reference in metadata.owner_references or ():
         if reference.controller and reference.uid:
-            is_namesake = reference.kind in _OF_APPS and not (reference.api_version or "apps/").startswith("apps/")
+            is_of_apps = not reference.api_version or reference.api_version.startswith("apps/")
+            is_namesake = reference.kind in _OF_APPS and not is_of_apps
             return NAMESAKE + reference.uid if is_namesake else reference.uid
     return ""
 
@@ -58,7 +60,8 @@ def parent_of(metadata: PodMeta) -> ParentRef | None:
 
 def owners_above(kind: str, metadata: PodMeta) -> tuple[str, ...]:
     """Return what `owners_of` would return for the Pods of a controller. The controller itself comes last."""
-    return _owners(kind, metadata.name, *map((metadata.labels or {}).get, _READ))
+    label_values = map((metadata.labels or {}).get, _READ)
+    return _owners(kind, metadata.name, *label_values)
 
 
 @lru_cache(maxsize=8192)
@@ -73,5 +76,5 @@ def _owners(kind: str | None, name: str | None, template_hash: str | None, *name
     if kind == "ReplicaSet" and name.endswith(suffix := f"-{template_hash}"):
         above.append(f"Deployment/{name.removesuffix(suffix)}")
     elif kind == "Job" and (generated := _OF_CRON_JOB.fullmatch(name)):
-        above.append(f"CronJob/{generated[1]}")
+        above.append(f"CronJob/{generated['cron_job']}")
     return (*above, f"{kind}/{name}")

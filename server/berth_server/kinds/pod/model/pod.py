@@ -128,9 +128,10 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
     message, conditions = _scheduling_status(pod, status, stage)
     is_terminating = metadata.deletion_timestamp is not None
     ended = _ended_outside_job(status, stage, owners)
-    owner_uid = owner_uid_of(metadata) if group_name else ""
+    owner_uid = owner_uid_of(metadata) if group_name else ""  # only gangs need it
     resizing_from = _resizing_from(spec, metadata, status) if stage is Stage.ACTIVE else None
     if resizing_from is not None:
+        # For a running Pod, the only condition that Berth writes is the one about its deferred resize.
         conditions = resize_evaluation(status)
     eviction_mark = _eviction_mark(status.conditions) if group_name and node and status.conditions else ""
     return Item(
@@ -141,7 +142,7 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
         version=metadata.version,
         pool=NODES,
         requests=needs.requests,
-        tally=needs.tally,
+        tally=needs.tally,  # for scores: cpu and memory, with defaults for missing requests
         labels=_shared_labels(tuple(sorted(labels.items()))),
         stage=stage,
         spec=needs,
@@ -162,8 +163,8 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
         ended=ended,
         owners=owners,
         owner_uid=owner_uid,
-        had_its_turn=is_admitted_by_kueue(labels),
-        gone_by=micros(metadata.deletion_timestamp),
+        had_its_turn=is_admitted_by_kueue(labels),  # it has waited in Kueue's queue already
+        gone_by=micros(metadata.deletion_timestamp),  # that time is the end of the grace period
         grace_seconds=_grace_seconds(pod.metadata, spec),
         resizing_from=resizing_from,
         unready=_is_unready(status.conditions or ()),
@@ -221,7 +222,8 @@ def _grace_seconds(metadata: PodMeta, spec: PodSpec) -> int:
 def _resizing_from(spec: PodSpec, metadata: PodMeta, status: PodStatus) -> Requests | None:
     """Return the requests that the kubelet has granted, if it defers the resize in the current spec, or else None."""
     for condition in status.conditions or ():
-        if condition.type == RESIZE_PENDING and condition.reason == "Deferred" and metadata.deletion_timestamp is None:
+        is_deferred = condition.type == RESIZE_PENDING and condition.reason == "Deferred"
+        if is_deferred and metadata.deletion_timestamp is None:
             if 0 < (condition.observed_generation or 0) < (metadata.generation or 0):
                 return None  # the condition is about an earlier spec
             # Parse the Pod as if the resize were infeasible. The spec then does not count, which leaves the status.
@@ -241,11 +243,13 @@ def _is_unready(conditions: Iterable[PodCondition]) -> bool:
 def _routing(needs: PodNeeds, metadata: PodMeta, status: PodStatus, schedulers: Container[str]) -> Routing:
     is_runtime = bool((metadata.labels or {}).get(RUNTIME_LABEL))
     routing = _shared_routing(needs.scheduler_name, needs.gates, is_runtime, needs.scheduler_name in schedulers)
+    # The Pod's own status has a reason, such as OutOfcpu, only if the failure is not that of a container.
     if status.phase == "Failed" and status.reason and status.reason != "DeadlineExceeded":
         routing = replace(routing, failed_by_node=True)
     routing = _with_troubles(routing, metadata, status)
     if metadata.annotations and (cost := metadata.annotations.get("controller.kubernetes.io/pod-deletion-cost")):
         routing = replace(routing, deletion_cost=integer(cost) or 0)
+    # Only the explanation of a Pod that has not started mentions the defaults of a LimitRange.
     if status.phase != "Running" and (annotation := (metadata.annotations or {}).get(LIMIT_RANGER)):
         routing = replace(routing, defaulted=_defaulted(shortened(annotation)))
     return _with_made_claims(routing, status)

@@ -154,11 +154,12 @@ def controller_of(owner: OwnerReference | None) -> Controller | None:
 
 def _compiled(raw: Any) -> Selector | None:
     """Compile a LabelSelector, or return None if it is absent, empty or malformed."""
-    selector = compile_selector(raw, "", Faults())
+    selector = compile_selector(raw, path="", faults=Faults())  # errors are not reported
     return selector if selector is not None and selector.requirements else None
 
 
 def _followed(struct: type[Selecting], group: str = "") -> Followed:
+    """Declare the watch of a resource. `limitation` says what is lost if Berth may not list the resource."""
     return Followed(
         Api(struct.kind, group, plural=f"{struct.kind.lower()}s"),
         struct,

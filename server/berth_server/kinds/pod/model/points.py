@@ -37,15 +37,16 @@ def selector_points(field: str, value: Any) -> int:
     """Return the points of all selectors and terms in the JSON value of a field, whatever its shape."""
     points = 0
     names = 0
-    to_visit = [(field, value)]
+    to_visit = [(field, value)]  # (key, JSON value). An entry of a list has the key "".
     while to_visit:
         name, part = to_visit.pop()
         if not isinstance(part, (list, dict)):
             continue
         if name in _REQUIREMENTS:
             points += REQUIREMENT * _length(part)
-        names += _length(part) if name == "matchFields" else 0
-        if isinstance(part, list) and name != "values":
+        if name == "matchFields":
+            names += _length(part)
+        if isinstance(part, list) and name != "values":  # `values` has only strings
             to_visit += [("", entry) for entry in part]
         elif isinstance(part, dict):
             if "topologyKey" in part:
@@ -67,6 +68,7 @@ def _of_term(term: dict[str, Any]) -> int:
             values = sum(_length(rule.get("values")) for rule in requirements if isinstance(rule, dict))
     if term.get("namespaceSelector") is not None:
         return values + TERM_ACROSS_NAMESPACES
+    # Each listed namespace adds a point, up to the cost of a term that covers all namespaces.
     return values + min(TERM + _length(term.get("namespaces")), TERM_ACROSS_NAMESPACES)
 
 

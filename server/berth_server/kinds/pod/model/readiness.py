@@ -58,6 +58,7 @@ def _obstacles(status: PodStatus) -> Iterator[Stall]:
     # A ready container matters only if it keeps the Pod from ending.
     has_ended_in_part = any(map(_has_finished, status.container_statuses or ()))
     yield from (stall for stall in mains if stall.reason and (stall.reason != STILL_RUNNING or has_ended_in_part))
+    # An init container that has completed, and a sidecar that is ready, are as they should be.
     yield from (stall for stall in inits if stall.reason not in ("", COMPLETED, STILL_RUNNING))
     yield from _unmet_gates(status.conditions or ())
 
@@ -111,12 +112,13 @@ def _stall_of(container: ContainerStatus, *, is_init: bool) -> Stall:
         reason = STILL_RUNNING if container.ready else NOT_READY
     elif state.terminated:
         reason = _ending(state.terminated) if state.terminated.exit_code else COMPLETED
-    elif state.waiting and state.waiting.reason != "PodInitializing":  # then an earlier container is at fault
+    elif state.waiting and state.waiting.reason != "PodInitializing":  # that only means "waits for an init container"
         reason = shortened(state.waiting.reason)
         message = shortened(state.waiting.message)
     restarts = container.restart_count if type(container.restart_count) is int else 0
     earlier = container.last_state.terminated if container.last_state else None
     last_exit = _exit_of(state.terminated or earlier)
+    # Only a container that is not terminated now has been restarted since its last exit.
     restarted_at = time_of(earlier.finished_at) if earlier and not state.terminated else 0
     return Stall(reason, shortened(container.name), message, is_init, last_exit, restarts, restarted_at)
 

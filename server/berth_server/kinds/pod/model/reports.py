@@ -116,7 +116,7 @@ def is_starting(conditions: Iterable[NodeCondition], created: int) -> bool:
     for condition in unhealthy:
         changed = time_of(condition.last_transition_time)
         last_heartbeat = time_of(condition.last_heartbeat_time) or changed
-        is_from_birth = created and changed and changed - created <= _FIRST_REPORT_WITHIN
+        is_from_birth = created and changed and changed - created <= _FIRST_REPORT_WITHIN  # a time of 0 is unknown
         is_usual = (str(condition.type), str(condition.status)) in _OF_STARTING_NODE
         if not (is_usual and is_from_birth and last_heartbeat - created <= STARTS_WITHIN):
             return False
@@ -124,7 +124,8 @@ def is_starting(conditions: Iterable[NodeCondition], created: int) -> bool:
 
 
 def _is_unhealthy(condition: NodeCondition) -> bool:
-    return _HEALTHY.get(str(condition.type)) not in (None, str(condition.status))
+    healthy_status = _HEALTHY.get(str(condition.type))
+    return healthy_status is not None and str(condition.status) != healthy_status
 
 
 def time_of(value: object) -> int:
@@ -134,5 +135,6 @@ def time_of(value: object) -> int:
 
 def shortened(message: object, longest: int = _LONGEST) -> str:
     """Return the message of another component on one line of bounded length."""
+    # Cut first, so that a huge message costs little. Twice the length leaves room for the whitespace that is dropped.
     text = " ".join(str(message or "")[: 2 * longest].split())
     return text if len(text) <= longest else f"{text[:longest]}..."

@@ -82,8 +82,8 @@ class Asked:
 def asked_by(spec: PodSpec, status: PodStatus | None, faults: Faults) -> Asked:
     """Compute the requests of a Pod. `status` is None if the Pod is not bound, or reports no resources."""
     pod = _PodAmounts(spec, status or _NO_STATUS, faults)
-    requests = pod.total({})
-    assumed = pod.total(_ASSUMED)
+    requests = pod.total(missing={})
+    assumed = pod.total(missing=_ASSUMED)
     whole = {**{name: ceil(amount) for name, amount in requests.items() if is_counted(name)}, PODS: 1}
     for name, amount in whole.items():
         if amount > MAX_REQUEST:
@@ -92,11 +92,11 @@ def asked_by(spec: PodSpec, status: PodStatus | None, faults: Faults) -> Asked:
     tally = ((ASSUMED_CPU, _bounded(CPU, assumed)), (ASSUMED_MEMORY, _bounded(MEMORY, assumed)))
     overhead = tuple((name, _bounded(name, pod.overhead)) for name in sorted(pod.overhead))
     return Asked(
-        tuple(sorted((name, amount) for name, amount in whole.items() if amount)),
-        (_bounded(CPU, assumed), _bounded(MEMORY, assumed)),
-        tuple((name, amount) for name, amount in tally if amount),
-        overhead,
-        tuple(filter(None, map(pod.source, (CPU, MEMORY, EPHEMERAL_STORAGE)))),
+        requests=tuple(sorted((name, amount) for name, amount in whole.items() if amount)),
+        assumed=(_bounded(CPU, assumed), _bounded(MEMORY, assumed)),
+        tally=tuple((name, amount) for name, amount in tally if amount),
+        overhead=overhead,
+        sources=tuple(filter(None, map(pod.source, (CPU, MEMORY, EPHEMERAL_STORAGE)))),
     )
 
 
@@ -159,7 +159,8 @@ class _PodAmounts:
         self._pod_level = self._parse_pod_level(spec.resources, faults)
         self.overhead = amounts(spec.overhead, "spec.overhead", faults)
         self._extra = _extra_requests(status)
-        # Kubelets report these two totals since 1.36. They include the overhead, which `total` adds again.
+        # Kubelets report the Pod's allocated and actuated totals since 1.36. They include the overhead, which
+        # `total` adds again.
         totals = (_reported(status.allocated_resources), _reported_requests(status.resources))
         self._totals = [_less(total, self.overhead) for total in totals if total is not None]
         self._has_both_totals = None not in totals
@@ -173,6 +174,7 @@ class _PodAmounts:
     def total(self, missing: Mapping[str, Amount]) -> Amounts:
         """Return the Pod's effective requests. `missing` holds defaults for container requests that are not set."""
         desired = {} if self._infeasible else added(self._sum("desired", missing), self._extra)
+        # `held` has the allocated and the actuated amounts, unless they only repeat the desired ones.
         if self._is_spec_only:
             held: list[Amounts] = []
         elif self._has_both_totals:
@@ -200,16 +202,19 @@ class _PodAmounts:
             return None
         limit = at(biggest.spec.resources, "limits").get(resource)
         is_limit = _amount(resource, limit) == biggest.desired[resource]
-        if not (peaks or is_limit or biggest.is_sidecar or len(running) > 1):
+        may_surprise = peaks or is_limit or biggest.is_sidecar or len(running) > 1
+        if not may_surprise:
             return None
         title = f"{biggest.role} {shortened(biggest.spec.name)}".rstrip()
-        return RequestSource(resource, _bounded(resource, biggest.desired), title, bool(peaks), is_limit)
+        return RequestSource(
+            resource, _bounded(resource, biggest.desired), title, is_init=bool(peaks), is_limit=is_limit
+        )
 
     def _sum(self, step: Literal["desired", "allocated", "actuated"], missing: Mapping[str, Amount]) -> Amounts:
         """Return the most that the containers need at one time, with their amounts at one step of a resize."""
         running: Amounts = {}
         sidecars: Amounts = {}
-        peak: Amounts = {}
+        peak: Amounts = {}  # the most that an init container needs, together with the sidecars before it
         for container in self._containers:
             own: Amounts = getattr(container, step)
             if not container.is_removed:
@@ -250,7 +255,8 @@ class _PodAmounts:
         # A container that was removed from the spec keeps its resources until it stops.
         for status in unmatched.values():
             if status.state is not None and status.state.running is not None:
-                yield _ContainerAmounts({}, *_held(status, {}), is_init, is_sidecar=False, is_removed=True)
+                allocated, actuated = _held(status, default={})
+                yield _ContainerAmounts({}, allocated, actuated, is_init, is_sidecar=False, is_removed=True)
 
     def _parse_pod_level(self, resources: Any, faults: Faults) -> Amounts:
         requests = requests_of(resources, "spec.resources", faults)

@@ -54,11 +54,11 @@ def revision_of(template: Any, *, is_stored: bool = False) -> str:
 
     `is_stored` says that the template comes from the cluster, and not from a manifest.
     """
-    match template:
-        case {"spec": dict() as given}:
-            metadata = template.get("metadata")
-        case _:
-            return ""
+    given = template.get("spec") if isinstance(template, dict) else None
+    if not isinstance(given, dict):
+        return ""
+    metadata = template.get("metadata")
+    # `serviceAccount` is the deprecated name of `serviceAccountName`.
     spec = given | {
         "restartPolicy": given.get("restartPolicy") or "Always",
         "serviceAccountName": given.get("serviceAccountName") or given.get("serviceAccount"),
@@ -108,7 +108,7 @@ def _plain_field(key: str, given: Any) -> Any:
     if key in {"limits", "requests", "overhead"} and isinstance(given, dict):
         return {name: _amount(amount) for name, amount in given.items()} or None
     if key in _UNSET_IF_ZERO or (key in _FREE_FORM and isinstance(given, dict)):
-        return given or None
+        return given or None  # the caller drops None
     return _plain(given)
 
 
@@ -121,5 +121,6 @@ def _amount(quantity: object) -> str:
 def _pull_policy(image: str) -> str:
     """Return the API server's default pull policy for an image."""
     name, has_digest, _ = image.partition("@")
-    tag = name.rpartition("/")[2].partition(":")[2]
+    _, _, last_part = name.rpartition("/")  # a colon before the last slash belongs to the registry's port
+    _, _, tag = last_part.partition(":")
     return "Always" if tag == "latest" or not (tag or has_digest) else "IfNotPresent"

@@ -152,6 +152,7 @@ class PodNeeds:
     @property
     def terms(self) -> tuple[Hashable, ...]:
         """The affinity terms, host ports and volumes through which the Pod affects other Pods. See `Item.terms`."""
+        # `bearings` are the Pod's affinity and anti-affinity terms, required and preferred.
         terms = (*self.affinities.bearings, *self.host_ports, *self.claims, *self.disks)
         if not self.claim_templates:
             return terms
@@ -199,16 +200,17 @@ def parse_pod(spec: PodSpec, metadata: PodMeta, status: PodStatus | None = None)
     looks_at_labels = b"matchLabelKeys" in msgspec.json.encode((spec.affinity, spec.topology_spread_constraints))
     labels = (metadata.labels or {}) if looks_at_labels else {}
     manifest = _Manifest(
-        structs.replace(spec, node_name=None, scheduling_group=None, volumes=volumes),
+        spec=structs.replace(spec, node_name=None, scheduling_group=None, volumes=volumes),
         # A pending Pod holds nothing. Extra resources in its status are left from a binding that failed.
-        status.of_resources() if status is not None and spec.node_name else None,
-        metadata.namespace,
-        metadata.name if has_ephemeral_volume else "",
-        labels,
-        metadata.controller(),
+        kubelet=status.of_resources() if status is not None and spec.node_name else None,
+        namespace=metadata.namespace,
+        name=metadata.name if has_ephemeral_volume else "",
+        labels=labels,
+        controller=metadata.controller(),
     )
     data = msgspec.json.encode(manifest)
     try:
+        # `__wrapped__` is the function without its cache.
         return _parse_template(data) if len(data) <= _MAX_KEPT else _parse_template.__wrapped__(data)
     except (msgspec.DecodeError, UnicodeError) as error:  # in a field that stayed JSON, such as a number out of range
         faults = Faults()
@@ -261,7 +263,9 @@ def _parse_as_sibling(manifest: _Manifest) -> PodNeeds | None:
     )
     # This may count a claim twice, and adds 1 for rounding. If that is too much, `_parse` counts exactly.
     most_points = common_points + points.selector_points("", required) + points.CLAIM * len(claims) + 1
-    return None if needs.fault or faults.first() or most_points > points.MAX_STORED_POINTS else needs
+    has_error = needs.fault or faults.first()
+    may_be_too_costly = most_points > points.MAX_STORED_POINTS
+    return None if has_error or may_be_too_costly else needs
 
 
 def _with_any_claim(volume: Volume) -> Volume:
@@ -274,7 +278,7 @@ def _with_any_claim(volume: Volume) -> Volume:
 
 @lru_cache(maxsize=1024)
 def _parse_common(data: bytes) -> tuple[PodNeeds, int]:
-    """Parse what siblings have in common. Also return its cost, in the points of the module `points`."""
+    """Parse what siblings have in common. Also return its *points*: what its constraints cost to evaluate."""
     manifest = _manifests.decode(data)
     needs = _parse(manifest)
     return needs, sum(_points_by_field(manifest.spec, needs).values())
@@ -293,13 +297,14 @@ def _parse(manifest: _Manifest) -> PodNeeds:
     containers = (*(spec.init_containers or ()), *(spec.containers or ()))
     if len(containers) > _MAX_CONTAINERS:
         faults.invalid(INVALID_SPEC, "spec.containers", f"{len(containers)} containers; the limit is {_MAX_CONTAINERS}")
-        spec = PodSpec()
+        spec = PodSpec()  # go on with an empty spec, because this one would take too long to parse
         containers = ()
     affinity = mapping(spec.affinity, "spec.affinity", faults)
     path = "spec.affinity.nodeAffinity"
     node_affinity = mapping(affinity.get("nodeAffinity"), path, faults)
     hard, soft = parse_spreads(spec.topology_spread_constraints, owner, faults)
     volumes = manifest.spec.volumes or []
+    # `template` is Berth's own field, in a Pod that is built from a manifest and whose claim does not exist yet.
     claim_templates = tuple(
         (str(volume.name), msgspec.json.encode(volume.persistent_volume_claim["template"]))
         for volume in volumes
@@ -362,7 +367,8 @@ def _too_costly(spec: PodSpec, needs: PodNeeds) -> Fault | None:
 
 def image_name(name: str) -> str:
     """Return the image name as Nodes list it: append `:latest` if it has no tag."""
-    return name if name.rfind(":") > name.rfind("/") else f"{name}:latest"
+    has_tag = name.rfind(":") > name.rfind("/")  # an earlier colon belongs to the registry's port
+    return name if has_tag else f"{name}:latest"
 
 
 def _node_selector(raw: Any, faults: Faults) -> tuple[tuple[str, str], ...]:
@@ -414,7 +420,7 @@ def _host_ports(spec: PodSpec, faults: Faults) -> tuple[HostPort, ...]:
 
 
 def _host_port(raw: Mapping[str, Any], path: str, faults: Faults) -> HostPort | None:
-    number = raw.get("hostPort") or 0
+    number = raw.get("hostPort") or 0  # 0 means no host port
     if isinstance(number, bool) or not isinstance(number, int) or not 0 <= number <= _MAX_PORT:
         faults.invalid(INVALID_PORTS, f"{path}.hostPort", f"a port is a number from 1 to {_MAX_PORT}")
         return None

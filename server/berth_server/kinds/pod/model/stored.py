@@ -15,7 +15,7 @@ from berth_server.objects.template import JSON, at
 from berth_server.objects.workload import direct_owner
 
 _OF_POD: Final = frozenset((*objects.PodSpec.__struct_encode_fields__, "priorityClassName", "runtimeClassName", "os"))
-"""The fields that are kept of a template's spec."""
+"""The fields that are kept of a template's spec: those that Berth decodes of a Pod, and three that admission reads."""
 _OF_ENTRIES: Final = {
     "containers": frozenset(objects.Container.__struct_encode_fields__),
     "initContainers": frozenset(objects.Container.__struct_encode_fields__),
@@ -70,12 +70,13 @@ def stored_controller(controller: Replicating, spec: ReplicatingSpec) -> bytes:
             pod[key] = [_only(entry, fields) for entry in pod[key]]
     template = {"metadata": {"labels": at(spec.template, "metadata", "labels")}, "spec": pod}
     texts = {field: text for key, field in _COUNTERS.items() if (text := (metadata.annotations or {}).get(key))}
+    # Anybody can write an annotation, so a number is cut to the ten digits of an int32.
     counters = {field: int(text[:10]) for field, text in texts.items() if text.isdecimal()}
     stored = StoredController(
-        owners_above(controller.kind, metadata),
-        msgspec.structs.replace(spec, template=template if pod else None),
-        msgspec.structs.replace(controller.status or ReplicatingStatus(), conditions=None),
-        metadata.creation_timestamp or "",
+        owners=owners_above(controller.kind, metadata),
+        spec=msgspec.structs.replace(spec, template=template if pod else None),
+        status=msgspec.structs.replace(controller.status or ReplicatingStatus(), conditions=None),
+        created=metadata.creation_timestamp or "",
         **counters,
     )
     return msgspec.json.encode(stored)
@@ -88,4 +89,5 @@ def deleted_controller(controller: Replicating) -> bytes:
 
 
 def _only(value: Any, fields: Container[str]) -> JSON:
+    """Return the JSON object `value` with only these fields. Any other type of value gives {}."""
     return {key: field for key, field in at(value).items() if key in fields}

@@ -105,6 +105,7 @@ class Taint:
     def condition(self) -> str:
         """The state for which Kubernetes has set the taint, such as `NotReady`, or ""."""
         is_of_condition = self.key.startswith(_OF_CONDITION)
+        # `node.kubernetes.io/not-ready` becomes `NotReady`.
         return self.key.removeprefix(_OF_CONDITION).title().replace("-", "") if is_of_condition else ""
 
     def __str__(self) -> str:
@@ -129,6 +130,7 @@ class Toleration(Frozen):
             return self.value == taint.value
         if self.operator == "Exists":
             return True
+        # Gt and Lt compare the values as integers, which must have no plus sign and no leading zero.
         number, bound = (integer(text) if _DECIMAL.fullmatch(text) else None for text in (taint.value, self.value))
         if number is None or bound is None:
             return False

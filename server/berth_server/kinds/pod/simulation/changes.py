@@ -78,14 +78,15 @@ class PodSimulation(KindSimulation):
 
     @override
     def replica_rank(self, candidate: Candidate) -> int:
-        """Rank a Node as a model for new ones: 0 for a healthy worker, 1 for another, 2 and 3 for the control plane."""
+        """Rank a Node as a model for new ones, the best lowest: workers before the control plane, and healthy first."""
         facts = facts_of(candidate)
         keys = [taint.key for taint in facts.taints]
         has_temporary_taint = any(taint.role not in LASTING for taint in facts.taints)
         is_unwell = bool(candidate.unavailable) or facts.unschedulable or has_temporary_taint
         is_worker = CONTROL_PLANE_KEYS.isdisjoint([*(candidate.labels or ()), *keys])
-        rank = 0 if is_worker else 2
-        return rank + 1 if is_unwell else rank
+        if is_worker:
+            return 1 if is_unwell else 0
+        return 3 if is_unwell else 2
 
     @override
     def replica(
@@ -106,11 +107,11 @@ class PodSimulation(KindSimulation):
             if key.endswith(NAME_LABELS) and value in (candidate.name, labels[HOSTNAME])
         }
         new = replace(candidate, name=name, node=name, labels=labels | dict.fromkeys(name_labels, name), status=facts)
-        limits = related.get((POD, CSI_NODE, "", candidate.name))
+        csi_node = related.get((POD, CSI_NODE, "", candidate.name))  # it has the volume limits
         return new, chain(
-            replica_slices(candidate.name, name, related.values()),
-            replica_reports(name_labels, name, related.values()),
-            () if limits is None else [replace(limits, name=name)],
+            replica_slices(candidate.name, name, related.values()),  # ResourceSlices
+            replica_reports(name_labels, name, related.values()),  # CSIStorageCapacities
+            () if csi_node is None else [replace(csi_node, name=name)],
         )
 
     @override
@@ -124,6 +125,7 @@ class PodSimulation(KindSimulation):
 
     @override
     def units(self, resource: str, quantity: str) -> int | None:
+        """Parse a quantity to whole units, or millicores for cpu. None if malformed, or if no Node can lack it."""
         amount = amounts({resource: quantity}, "", Faults()).get(resource)
         return ceil(amount) if amount is not None and is_counted(resource) else None
 
@@ -146,6 +148,7 @@ def pinned_manifest(manifest: bytes) -> bytes:
     spec = pod["spec"]
     is_named = {"key": "metadata.name", "operator": "In", "values": [spec.pop("nodeName")]}
     required = at(spec, "affinity", "nodeAffinity", _REQUIRED)
+    # Terms are ORed, so each term must name the Node. A Pod without terms gets one.
     terms = [
         term | {"matchFields": [*entries(term.get("matchFields")), is_named]}
         for term in entries(required.get("nodeSelectorTerms")) or [{}]
@@ -175,11 +178,11 @@ def daemon_candidates(item: Item, view: View, *, is_running: bool = False) -> li
     The DaemonSet controller considers only the node selector, node affinity and taints.
     """
     if item.kind != POD:
-        return list(range(len(view.columns)))
+        return list(range(len(view.columns)))  # only Pods have such rules
     needs = needs_of(item)
     tolerations = needs.tolerations
     if is_running:
         # A NoSchedule taint prevents a new Pod, but removes none that runs.
-        tolerations = (Toleration("", "Exists", "", NO_SCHEDULE), *tolerations)
+        tolerations = (Toleration(key="", operator="Exists", value="", effect=NO_SCHEDULE), *tolerations)
     rows: list[int] = np.flatnonzero(selected(view, needs) & tolerated(view, tolerations)).tolist()
     return rows
