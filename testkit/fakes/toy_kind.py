@@ -92,7 +92,7 @@ class _Eligibility(KindEligibility):
     def shares(self, item: Item) -> Sequence[Share]:
         return ()
 
-    def is_unclaimed(self, item: Item) -> bool:
+    def is_unstarted(self, item: Item) -> bool:
         return False
 
 

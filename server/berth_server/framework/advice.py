@@ -48,7 +48,7 @@ class Shortage(Frozen):
 
     cycle: Cycle
     verdicts: Codes
-    """The result of `Cycle.verdicts`: every filter's code for every row, where 0 means no rejection."""
+    """Every filter's code for every row, as an array [filters, rows]. 0 means no rejection."""
     state: ClusterState
     missing: int = 1
     """The number of items that have yet to be placed."""
@@ -64,7 +64,10 @@ class KindAdvice(Protocol):
     """Explains waits. Like the rest of a kind, it does no I/O."""
 
     proposes: bool = False
-    """Whether the kind implements `ladders`. If not, answers have no `cause`, and `would_fit_if` has unproven hints."""
+    """Whether the kind implements `ladders`.
+
+    If not, the API's answers leave the field `cause` empty, and their field `would_fit_if` has only unproven hints.
+    """
 
     def obstacle(self, cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
         """Return why an item fits on no row of a non-empty pool, and the row that comes nearest to fitting."""

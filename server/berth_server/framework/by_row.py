@@ -24,7 +24,10 @@ class RowChain(Struct, frozen=True):
     """The filters that apply to an item, in profile order, for evaluating single rows."""
 
     filters: list[tuple[RowFilter, int, Prepared]]
-    """Each filter with the offset of its codes in the profile, and its prepared value."""
+    """Each filter with its offset, and the value that its PreFilter has prepared for the item.
+
+    A filter numbers its own reasons from 1. Adding its offset gives the *code*, which is unique in the profile.
+    """
 
     def first_rejection(self, view: View, row: int, *, code: int = 0) -> int:
         """Return the code of the row's first rejection, or 0 if the row is feasible.
@@ -34,7 +37,7 @@ class RowChain(Struct, frozen=True):
         """
         for plugin, offset, prepared in self.filters:
             if 0 < code <= offset:
-                break  # `code` comes from an earlier filter than this one
+                break  # an earlier filter than this one has rejected the row
             verdict: int = guarded(plugin.NAME, plugin.filter_row, prepared, view, row)
             # Codes ascend in profile order, so the first rejection has the smallest code.
             if verdict:
@@ -69,7 +72,12 @@ def row_scores(profile: Profile, scores: Iterable[tuple[IncrementalScore, int, P
 def row_leading(
     profile: Profile, leading: tuple[ArgmaxScore, Prepared] | None
 ) -> tuple[RowArgmaxScore, Prepared] | None:
-    """Return the ArgmaxScore as a RowArgmaxScore, or None if there is none or it cannot evaluate single rows."""
-    if leading is None or leading[0].NAME not in profile.row_leaders:
+    """Return `leading` as a RowArgmaxScore, or None if it is None or cannot evaluate single rows.
+
+    `leading` is a score that finds its best row without ranking all rows (an ArgmaxScore), with its prepared value.
+    """
+    if leading is None:
         return None
-    return profile.row_leaders[leading[0].NAME], leading[1]
+    plugin, prepared = leading
+    by_row = profile.row_leaders.get(plugin.NAME)
+    return None if by_row is None else (by_row, prepared)

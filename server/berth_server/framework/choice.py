@@ -21,25 +21,29 @@ def avoided(item: Item, refusals: Refusals) -> list[str]:
     if not refusals:
         return []
     latest_first = [place.candidate for place in reversed(refusals.of(item, item.claim_names))]
-    return list(dict.fromkeys(latest_first))[::-1]
+    each_once = list(dict.fromkeys(latest_first))  # keeps the latest refusal of each candidate
+    return each_once[::-1]
 
 
 def chosen(cycle: Cycle, best: int, feasible: Rows | None = None) -> int:
-    """Return the row that the item goes to, given the top-scoring row `best`, or -1 if that is -1.
+    """Return the row that the item goes to, given the top-scoring row `best`. Both are -1 if no row is feasible.
 
     Pass the `feasible` rows if only a part of the pool is allowed.
     """
     columns = cycle.view.columns
+    # `steers` says that a gang may be waiting for some rows, and `is_steered` that `best` already allows for that.
     if cycle.view.steers and not cycle.is_steered:
         best = _steered(cycle, best, feasible)
     nominated_name = cycle.item.nominated
     refused_uids = avoided(cycle.item, cycle.view.index(Refusals))
-    if best < 0 or not (nominated_name or refused_uids):
+    if best < 0:
         return best
+    if not nominated_name and not refused_uids:
+        return best  # the usual case: nothing overrides the scores
     refused = [columns.row_of_uid[uid] for uid in refused_uids if uid in columns.row_of_uid]
-    nominated = columns.row_of_name.get(nominated_name, -1)
-    if nominated >= 0 and nominated not in refused:
-        fits = not cycle.filter_one(nominated) if feasible is None else nominated in feasible
+    nominated = columns.row_of_name.get(nominated_name)
+    if nominated is not None and nominated not in refused:
+        fits = cycle.filter_one(nominated) == 0 if feasible is None else nominated in feasible
         if fits:
             return nominated
     if best not in refused:
@@ -54,6 +58,8 @@ def chosen(cycle: Cycle, best: int, feasible: Rows | None = None) -> int:
 def _steered(cycle: Cycle, best: int, feasible: Rows | None) -> int:
     """Return the row `best`, unless a waiting gang wants it and steering prefers another feasible row."""
     steering = steering_of(cycle)
-    if steering is None or not steering.concerns(best) or not steering.costs()[best]:
-        return best
+    if steering is None or not steering.concerns(best):
+        return best  # no waiting gang wants this row
+    if steering.costs()[best] == 0:
+        return best  # a gang wants the row, but the item would not be in its way
     return ranking(cycle, np.flatnonzero(cycle.filter() == 0) if feasible is None else feasible).best()

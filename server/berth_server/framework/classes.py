@@ -57,8 +57,8 @@ lookup compares the item with the class in each of these slots.
 class _CachedClass(Mutable):
     """The cached results of one class on one layout of a pool, as of `position` in the pool's change log.
 
-    The scores have one of two forms. With an ArgmaxScore, as for Runs, they are `leading` and `measures`. Otherwise, as
-    for Pods, they are `scored`.
+    The scores have one of two forms. An *ArgmaxScore*, as for Runs, finds its best row from arrays of its own, without
+    ranking all rows: it is `leading`, and the arrays are `measures`. Otherwise, as for Pods, `scored` has the totals.
     """
 
     key: list[Hashable]
@@ -76,6 +76,7 @@ class _CachedClass(Mutable):
     columns: Columns
     capacity_generation: int
     facet_generation: int
+    """The pool's counters of changes to capacities, and to labels and taints, when the class was computed."""
     position: int
     codes: Codes
     """The code of each row."""
@@ -109,9 +110,10 @@ class ClassCache:
         # A volatile plugin's result on one row depends on other rows: a Pod on one Node repels others from its whole
         # zone. The change log names only the row that changed, so such results cannot be patched.
         per_item = prepare_some(profile, item, view, profile.volatile)
-        is_volatile = any(prepared is not None for prepared in per_item.values())
+        is_volatile = any(prepared is not None for prepared in per_item.values())  # None: the plugin skips the item
         if is_volatile and any(per_item.get(plugin.NAME) is not None for plugin in profile.reservers):
-            # Devices can replace a candidate's capacity, so the class's filters depend on related objects.
+            # A plugin chooses volumes or devices for the item. Devices can replace a candidate's capacity, so even the
+            # stable filters depend on related objects, and cannot be cached.
             cycle.cycle_state = assemble(profile, _prepare_stable(cycle, per_item) | per_item)
             return None
         if is_volatile and profile.custom and assemble(profile, per_item).filters:
@@ -123,7 +125,7 @@ class ClassCache:
             fixed = fixed_filter_codes(profile, stable, view)
             # The fixed filters read only labels and status. If they tie the item to one candidate, as they do each Pod
             # of a DaemonSet, there is nothing to score or to cache.
-            is_tied = len(fixed) > 1 and np.count_nonzero(fixed) == len(fixed) - 1
+            is_tied = len(fixed) > 1 and np.count_nonzero(fixed) == len(fixed) - 1  # all rows but one are rejected
             cached = None if is_tied else _compute_class(cycle, stable, fixed)
             if cached is None:
                 cycle.cycle_state = assemble(profile, {**stable.prepared, **per_item}) if is_volatile else stable
@@ -191,9 +193,9 @@ class ClassCache:
         return (
             cached.capacity_generation == view.pool.capacity_generation
             and cached.facet_generation == view.pool.facet_generation
-            and cached.key == _class_keys(cached.cycle_state.speaking, item)
+            and cached.key == _class_keys(cached.cycle_state.active, item)
             # The key leaves out the plugins that were skipped for the first item, but they may apply to this one.
-            and all(guarded(plugin.NAME, plugin.prepare, item, view) is None for plugin in cached.cycle_state.silent)
+            and all(guarded(plugin.NAME, plugin.prepare, item, view) is None for plugin in cached.cycle_state.skipped)
         )
 
     def _store(self, slot: Hashable, cached: _CachedClass) -> None:
@@ -221,17 +223,18 @@ def _on_only_row(cycle: Cycle, fixed_codes: Codes) -> tuple[int, Sequence[int]] 
     """Filter the one row that the fixed filters leave. Return what `ClassCache.decide` does."""
     profile = cycle.profile
     if profile.custom:
-        return None  # a custom Score must run too; see `Cycle.best`
+        return None  # a custom Score runs even on a single row, so that its errors do not depend on the path
     counts = np.bincount(fixed_codes, minlength=len(profile.reasons) + 1).tolist()
     unfixed_offsets = (offset for plugin, offset, _ in cycle.cycle_state.filters if plugin.NAME not in profile.fixed)
     first_unfixed_offset = next(unfixed_offsets, len(counts))
     # A row counts for its first rejection. If a fixed filter that runs after an unfixed one has rejected rows, the
     # unfixed filter might have rejected them first, so only the full path gives the right counts.
-    if any(counts[first_unfixed_offset + 1 :]):
+    counts_of_later_filters = counts[first_unfixed_offset + 1 :]  # a filter's codes begin after its offset
+    if any(counts_of_later_filters):
         return None
-    row = int(fixed_codes.argmin())
+    row = int(fixed_codes.argmin())  # the only row with the code 0
     code = cycle.filter_one(row)
-    counts[0] -= 1
+    counts[0] -= 1  # so far, the row was counted as feasible
     counts[code] += 1
     return -1 if code else row, counts
 
@@ -246,16 +249,16 @@ def _with_volatile(
     # `merge_codes` returns its argument if nothing more is rejected, and then the class's counts and totals still hold.
     counts = cached.counts if codes is cached.codes else np.bincount(codes).tolist()
     if not counts[0]:
-        return -1, counts
+        return -1, counts  # no row is feasible
     rows = (codes == 0).nonzero()[0]
     total = (totals.total if codes is cached.codes else totals.within(codes))[rows]
     for score, weight, prepared in cycle.cycle_state.scores:
         if prepared is not None and score.NAME in volatile:
             total += cycle.scores_of(score, prepared, rows) * weight
     best = rows.item(total.argmax())
-    if not cycle.view.steers:
+    if not cycle.view.steers:  # no waiting gang wants any row
         return best, counts
-    by_row = np.full(len(codes), -1, np.int64)
+    by_row = np.full(len(codes), -1, np.int64)  # a negative total marks an infeasible row
     by_row[rows] = total
     return _steered(cycle, best, by_row), counts
 
@@ -282,8 +285,8 @@ def _compute_class(cycle: Cycle, cycle_state: CycleState, fixed_codes: Codes) ->
     # class keeps that plugin's own measures, and every other class keeps totals.
     leader = cycle_state.leader
     if leader is not None and cycle_state.is_cacheable(cycle.profile):
-        codes = _filter_rows(view, cycle_state.filters, cycle.profile.custom, slice(None), len(view.columns))
-        measures = _measure(view, leader, slice(None), codes)
+        codes = _filter_rows(view, cycle_state.filters, cycle.profile.custom, ALL, len(view.columns))
+        measures = _measure(view, leader, ALL, codes)
         chain = row_chain(cycle.profile, cycle_state.filters)
         leading = row_leading(cycle.profile, leader)
         by_row = None if chain is None or leading is None else (chain, *leading)
@@ -293,20 +296,20 @@ def _compute_class(cycle: Cycle, cycle_state: CycleState, fixed_codes: Codes) ->
             return None
         totals, codes = ranked
     return _CachedClass(
-        _class_keys(cycle_state.speaking, cycle.item),
-        cycle_state,
-        cycle.profile.custom,
-        leader,
-        by_row,
-        totals,
-        view.pool,
-        view.columns,
-        view.pool.capacity_generation,
-        view.pool.facet_generation,
-        view.pool.position(),
-        codes,
-        np.bincount(codes, minlength=len(profile.reasons) + 1).tolist(),
-        measures,
+        key=_class_keys(cycle_state.active, cycle.item),
+        cycle_state=cycle_state,
+        custom=cycle.profile.custom,
+        leading=leader,
+        by_row=by_row,
+        scored=totals,
+        pool=view.pool,
+        columns=view.columns,
+        capacity_generation=view.pool.capacity_generation,
+        facet_generation=view.pool.facet_generation,
+        position=view.pool.position(),
+        codes=codes,
+        counts=np.bincount(codes, minlength=len(profile.reasons) + 1).tolist(),
+        measures=measures,
     )
 
 
@@ -371,7 +374,7 @@ def _filter_rows(
             verdict = guarded(plugin.NAME, plugin.filter, prepared, view, rows)
         if offset:  # each filter numbers its reasons from 1, and the profile numbers them all in one sequence
             verdict = shifted(verdict, offset)
-        codes = verdict if codes is None else np.where(codes, codes, verdict)
+        codes = verdict if codes is None else np.where(codes, codes, verdict)  # an earlier rejection stays
     return np.zeros(count, np.uint8) if codes is None else codes
 
 
@@ -388,7 +391,8 @@ def _best_row(
     `per_item` has the prepared values of the volatile plugins, and `is_volatile` says whether any applies to the item.
     """
     if cached.cycle_state.beside is not None:
-        # The other scores may depend on where other items are, so the cycle prepares them afresh.
+        # Other scores apply beside the ArgmaxScore. They may depend on where other items are, so the cycle prepares
+        # them afresh.
         return cycle.best(cached.codes, cached.measures), cached.counts
     if cached.scored is not None and is_volatile:
         cycle.cycle_state = assemble(cycle.profile, {**cached.cycle_state.prepared, **per_item})

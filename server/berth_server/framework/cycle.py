@@ -92,7 +92,7 @@ class Cycle:
         count = len(self.view.columns) if isinstance(rows, slice) else len(rows)
         codes = np.zeros(count, np.uint8)
         remaining: Rows | slice = rows
-        feasible: Rows | slice = ALL  # the positions of `left` in `codes`
+        feasible: Rows | slice = ALL  # the positions of the `remaining` rows in `codes`
         for plugin, offset, prepared in self.cycle_state.filters:
             verdict = guarded(plugin.NAME, plugin.filter, prepared, self.view, remaining)
             if not np.count_nonzero(verdict):
@@ -119,8 +119,8 @@ class Cycle:
         return 0
 
     def filter_all(self, row: int) -> list[int]:
-        """Run every filter on one row, and return the codes of all rejections. See `verdicts`."""
-        if self.profile.custom_filters:
+        """Run every filter on one row, and return the codes of all rejections."""
+        if self.profile.custom_filters:  # `verdicts` knows which rejected rows a custom filter may see
             return [code for code in self.verdicts(slice(row, row + 1))[:, 0].tolist() if code]
         return [
             verdict + offset
@@ -157,7 +157,8 @@ class Cycle:
 
         A custom filter sees only the rows that pass the built-in filters, or that could once other items are gone.
         """
-        codes = np.zeros((len(self.cycle_state.filters), len(self.view.columns.availability[rows])), np.uint8)
+        row_count = len(self.view.columns.availability[rows])  # any column would do
+        codes = np.zeros((len(self.cycle_state.filters), row_count), np.uint8)
         for line, (plugin, offset, prepared) in zip(codes, self.cycle_state.filters, strict=True):
             if (custom := self.profile.custom_filters.get(plugin.NAME)) is not None:
                 verdict = self._custom_verdicts(custom, prepared, rows, codes)
@@ -207,7 +208,8 @@ class Cycle:
         leading = self.cycle_state.leading
         if leading is None:
             return self.best(codes)
-        # The only score that applies is an ArgmaxScore, which finds its best row without scoring all rows.
+        # The only score that applies is an ArgmaxScore, which finds its best row without scoring all rows: `measure`
+        # gives the values to compare, and `leader` picks the row from them.
         plugin, prepared = leading
         measures = guarded(plugin.NAME, plugin.measure, prepared, self.view, ALL, codes == 0)
         return int(guarded(plugin.NAME, plugin.leader, prepared, self.view, measures))
@@ -221,7 +223,7 @@ class Cycle:
         rows = np.flatnonzero(codes == 0) if np.count_nonzero(codes) else _all_rows(len(codes))
         if len(rows) == 1 and not self.profile.custom:
             return int(rows[0])  # a custom Score still runs, so that its errors do not depend on the call
-        beside = self.cycle_state.beside
+        beside = self.cycle_state.beside  # set if an ArgmaxScore applies beside other scores
         if beside is None or not len(rows):
             return self.score(rows).best()
         # Add up the other scores, and let the ArgmaxScore find the best row with those sums. If it cannot, it returns
@@ -249,20 +251,22 @@ class Cycle:
     def _custom_verdicts(self, plugin: CustomFilter, prepared: Prepared, rows: slice, earlier: Codes) -> Codes:
         """Return a custom filter's verdict on each row. `earlier` has the codes of the filters that have run before.
 
-        The filter runs normally on the feasible rows, and tentatively on the rows that only other items or other custom
-        filters rule out. The remaining rows get 0.
+        The filter runs normally on the feasible rows. It runs tentatively, with its failures ignored, on the rows that
+        only other items or other custom filters rule out. The remaining rows get 0.
         """
         profile = self.profile
         rejected = earlier.max(axis=0)
+        # For each code: whether it comes from a built-in filter, and no eviction can end it.
         lasting = [
             name not in profile.custom and code not in profile.resolvable
             for code, (name, _) in enumerate(profile.reasons, 1)
         ]
         verdict = on_feasible(plugin.filter, prepared, self.view, rows, rejected)
-        is_lasting_code = np.array([False, *lasting])
+        is_lasting_code = np.array([False, *lasting])  # the code 0 is no rejection
         has_lasting_rejection = is_lasting_code[earlier].any(axis=0)
         tentative = np.flatnonzero((rejected != 0) & ~has_lasting_rejection)
-        verdict[tentative] = plugin.filter_tentatively(prepared, self.view, tentative + (rows.start or 0))
+        tentative_rows = tentative + (rows.start or 0)  # from positions within the slice to rows of the pool
+        verdict[tentative] = plugin.filter_tentatively(prepared, self.view, tentative_rows)
         return verdict
 
     def _verdict(self, plugin: Filter, prepared: Prepared, row: int) -> int:

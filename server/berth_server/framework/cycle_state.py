@@ -1,7 +1,7 @@
 """The PreFilter phase: finds the plugins that apply to an item and keeps their prepared values.
 
 A plugin whose `prepare` returns None is skipped for the rest of the cycle, as NodePorts is for a Pod without host
-ports. The other plugins are *active*. `CycleState` lists the skipped as `silent`, and the active as `speaking`.
+ports. The other plugins are *active*.
 
 A *code* is a row's filter result, and 0 means feasible. Each filter numbers its own reasons from 1, and the profile
 numbers all reasons in one sequence. A filter's *offset* is the difference: after filters with three reasons in all, the
@@ -43,9 +43,9 @@ class CycleState(Struct, frozen=True):
     """Set if several score plugins apply and exactly one is an ArgmaxScore: its index in `scores`, and the plugin."""
     prepared: Mapping[str, Prepared | None]
     """The result of each plugin's `prepare`, by name."""
-    speaking: tuple[Plugin, ...]
+    active: tuple[Plugin, ...]
     """The active plugins: those that apply to the item."""
-    silent: tuple[Plugin, ...]
+    skipped: tuple[Plugin, ...]
     """The plugins that are skipped."""
 
     @property
@@ -90,11 +90,15 @@ def assemble(profile: Profile, known: Mapping[str, Prepared | None]) -> CycleSta
                 filters.append((plugin, offset, prepared))
         offset += len(plugin.REASONS)
     scores = [(score, weight, known.get(score.NAME)) for score, weight in profile.scores]
-    speaking: list[Plugin] = []
-    silent: list[Plugin] = []
+    active: list[Plugin] = []
+    skipped: list[Plugin] = []
     for name, prepared in known.items():
-        (silent if prepared is None else speaking).append(profile.plugins[name])
+        if prepared is None:
+            skipped.append(profile.plugins[name])
+        else:
+            active.append(profile.plugins[name])
     scoring = [index for index, (_, _, prepared) in enumerate(scores) if prepared is not None]
+    # `profile.leaders` has each score plugin that is an ArgmaxScore, and None for any other.
     argmax_scores = [(index, leader) for index in scoring if (leader := profile.leaders[index]) is not None]
     leading = beside = None
     if len(argmax_scores) == 1:
@@ -103,7 +107,7 @@ def assemble(profile: Profile, known: Mapping[str, Prepared | None]) -> CycleSta
             leading = (leader, known[leader.NAME])
         else:
             beside = (index, leader)
-    return CycleState(filters, scores, leading, beside, known, tuple(speaking), tuple(silent))
+    return CycleState(filters, scores, leading, beside, known, tuple(active), tuple(skipped))
 
 
 def shifted(verdict: Codes, offset: int) -> Codes:
@@ -120,7 +124,9 @@ def on_feasible(
     if not np.count_nonzero(rejected):
         return call(prepared, view, rows)
     feasible = np.flatnonzero(rejected == 0)
-    of_feasible = call(prepared, view, feasible + (rows.start or 0) if isinstance(rows, slice) else rows[feasible])
+    # `feasible` has positions within `rows`, but the plugin needs rows of the pool.
+    feasible_rows = feasible + (rows.start or 0) if isinstance(rows, slice) else rows[feasible]
+    of_feasible = call(prepared, view, feasible_rows)
     results = np.zeros(len(rejected), of_feasible.dtype)
     results[feasible] = of_feasible
     return results

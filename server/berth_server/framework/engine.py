@@ -54,6 +54,8 @@ class Engine:
 
         Items with equal signatures get equal results, so the queue lets them wait as one class.
         """
+        # `class_key` is all that a filter may read of an item. A filter that is `alike` can narrow that down to what
+        # matters on this view.
         read_by_filters = (
             guarded(plugin.NAME, plugin.class_key, item)
             if alike is None
@@ -66,11 +68,12 @@ class Engine:
 
     def decide(self, cycle: Cycle) -> Choice:
         """Choose a row for the cycle's item. The class cache is used unless the view was adjusted for this item."""
+        # A view is not `shared` in a trial, or if a nomination or the item's own reservation changes it.
         decided = self.classes.decide(cycle) if cycle.view.shared else None
-        if decided is not None:
+        if decided is not None:  # None if the item's results cannot be cached
             return Choice(*decided)
         codes = cycle.filter()
-        counts = np.bincount(codes).tolist() if np.count_nonzero(codes) else [len(codes)]
+        counts = np.bincount(codes).tolist() if np.count_nonzero(codes) else [len(codes)]  # else: all are feasible
         return Choice(cycle.choose(codes), counts)
 
 

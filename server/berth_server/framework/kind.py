@@ -167,6 +167,7 @@ class KindEligibility(Protocol):
 
     def is_replacement_ours(self, item: Item) -> bool:
         """Whether this server would schedule a new item of the same template."""
+        # Routing gives Pods only to Berth, so any change of the scheduler means this server.
         return self.is_ours(item) or self.next_scheduler(item) != item.scheduler
 
     def is_independent(self, item: Item) -> bool:
@@ -185,8 +186,8 @@ class KindEligibility(Protocol):
         """Return the caveats that keep Berth from placing the item."""
         return ()
 
-    def is_unclaimed(self, item: Item) -> bool:
-        """Whether the item is assigned, but its candidate has not started it. This has nothing to do with claims."""
+    def is_unstarted(self, item: Item) -> bool:
+        """Whether the item is assigned, but its candidate has not started it."""
         ...
 
     def can_evict(self, item: Item) -> bool:
@@ -231,7 +232,7 @@ class KindWrites(Protocol):
             mark: The value for `Item.eviction_mark`, or "" if the item is evicted alone.
         """
         write = self.unassigned("Preempted", f"preempted to accommodate a higher priority {preemptor}")
-        return EvictionWrites(None, write, None)
+        return EvictionWrites(announce=None, remove=write, withdraw=None)
 
     def invalidate(self, sent: int, message: str = "", cause: str = "") -> StatusPatch:
         """Return a write that bumps the item's resourceVersion, so that a bind of unknown outcome can no longer land.

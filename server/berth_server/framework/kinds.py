@@ -23,9 +23,11 @@ class Kinds:
         Raises TypeError if two kinds decode the same resource in incompatible ways.
         """
         self._by_name = {kind.name: kind for kind in kinds}
-        self.followed = merged([*(followed for kind in kinds for followed in kind.decoding.follows), *beside])
+        of_kinds = [followed for kind in kinds for followed in kind.decoding.follows]
+        self.followed = merged([*of_kinds, *beside])  # one entry for a resource that several kinds follow
         """The resources to watch, by their Kubernetes kind."""
         self.decoder = Decoder(followed.struct for followed in self.followed.values())
+        """Decodes the JSON of each followed resource into that resource's struct."""
         self._followers: dict[str, list[tuple[Kind, Role]]] = {resource: [] for resource in self.followed}
         for kind in kinds:
             for followed in kind.decoding.follows:

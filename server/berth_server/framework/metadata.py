@@ -32,7 +32,8 @@ class KeptMetadata:
     def added_to(self, seen: T, resource: Resource) -> T | Item | Candidate:
         """Return `seen`, the translation of `resource`, with the annotations that plugins read."""
         if self._reads_items and isinstance(seen, Item):
-            return self.marked(replace(seen, annotations=_only(resource.metadata.annotations, self._item_annotations)))
+            annotations = _only(resource.metadata.annotations, self._item_annotations)
+            return self.marked(replace(seen, annotations=annotations))
         if self._candidate_annotations and isinstance(seen, Candidate):
             return replace(seen, annotations=_only(resource.metadata.annotations, self._candidate_annotations))
         return seen
@@ -47,7 +48,7 @@ class KeptMetadata:
             return item
         values = (
             item.name if self._reads_name else None,
-            item.arrival if self._reads_created else None,
+            item.arrival if self._reads_created else None,  # the creation time
             *map(item.labels.get, self._item_labels),
             *map((item.annotations or {}).get, self._item_annotations),
         )

@@ -35,7 +35,8 @@ class PlainAdvice(KindAdvice):
         row = _nearest_row(cycle, verdicts)
         codes = [code for code in verdicts[:, row].tolist() if code]
         general, specific = zip(*(_phrases(cycle, row, code, self.unavailable) for code in codes), strict=True)
-        _, reason = cycle.profile.reasons[codes[0] - 1]
+        first_code = codes[0]
+        _plugin, reason = cycle.profile.reasons[first_code - 1]  # codes start at 1
         detail = "; ".join(specific)
         return Cause(reason, detail, summary="; ".join(general), detail=detail), row
 
@@ -56,7 +57,7 @@ def _nearest_row(cycle: Cycle, verdicts: Codes) -> int:
         has_same_codes = (verdicts[:, rows] == codes[:, np.newaxis]).all(axis=0)
         ranks.append(_rank(cycle, rows[has_same_codes], codes[codes > 0].tolist()))
         rows = rows[~has_same_codes]
-    _, _, row = min(ranks)
+    _resources, _fractions, row = min(ranks)
     return row
 
 
@@ -66,17 +67,19 @@ def _rank(cycle: Cycle, rows: Rows, codes: list[int]) -> tuple[float, float, int
     The key is (the number of resources that the row lacks, the sum of the missing fractions, the row). A row that does
     not lack capacity goes last.
     """
+    # Each filter names the row that comes nearest to passing it. It gives the row -1 if none is nearer than the others.
     misses = [miss for code in codes if (miss := cycle.nearest(rows, code)) and miss.row >= 0]
     shortage = next((miss for miss in misses if miss.lacks), None)
     if shortage is None:
         return inf, 0.0, misses[0].row if misses else int(rows[0])
-    return len(shortage.lacks), sum(1 - lack.free / max(lack.needs, 1) for lack in shortage.lacks), shortage.row
+    missing_fractions = sum(1 - lack.free / max(lack.needs, 1) for lack in shortage.lacks)
+    return len(shortage.lacks), missing_fractions, shortage.row
 
 
 def _phrases(cycle: Cycle, row: int, code: int, unavailable: Sequence[str]) -> tuple[str, str]:
     """Return two phrases for a rejection: a general one that many items can share, and one for this item."""
     plugin, reason = cycle.profile.reasons[code - 1]
-    miss = cycle.nearest(np.array([row]), code)
+    miss = cycle.nearest(np.array([row]), code)  # has the resources that the row `lacks`, or else a `note`
     general = in_words(reason)
     if plugin in cycle.profile.custom:
         general = f"{reason} (plugin {plugin})"
@@ -85,5 +88,5 @@ def _phrases(cycle: Cycle, row: int, code: int, unavailable: Sequence[str]) -> t
     elif miss and miss.note and reason not in unavailable:
         # A row-local filter's note describes the candidate itself, so it also holds for the other items.
         is_local = any(plugin == active.NAME and active.ROW_LOCAL for active in cycle.profile.filters)
-        return miss.note if is_local else general, miss.note
+        return (miss.note if is_local else general), miss.note
     return general, general

@@ -70,9 +70,9 @@ class Profile:
     scores: tuple[tuple[Score, int], ...]
     """Each score plugin with its weight."""
     leaders: tuple[ArgmaxScore | None, ...]
-    """For each entry of `scores`, the plugin if it is an ArgmaxScore, else None."""
-    patched: tuple[IncrementalScore | None, ...]
-    """For each entry of `scores`, the plugin if it is an IncrementalScore, else None."""
+    """For each entry of `scores`, the plugin if it can pick its best row without a ranking, else None."""
+    incremental: tuple[IncrementalScore | None, ...]
+    """For each entry of `scores`, the plugin if its cached results can be updated row by row, else None."""
     fixed: frozenset[str]
     """The names of the filters whose results do not depend on resource usage."""
     volatile: Mapping[str, Plugin]
@@ -114,7 +114,7 @@ class Profile:
     def checked_requests(self, item: Item) -> Requests:
         """Return the requests that must fit on a candidate. Code that counts capacity by itself must use only these."""
         if not self.capacity_filters:
-            return ()
+            return ()  # the profile has turned the check of resources off
         return tuple(
             (resource, amount)
             for resource, amount in item.requests
@@ -138,7 +138,7 @@ class Profile:
 
     @cached_property
     def alike(self) -> list[tuple[Filter, Alike | None]]:
-        """Each filter, paired with itself if it implements `Alike`, and else with None."""
+        """Each filter, paired with itself if it can say which parts of an item matter on a view, else with None."""
         return [(plugin, plugin if _implements(plugin, Alike) else None) for plugin in self.filters]
 
     def warm_up(self, item: Item, state: ClusterState, *, indexes_only: bool) -> Iterator[None]:
@@ -172,7 +172,7 @@ class Profile:
             PluginConfig(name, weight=weights.get(name), filter=name in self.custom_filters, score=name in weights)
             for name in self.custom
         ]
-        return build(self.name, choices, (), list(self.custom.values()))
+        return build(self.name, choices, registry=(), custom=list(self.custom.values()))
 
     @cached_property
     def plugins(self) -> Mapping[str, Plugin]:
@@ -182,6 +182,7 @@ class Profile:
     @cached_property
     def couples_items(self) -> bool:
         """Whether placing one item can change which candidates another can use, whatever their specs say."""
+        # A custom filter is not row-local if it reads a candidate's usage, on which it may depend in any way.
         custom_reads_use = not all(plugin.ROW_LOCAL for plugin in self.custom_filters.values())
         return custom_reads_use or any(plugin.couples_items for plugin in self._configurable)
 
@@ -228,7 +229,7 @@ def merged_hints(tables: Iterable[QueueingHints]) -> QueueingHints:
     merged: dict[str, frozenset[QueueingHint]] = {}
     for table in tables:
         for reason, hints in table.items():
-            merged[reason] = hints | merged.get(reason, hints)
+            merged[reason] = hints | merged.get(reason, frozenset())
     return merged
 
 
@@ -309,17 +310,17 @@ def _profile_of(
     filters = enabled.filters
     scorers = [plugin for plugin, _ in enabled.scores]
     leaders = tuple(plugin if _implements(plugin, ArgmaxScore) else None for plugin in scorers)
-    patched = tuple(plugin if _implements(plugin, IncrementalScore) else None for plugin in scorers)
+    incremental = tuple(plugin if _implements(plugin, IncrementalScore) else None for plugin in scorers)
     fixed = frozenset(plugin.NAME for plugin in filters if _implements(plugin, Fixed) and plugin.FIXED)
     customs = {plugin.NAME: plugin for plugin in custom}
     volatile: list[Plugin] = [plugin for plugin in filters if not plugin.ROW_LOCAL and plugin.NAME not in customs]
-    volatile += [plugin for plugin in scorers if plugin not in patched]
+    volatile += [plugin for plugin in scorers if plugin not in incremental]
     return Profile(
         name=name,
         filters=tuple(filters),
         scores=tuple(enabled.scores),
         leaders=leaders,
-        patched=patched,
+        incremental=incremental,
         fixed=fixed,
         volatile={} if any(leaders) else {plugin.NAME: plugin for plugin in volatile},
         skippable=_implementing(filters, Skippable),
@@ -375,7 +376,8 @@ def _implements(plugin: object, protocol: Callable[..., _P]) -> TypeIs[_P]:
     if key not in _IMPLEMENTS:
         cls = cast("type", protocol)
         has_members = all(hasattr(plugin, name) for name in _members_of(cls))  # isinstance is slowest when it fails
-        _IMPLEMENTS[key] = cls in type(plugin).__mro__ or (has_members and isinstance(plugin, cls))
+        inherits = cls in type(plugin).__mro__
+        _IMPLEMENTS[key] = inherits or (has_members and isinstance(plugin, cls))
     return _IMPLEMENTS[key]
 
 
@@ -404,13 +406,15 @@ def _name_of(factory: Factory) -> str:
 def _arguments(factory: Factory, choice: PluginConfig) -> dict[str, object]:
     """Return the arguments for a built-in plugin: its defaults, overridden by `choice`. Raises ProfileError."""
     accepted: Mapping[str, Sequence[object]] = factory.ARGUMENTS  # type: ignore[attr-defined]  # see _name_of
-    given = {argument: values[0] for argument, values in accepted.items() if values}
+    given = {argument: values[0] for argument, values in accepted.items() if values}  # the first is the default
     for argument, value in choice.arguments.items():
         path = choice.path_of(argument)
         if argument not in accepted:
             known = ", ".join(accepted) or "none"
             raise ProfileError(f"{path}: unknown argument of {choice.name}; known arguments: {known}")
-        if accepted[argument] and (AN_OBJECT if isinstance(value, dict) else value) not in accepted[argument]:
+        # An argument without listed values accepts any value here, and AN_OBJECT in the list accepts any mapping.
+        listed_as = AN_OBJECT if isinstance(value, dict) else value
+        if accepted[argument] and listed_as not in accepted[argument]:
             raise ProfileError(f"{path}: must be one of {', '.join(map(str, accepted[argument]))}, not {value!r}")
         given[argument] = value
     return given

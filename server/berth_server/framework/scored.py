@@ -81,8 +81,8 @@ class Scored(Mutable):
 
     def within(self, codes: Codes) -> Int64s:
         """Return the totals for the feasible rows of `codes`, which reject more rows than the class's filters do."""
-        # Scores are normalized over the feasible rows, so fewer rows can change the order of those that remain. They
-        # cannot if no score tells rows apart.
+        # Scores are normalized over the feasible rows, so fewer rows can change the order of those that remain. That
+        # cannot happen if each scaled score has the same key on all rows.
         if all(low == high for low, high in self.bounds):
             return self.total
         narrowed = replace(self)  # a shallow copy is enough, because `scale` replaces arrays and writes into none
@@ -100,9 +100,9 @@ class Scored(Mutable):
         parts: list[Rows | slice] = [slice(row, row + 1) for row in changed]
         if len(changed) > _MOST_SLICES:
             parts = [np.array(changed, np.intp)]
-        is_rescaled = False
+        must_rescale = False
         for rows in parts:
-            before = codes[rows].copy()
+            was_feasible = codes[rows] == 0
             merged = merge_codes(self.moving_filters, view, rows, self.fixed_codes[rows], self.custom)
             codes[rows] = merged
             for (plugin, _, prepared), keys in zip(self.moving, self.moving_keys, strict=True):
@@ -110,11 +110,11 @@ class Scored(Mutable):
             feasible = merged == 0
             # One row can move a bound, and with it the normalized score of every other row. That takes a new key, or a
             # row that joins or leaves the feasible ones. Otherwise only this row's total changes.
-            if self.is_scaled and (self.moves_bounds or ((before == 0) != feasible).any()):
-                is_rescaled = True
+            if self.is_scaled and (self.moves_bounds or (was_feasible != feasible).any()):
+                must_rescale = True
             else:
                 self.total[rows] = np.where(feasible, self.base[rows] + self._moving_sum(rows), _INFEASIBLE)
-        if is_rescaled:
+        if must_rescale:
             self.scale(codes)
 
     def _patch_row(self, chain: RowChain, scores: RowScores, view: View, row: int, codes: Codes) -> bool:
@@ -126,9 +126,11 @@ class Scored(Mutable):
         for (score, weight, prepared), keys in zip(scores, self.moving_keys, strict=True):
             if code and score.NAME in self.custom:
                 continue  # a custom plugin sees only feasible rows
-            keys[row] = key = guarded(score.NAME, score.score_row, prepared, view, row)
+            key = guarded(score.NAME, score.score_row, prepared, view, row)
+            keys[row] = key
             sum_of_moving += key * weight
-        if self.is_scaled and (before == 0) != (code == 0) and self._bounds_may_move(row, codes):
+        has_feasibility_changed = (before == 0) != (code == 0)
+        if self.is_scaled and has_feasibility_changed and self._bounds_may_move(row, codes):
             return True
         self.total[row] = _INFEASIBLE if code else self.base.item(row) + sum_of_moving
         return False
@@ -139,12 +141,13 @@ class Scored(Mutable):
         If no row is feasible, the bounds are still those of the last feasible row. A row that becomes feasible with the
         same key then needs no rescaling.
         """
-        joins = codes.item(row) == 0
+        is_now_feasible = codes.item(row) == 0
+        # `bounds` goes on with the moving scores, which `zip` leaves out.
         for (plugin, _, _), keys, (low, high) in zip(self.fixed, self.fixed_keys, self.bounds, strict=False):
             key = keys.item(row)
             # A row that becomes infeasible may have been the only one with an extreme key, unless all keys are equal.
-            stays = low <= key <= high if joins else low == high or low < key < high
-            if plugin.SCALED and not stays:
+            bounds_stay = (low <= key <= high) if is_now_feasible else (low == high or low < key < high)
+            if plugin.SCALED and not bounds_stay:
                 return True
         return False
 
@@ -154,6 +157,7 @@ class Scored(Mutable):
         count = int(np.count_nonzero(feasible))
         everywhere = count == len(codes)
         anywhere = count > 0
+        # (0, 0) is a placeholder for a score that needs no bounds, or has none because no row is feasible.
         self.bounds = [
             _bounds_of(keys, feasible, everywhere=everywhere) if plugin.SCALED and anywhere else (0, 0)
             for (plugin, _, _), keys in zip(
@@ -183,7 +187,7 @@ def fixed_filter_codes(profile: Profile, cycle_state: CycleState, view: View) ->
     fixed = [
         (plugin, offset, prepared) for plugin, offset, prepared in cycle_state.filters if plugin.NAME in profile.fixed
     ]
-    return merge_codes(fixed, view, _ALL, np.zeros(len(view.columns), np.uint8), ())
+    return merge_codes(fixed, view, _ALL, np.zeros(len(view.columns), np.uint8), custom=())
 
 
 def scored(profile: Profile, cycle_state: CycleState, view: View, fixed_codes: Codes) -> tuple[Scored, Codes] | None:
@@ -194,11 +198,11 @@ def scored(profile: Profile, cycle_state: CycleState, view: View, fixed_codes: C
     scores: list[ActiveScore] = []
     if not cycle_state.is_cacheable(profile):
         return None
-    for plugin, (_, weight, prepared) in zip(profile.patched, cycle_state.scores, strict=True):
+    for plugin, (_, weight, prepared) in zip(profile.incremental, cycle_state.scores, strict=True):
         if prepared is None:
-            continue
+            continue  # the score does not apply to the class
         if plugin is None:
-            return None
+            return None  # the score cannot be updated row by row
         scores.append((plugin, weight, prepared))
     active = cycle_state.filters
     moving_filters = [
@@ -217,7 +221,7 @@ def scored(profile: Profile, cycle_state: CycleState, view: View, fixed_codes: C
         fixed=fixed,
         moving=moving,
         fixed_codes=fixed_codes,
-        fixed_keys=_keys_of_all_rows(fixed, view, codes, ()),
+        fixed_keys=_keys_of_all_rows(fixed, view, codes, custom=()),
         moving_keys=[keys.copy() for keys in _keys_of_all_rows(moving, view, codes, profile.custom)],
         bounds=[],
         base=np.zeros(len(codes), np.int64),

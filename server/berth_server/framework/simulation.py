@@ -23,7 +23,8 @@ class KindSimulation(Protocol):
     ) -> Admitted:
         """Predict what the API server would do with the manifest of an item, a group or a related object.
 
-        `indexes` are those of `related`. Raises TooCostlyError.
+        `resource` is the manifest's Kubernetes kind. `related` are the cluster's related objects, and `indexes`
+        are the indexes over them. Raises TooCostlyError.
         """
         return Admitted(manifest)
 
@@ -42,7 +43,7 @@ class KindSimulation(Protocol):
 
     def replica_rank(self, candidate: Candidate) -> int:
         """Rank a candidate as the model for new candidates. By default only those with the lowest rank are copied."""
-        return int(bool(candidate.unavailable))
+        return 1 if candidate.unavailable else 0
 
     def replica(
         self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]

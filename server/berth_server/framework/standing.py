@@ -53,16 +53,18 @@ class StandingReservations(Alike):
         """Skip the filter unless a standing reservation applies to the item."""
         if not view.standings:
             return None
-        kept = view.kept()
-        known = view.columns.resources
-        asked = [(known[name], amount, kept[known[name]]) for name, amount in item.requests if name in known]
+        kept = view.kept()  # [resources, rows]
+        index_of = view.columns.resources
+        requests = [(index_of[name], amount) for name, amount in item.requests if name in index_of]
+        asked = [(index, amount, kept[index]) for index, amount in requests]
         return _Kept(item, view.standings, asked)
 
     @override
     def class_key(self, item: Item) -> Hashable:
         """Return the fields that decide which reservations apply to an item.
 
-        Being an owner is not among them, because an owner's results are never cached; see `View.shared`.
+        The maximum run time decides on backfill. `passes_kept_capacity` exempts an item, such as a DaemonSet's Pod.
+        Being an owner is not among the fields, because an owner's results are never cached.
         """
         return item.requests, item.priority, item.max_run_time, item.passes_kept_capacity, item.namespace, item.group
 
@@ -74,14 +76,16 @@ class StandingReservations(Alike):
         """
         if not view.pool.is_contested:
             return None
-        return item.priority, item.max_run_time, item.passes_kept_capacity, view.is_owner and item.uid
+        owner_uid = view.is_owner and item.uid  # False for other items, so each owner is in a class of its own
+        return item.priority, item.max_run_time, item.passes_kept_capacity, owner_uid
 
     @override
     def filter(self, prepared: _Kept, view: View, rows: Rows | slice) -> Codes:
-        is_short = np.zeros(len(view.columns.availability[rows]), np.bool_)
+        row_count = len(view.columns.availability[rows])  # any column would do
+        is_short = np.zeros(row_count, np.bool_)
         for index, amount, kept in prepared.asked:
             free = view.columns.capacity[index, rows] - view.used[index, rows]
-            if view.nominated is not None:
+            if view.nominated is not None:  # the capacity that is held for nominated items
                 free = np.maximum(free, 0) - view.nominated[index, rows]
             is_short |= (kept[rows] > 0) & (np.maximum(free, 0) - kept[rows] < amount)
         return is_short.astype(np.uint8)
@@ -93,7 +97,7 @@ class StandingReservations(Alike):
                 free = view.columns.capacity.item(index, row) - view.used.item(index, row)
                 nominated = 0 if view.nominated is None else view.nominated.item(index, row)
                 if max(free - nominated, 0) - kept.item(row) < amount:
-                    return 1
+                    return 1  # the code of this filter's only reason
         return 0
 
     @override
@@ -101,7 +105,7 @@ class StandingReservations(Alike):
         """Name the owner, unless it is in another namespace, and the run time with which an item may go first."""
         on_row = [standing for standing in prepared.standings if view.columns.uids[row] in standing.kept]
         first = min(on_row, key=lambda standing: standing.order)
-        window = int(min(standing.window for standing in on_row))
+        window = int(min(standing.window for standing in on_row))  # the longest run time that may backfill
         owner = first.title_for(prepared.item.namespace)
         backfill = f"; a maximum run time of {window}s or less may use it" if window else ""
         return f"reserved for {owner}, which has waited long{backfill}"
@@ -114,5 +118,6 @@ class StandingReservations(Alike):
 
 def unkept(profile: Profile, view: View) -> Int64s:
     """Return the free capacity that no standing reservation keeps from the view's item. It can be negative."""
+    # A profile that has turned this filter off lacks its reason.
     is_blocked = view.standings and any(reason == REASON for _, reason in profile.reasons)
     return view.free() - view.kept() if is_blocked else view.free()

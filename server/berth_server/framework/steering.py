@@ -50,13 +50,13 @@ class Steering:
         """
         view = self._cycle.view
         wanted = self._wanted
-        rows = wanted.rows
+        rows = wanted.rows  # the arrays below are [resources, wanted rows]
         asked = np.zeros((len(view.columns.resources), 1), np.int64)
         for name, amount in self._cycle.item.requests:
             if name in view.columns.resources:
                 asked[view.columns.resources[name]] = amount
         free = np.maximum(view.columns.capacity.take(rows, axis=1) - view.used.take(rows, axis=1), 0)
-        if view.nominated is not None:
+        if view.nominated is not None:  # the capacity that is held for nominated items
             free = np.maximum(free - view.nominated.take(rows, axis=1), 0)
 
         # 1. The item is in the way if it leaves too little of a resource that both need, or has another conflict.
@@ -83,8 +83,10 @@ class Steering:
             cycle = self._cycle
             wanted = self._wanted
             self._conflicts = np.zeros(len(wanted.rows), np.bool_)
+            # A conflict needs a term, such as a host port, on either side, or a filter that looks beyond one row.
             if wanted.has_terms or cycle.item.terms or not cycle.cycle_state.row_local:
-                # Ask the filters what they would say if the reservations did block.
+                # Ask the filters what they would say if the reservations did block. `hold_readers` names the filters
+                # that can see such a conflict, and one whose prepared value is None does not apply to the item.
                 blocked_cycle = Cycle(cycle.profile, cycle.item, cycle.view.blocked_by(wanted.standings))
                 prepared = prepare_some(cycle.profile, cycle.item, blocked_cycle.view, cycle.profile.hold_readers)
                 if any(value is not None for value in prepared.values()):
@@ -131,8 +133,8 @@ def best_of_totals(cycle: Cycle, best: int, totals: Int64s) -> int:
 
 def _cheapest(costs: Int64s, best: int, totals: Int64s) -> int:
     """Return the top-scoring feasible row of the lowest cost. That is `best` if no feasible row is cheaper."""
-    for cost in range(costs.item(best)):
-        allowed = np.where(costs == cost, totals, -1)
+    for cost in range(costs.item(best)):  # each cost below that of `best`, the lowest first
+        allowed = np.where(costs == cost, totals, -1)  # a negative total rules a row out
         row = int(allowed.argmax())
         if allowed.item(row) >= 0:
             return row

@@ -43,16 +43,17 @@ class Assumed(Generic[H]):
         """Return a holder's assumptions."""
         return self.by_holder.get(holder, ())
 
-    def of_plugin(self, plugin: str, besides: AbstractSet[H]) -> Mapping[ClaimKey, Assumption]:
-        """Return a plugin's assumptions by claim. A claim is left out if all its holders are in `besides`."""
+    def of_plugin(self, plugin: str, excluded: AbstractSet[H]) -> Mapping[ClaimKey, Assumption]:
+        """Return a plugin's assumptions by claim. A claim is left out if all its holders are in `excluded`."""
         by_claim = self._by_plugin.get(plugin, _NONE)
-        held = (assumption for holder in besides for assumption in self.of_holder(holder))
-        claims_of_excluded = [assumption.claim for assumption in held if assumption.plugin == plugin]
+        of_excluded = (assumption for holder in excluded for assumption in self.of_holder(holder))
+        claims_of_excluded = [assumption.claim for assumption in of_excluded if assumption.plugin == plugin]
         if not claims_of_excluded:
             return by_claim
         remaining = dict(by_claim)
         for claim in claims_of_excluded:
-            if self._holders[plugin, claim].keys() <= besides:
+            has_only_excluded_holders = self._holders[plugin, claim].keys() <= excluded
+            if has_only_excluded_holders:
                 remaining.pop(claim, None)
         return remaining
 
@@ -60,7 +61,7 @@ class Assumed(Generic[H]):
         """Update `_by_plugin` for the claim of `changed`, whose holders have changed."""
         claims = self._by_plugin.setdefault(changed.plugin, {})
         if holders := self._holders.get((changed.plugin, changed.claim)):
-            claims[changed.claim] = next(iter(holders.values()))
+            claims[changed.claim] = next(iter(holders.values()))  # the assumption of the oldest holder
         else:
             self._holders.pop((changed.plugin, changed.claim), None)
             claims.pop(changed.claim, None)

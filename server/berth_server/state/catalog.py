@@ -74,15 +74,15 @@ class TargetCatalog:
 
     def selecting(self, namespace: str, labels: Mapping[str, str]) -> Iterator[OwnedTerm]:
         """Yield the terms that may select an item with this namespace and these labels."""
-        for scope in (namespace, None):
+        for scope in (namespace, None):  # None stands for the terms that cover several namespaces
             if scope in self._selecting:
-                yield from self._selecting[scope].near(labels)
+                yield from self._selecting[scope].near(labels)  # a superset of the terms that match
 
     def namespaces(self, selector: Selector) -> Collection[str] | None:
         """Return the namespaces in which the selector may match an item, or None if it requires no label's value."""
         if selector.requirements is None:
             return ()  # this selector matches nothing
-        # A match must meet every In requirement, so the one that occurs in the fewest namespaces is enough.
+        # For each In requirement, and each of its values: the namespaces that have that label.
         by_requirement = [
             [self._namespaces.get((requirement.key, value), []) for value in requirement.values]
             for requirement in selector.requirements
@@ -90,5 +90,6 @@ class TargetCatalog:
         ]
         if not by_requirement:
             return None
+        # A match must meet every In requirement, so the one that occurs in the fewest namespaces is enough.
         rarest = min(by_requirement, key=lambda lists: sum(map(len, lists)))
         return {namespace for namespaces in rarest for namespace in namespaces}

@@ -64,7 +64,9 @@ class ClusterState:
         self.related: dict[RelatedKey, Related] = {}
         """The related objects. The records of holds and refusals are stored here too, so that dumps have them."""
         self.selectors = SelectorIndex()
+        """Finds the Services that select a Pod."""
         self.references = ReferenceIndex()
+        """Finds related objects by a name that they refer to, such as the VolumeAttachments of a Node."""
         self.groups = Groups()
         self.pools: dict[PoolKey, Pool] = {}
         self.heartbeats = Heartbeats(frozen_at, schedule_wakeup)
@@ -76,10 +78,12 @@ class ClusterState:
         """The volumes and devices that are held, by item UID or by the name of a batch of writes."""
         self.holds = HoldTable(self.groups, self.items)
         self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
+        """Which items are on which candidates, and the ledger of what they use."""
         self.overcommits = Overcommits()
         self.indexes = Indexes(self.related)
         self.removed: dict[str, Item | Group] = {}
         """The items and groups that a simulation has deleted, by UID. Only a Fork has any; see `View.removed`."""
+        # The parts that every View reads.
         self._shared = SharedState(
             self.occupancy,
             self.candidates,
@@ -110,13 +114,14 @@ class ClusterState:
             self.remove_item(known_uid)
         before = self.items.get(item.uid)
         self._record_change(Table.ITEMS, item.uid, before)
-        self.groups.follow(before, item)
+        self.groups.follow(before, item)  # updates the members of the item's group
         self.items[item.uid] = item
         self.item_uids[name] = item.uid
         self.occupancy.place(item, self.reserved_on(item.uid))
         self._follow_nominee(item)
         if before is not None and (before.phase, before.unready) != (item.phase, item.unready):
-            # Only disruption budgets depend on these, so the row does not count as changed for every other cache.
+            # Only disruption budgets depend on phase and readiness. So only preemption is told, through
+            # `health_changed`, and the other caches keep their results for the candidate.
             for candidate in filter(None, map(self.candidates.get, self.occupancy.where(item.uid))):
                 self.pools[candidate.pool].health_changed.add(candidate.name)
 
@@ -146,7 +151,7 @@ class ClusterState:
         self.candidate_uids[key] = candidate.uid
         if pulse is not None:
             self.heartbeats.pin(candidate.uid, pulse)
-        elif candidate.silent is not None:
+        elif candidate.silent is not None:  # only a candidate that sends heartbeats has `silent`
             self.heartbeats.observe(candidate.uid, candidate.stamp, monotonic=monotonic, wall=wall)
         availability = self.availability(candidate)
         if before is not None and old_availability == availability and not _affects_decisions(before, candidate):
@@ -159,7 +164,7 @@ class ClusterState:
             pool = self.pools[candidate.pool] = Pool(candidate.pool)
         use = self.occupancy.ledger.use(candidate.uid)
         pool.put(candidate, availability, use)
-        self.overcommits.look(candidate, use)
+        self.overcommits.check(candidate, use)
         self._events += candidate_events(candidate, before, old_availability, availability)
         if before is None:
             self._follow_name(key)
@@ -188,10 +193,12 @@ class ClusterState:
         self._shared.indexes.changed(related.kind, before, related)
         if related.kind == REFUSAL:
             return  # a refusal only changes the order of feasible candidates, so it makes no item fit
+        # The value of a controller is its label selector.
         if before is not None and isinstance(related.value, Selector) and before.value == related.value:
             return  # only the status of a controller changed, which must not wake any item
         if isinstance(related.value, Budget) and (before is None or not related.value.is_looser_than(before.value)):
             return  # only a budget that has become looser can help a waiting preemptor
+        # The value of a Node is its labels, which give the topology domains of the candidates on that Node.
         if related.kind == BaseNode.kind and (before is None or before.value != related.value):
             self._forget_domains(related.near.kind)
         if related.kind == DEVICE_CLASS:
@@ -217,6 +224,7 @@ class ClusterState:
 
     def put_group(self, group: Group) -> None:
         """Add or update a group."""
+        # `known` has the same name, but may be an earlier group with another UID.
         known = self.groups.named(group.kind, group.namespace, group.name)
         self._record_change(Table.GROUPS, group.uid, known or self.groups.get(group.uid))
         self.groups.put(group)
@@ -276,7 +284,9 @@ class ClusterState:
 
     def assume(self, holder: str, assumed: Assumptions) -> None:
         """Replace the volumes and devices that a holder, such as a batch of writes, keeps. Pass () to release them."""
-        self.generation += self._assume(holder, assumed)
+        has_changed = self._assume(holder, assumed)
+        if has_changed:
+            self.generation += 1
 
     # --- reads ----------------------------------------------------------------------------------------------------
 
@@ -287,10 +297,12 @@ class ClusterState:
     def availability(self, candidate: Candidate) -> int:
         """Return the code for why the candidate is unavailable, considering its heartbeat, or 0 if it is available."""
         if candidate.silent is None:
-            return candidate.unavailable
+            return candidate.unavailable  # the candidate sends no heartbeats
         pulse = self.heartbeats.pulse(candidate.uid)
-        # `silent` has the code for a stale heartbeat, then the code for a skewed one.
-        return candidate.unavailable if pulse is Pulse.FRESH else candidate.silent[pulse - 1]
+        if pulse is Pulse.FRESH:
+            return candidate.unavailable
+        code_if_stale, code_if_skewed = candidate.silent
+        return code_if_stale if pulse is Pulse.STALE else code_if_skewed
 
     def candidate_named(self, near: PoolKey, name: str) -> Candidate | None:
         """Return the candidate with that name in any pool with the kind and namespace of `near`, or None."""
@@ -337,7 +349,10 @@ class ClusterState:
         if uid is None:
             return None
         name = self._reserved_names.get(item_uid)
-        return uid, "" if name is None else name[2]
+        if name is None:
+            return uid, ""
+        _kind, _namespace, candidate_name = name
+        return uid, candidate_name
 
     def _withdraw_candidate(self, uid: str) -> None:
         """Take a candidate out of its pool. Its usage stays in the ledger, and its heartbeat is not forgotten."""
@@ -374,7 +389,8 @@ class ClusterState:
 
     def _standing_changed(self, old: Standing | None, new: Standing | None) -> None:
         """Drop the cached results that rest on a standing reservation, and wake the items that it may now let in."""
-        # No filter reads the soft parts, so their changes wake nobody, and leave the cached results valid.
+        # The soft parts only order the feasible candidates. No filter reads those parts, so their changes wake nobody,
+        # and leave the cached results valid.
         old = _blocking_part(old)
         new = _blocking_part(new)
         if old == new:
@@ -384,7 +400,7 @@ class ClusterState:
             self.pools[key].standing_changed()
         if old is None:
             return
-        # The reservation has ended, has moved, or lets longer items use its capacity meanwhile.
+        # Wake items if the reservation has ended or has moved, or if its backfill `window` now admits longer items.
         if new is None or (new.kept, new.assignments) != (old.kept, old.assignments) or new.window > old.window:
             self._events += [event for key in old.pools for event in hold_ended(key)]
 
@@ -419,11 +435,11 @@ class ClusterState:
             return
         use = self.occupancy.ledger.use(candidate_uid)
         self.pools[candidate.pool].show_use(candidate.name, use)
-        self.overcommits.look(candidate, use)
+        self.overcommits.check(candidate, use)
         if before is not None and _requests_less(before, after):
             self._events.append(StateEvent(ChangeKind.CAPACITY_RELEASED, candidate.pool, candidate_uid))
         # The item's labels and terms matter to the affinity of other items, in every pool of the namespace.
-        if before is None or after is None or before.target != after.target:
+        if before is None or after is None or before.target != after.target:  # `target` is the labels and terms
             if before is not None:
                 self._events.append(StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, candidate.pool, item_uid))
             if after is not None:
@@ -438,15 +454,18 @@ def _affects_decisions(before: Candidate, after: Candidate) -> bool:
     """Whether any field that decisions read has changed, other than availability."""
     if before.status != after.status:  # the status includes the images, which `traits` leaves out
         return True
+    # `traits` has the labels and taints. `tallied` names the amounts that are summed up, but have no capacity.
     return (before.capacity, before.traits, before.tallied) != (after.capacity, after.traits, after.tallied)
 
 
 def _requests_less(before: Presence, after: Presence | None) -> bool:
-    """Whether `after` requests less of any resource than `before`."""
+    """Whether an item on a candidate requests less of any resource than before. `after` is None if it has left."""
     left = dict(after.requests) if after is not None else {}
     return any(left.get(resource, 0) < amount for resource, amount in before.requests)
 
 
 def _blocking_part(standing: Standing | None) -> Standing | None:
     """Return the part of a standing reservation that filters read, or None if it blocks no item."""
-    return None if standing is None or standing.is_soft else replace(standing, gathered=())
+    if standing is None or standing.is_soft:
+        return None
+    return replace(standing, gathered=())  # the places where members fit right now only steer other items

@@ -33,7 +33,7 @@ class Domains:
     @cached_property
     def present(self) -> NDArray[np.bool_]:
         """A read-only mask of the rows that have the label."""
-        mask = self.codes >= 0
+        mask: NDArray[np.bool_] = self.codes != ABSENT
         mask.flags.writeable = False
         return mask
 
@@ -48,28 +48,32 @@ class Domains:
         return self.present.astype(np.int64)
 
     @cached_property
-    def _slots(self) -> NDArray[np.intp]:
+    def _padded_codes(self) -> NDArray[np.intp]:
         """`codes`, with one more domain after the last for the rows without the label."""
         return np.where(self.present, self.codes, len(self.values)).astype(np.intp)
 
     def sums(self, amounts: Int64s, included: NDArray[np.bool_] | None = None) -> Int64s:
         """Return the sum of `amounts` by domain, over the rows that have the label and are `included`."""
-        rows = (amounts != 0 if included is None else (amounts != 0) & included).nonzero()[0]
+        is_counted = amounts != 0 if included is None else (amounts != 0) & included
+        (rows,) = is_counted.nonzero()
         # bincount sums in float64, which is exact here because counts are far below 2^53.
-        return np.bincount(self._slots[rows], amounts[rows], len(self.values) + 1)[:-1].astype(np.int64)
+        sums = np.bincount(self._padded_codes[rows], weights=amounts[rows], minlength=len(self.values) + 1)
+        return sums[:-1].astype(np.int64)  # the last entry is for the rows without the label
 
     def around(self, amounts: Int64s) -> Int64s:
         """Return for each row the sum of `amounts` in its domain; 0 where the label is missing.
 
         With the codes [0, 1, 0, ABSENT], the amounts [1, 2, 3, 4] give [4, 2, 4, 0].
         """
-        return amounts * self._ones if self.are_rows else self.spread(self.sums(amounts))
+        if self.are_rows:
+            return amounts * self._ones  # each row is alone in its domain, so there is nothing to sum up
+        return self.spread(self.sums(amounts))
 
     def spread(self, by_domain: Int64s) -> Int64s:
         """Return for each row the amount that `by_domain` has for its domain; 0 where the label is missing."""
-        padded = np.zeros(len(by_domain) + 1, np.int64)
+        padded = np.zeros(len(by_domain) + 1, np.int64)  # the rows without the label read the last entry
         padded[:-1] = by_domain
-        return padded.take(self._slots)
+        return padded.take(self._padded_codes)
 
 
 def domains_of(candidates: Sequence[Candidate], key: str) -> Domains:
@@ -83,7 +87,7 @@ def domains_by(values: Sequence[str | None]) -> Domains:
     codes = np.full(len(values), ABSENT, np.int32)
     for row, value in enumerate(values):
         if value is not None:
-            codes[row] = index.setdefault(value, len(index))
+            codes[row] = index.setdefault(value, len(index))  # a new value gets the next code
     return Domains(codes, index)
 
 
@@ -92,6 +96,7 @@ def topology_value(candidate: Candidate, key: str, related: Mapping[RelatedKey, 
 
     An empty label value counts as missing, as in kube-scheduler 1.38.
     """
+    # A Node is stored as a related object without a namespace, and its value is the Node's labels.
     node = related.get((candidate.pool.kind, BaseNode.kind, "", candidate.node))
     value = None if node is None else node.value.get(key)
     return value or (candidate.labels or {}).get(key) or None

@@ -26,21 +26,23 @@ class StateEvent(Struct, frozen=True):
         return StateEvent(change, shared_pool(pool.kind, pool.namespace, ""), subject)
 
 
-def candidate_events(candidate: Candidate, before: Candidate | None, was: int | None, now: int) -> list[StateEvent]:
+def candidate_events(
+    candidate: Candidate, before: Candidate | None, old_availability: int | None, availability: int
+) -> list[StateEvent]:
     """Return the events of a candidate's update. `before` is None for a new candidate.
 
-    `was` and `now` are its availability before and after: 0 if it accepts items, else a code for the reason.
+    An availability is 0 if the candidate accepts items, and otherwise a code for the reason.
     """
     kinds = []
     if before is None:
         kinds.append(ChangeKind.CANDIDATE_ADDED)
     else:
         # Emit one event for each aspect that changed, because a rejected item waits for only some of them.
-        if was != now:
-            kinds.append(ChangeKind.CANDIDATE_UNAVAILABLE if now else ChangeKind.CANDIDATE_AVAILABLE)
+        if old_availability != availability:
+            kinds.append(ChangeKind.CANDIDATE_UNAVAILABLE if availability != 0 else ChangeKind.CANDIDATE_AVAILABLE)
         if before.capacity != candidate.capacity:
             kinds.append(ChangeKind.CANDIDATE_CAPACITY)
-        if before.traits != candidate.traits:
+        if before.traits != candidate.traits:  # labels, taints and the like
             kinds.append(ChangeKind.CANDIDATE_CHANGED)
     return [StateEvent(kind, candidate.pool, candidate.uid) for kind in kinds]
 
@@ -52,6 +54,6 @@ def hold_ended(pool: PoolKey, subject: str = "") -> list[StateEvent]:
     """
     return [
         StateEvent(ChangeKind.CAPACITY_RELEASED, pool, subject),
-        StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, pool, subject),
-        StateEvent.of_namespace(ChangeKind.RELATED_CHANGED, pool, subject),
+        StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, pool, subject),  # host ports and anti-affinity
+        StateEvent.of_namespace(ChangeKind.RELATED_CHANGED, pool, subject),  # volumes and devices
     ]

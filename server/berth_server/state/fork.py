@@ -49,6 +49,7 @@ class Fork(ClusterState):
         With `only`, the fork has just the candidates with these UIDs, and the items on them.
         """
         candidates, items = _all_of(state, namespaces) if only is None else _part_of(state, only)
+        # A presence is what one item adds to one candidate: its requests, labels and terms.
         presences_by_item = state.occupancy.snapshot()
         groups = list(state.groups)
         self._copied_uids = state.item_uids.copy()
@@ -65,14 +66,15 @@ class Fork(ClusterState):
             # Add the items first, so that each candidate is written to its pool once, with its final usage.
             for item in items:
                 presences = presences_by_item.pop(item.uid, {})
+                # Copy the items of the wanted namespaces, and any other item that occupies a copied candidate.
                 if item.pool.namespace in namespaces or not uids.isdisjoint(presences):
                     self._set_item(item)
                     self.occupancy.occupy(item.uid, presences)
                     if not item.assigned:
-                        self._follow_nominee(item)
+                        self._follow_nominee(item)  # a waiting item's nomination holds capacity in the fork too
                 yield
             for candidate, availability in candidates:
-                # Store the current availability and turn off heartbeats, so that it stays as it is.
+                # Store the current availability and turn off heartbeats (`silent`), so that it stays as it is.
                 self.set_candidate(replace(candidate, unavailable=availability, silent=None))
                 yield
             for related_object in related:
@@ -96,11 +98,14 @@ class Fork(ClusterState):
         An item of the same group as `like` does not count.
         """
         item = self.items.get(self._copied_uids.get((like.kind, like.namespace, like.name), ""))
-        return item is not None and item.holds_capacity and not (like.group and like.group == item.group)
+        if item is None or not item.holds_capacity:
+            return False
+        is_in_same_group = bool(like.group) and like.group == item.group
+        return not is_in_same_group
 
     def set_candidate(self, candidate: Candidate) -> None:
         """Add or replace a candidate. It must not have heartbeats."""
-        self.put_candidate(candidate, monotonic=0.0, wall=0)
+        self.put_candidate(candidate, monotonic=0.0, wall=0)  # only a heartbeat would read the time
         self.take_events()
 
     @contextmanager
@@ -131,13 +136,14 @@ class Fork(ClusterState):
     def move(self, item: Item, candidate: str, assumed: Assumptions) -> None:
         """Make an item run on a candidate. The item may reuse the UID of a waiting or a deleted one."""
         name = self.candidates[candidate].name
+        # Keep the form of the assignment: a Run names its candidate by UID too, and a Pod by name only.
         item = replace(item, assigned_name=name, assigned_uid=candidate if item.assigned_uid else "")
         self._save_for_undo(item.uid)
-        self._record_change(Table.ITEMS, item.uid, None)
+        self._record_change(Table.ITEMS, item.uid, before=None)
         self._set_item(item)
         self.holds.forget(item.uid)
         self._end_holds(item.uid)
-        self.occupancy.place(item, None)
+        self.occupancy.place(item, reserved_on=None)
         self._assume(item.uid, assumed)
         self.take_events()
 
@@ -163,11 +169,11 @@ class Fork(ClusterState):
         """Remove an item, or a candidate with all that runs on it. A Runtime Pod is both."""
         self._save_for_undo(uid)
         self.unreserve(uid)
-        self._assume(uid, ())
+        self._assume(uid, ())  # releases the item's volumes and devices
         if (item := self.items.pop(uid, None)) is not None:
             self.removed.setdefault(uid, item)
             self.generation += 1
-            self.groups.follow(item, None)
+            self.groups.follow(before=item, after=None)  # takes the item out of its group
             self.occupancy.vacate(uid)
             self.holds.forget(uid)
             self._end_holds(uid)
@@ -202,7 +208,7 @@ class Fork(ClusterState):
         super().put_group(group)
 
     def remove_group(self, uid: str) -> None:
-        """Remove a group. Its members are not changed."""
+        """Remove a group, and list it in `removed`. Its members are not changed."""
         if (group := self.groups.get(uid)) is not None:
             self.removed[uid] = group
         super().remove_group(uid)
@@ -217,7 +223,7 @@ class Fork(ClusterState):
 
     def _roll_back(self) -> Iterator[None]:
         steps = self._undo or []
-        self._undo = None
+        self._undo = None  # the undoing itself must not be recorded
         for undo in reversed(steps):
             undo()
             self.take_events()
@@ -248,7 +254,7 @@ class Fork(ClusterState):
                 self._set_item(item)
                 self._follow_nominee(item)
             elif uid in self.items:
-                self.groups.follow(self.items.pop(uid), None)
+                self.groups.follow(before=self.items.pop(uid), after=None)  # the item was created since
 
         self._undo.append(restore)
 

@@ -2,8 +2,8 @@
 
 A heartbeat's timestamp comes from another machine's clock, so Berth does not rely on its value. A heartbeat is fresh if
 Berth recently saw the timestamp change. After such a change the value is checked only for large skew, because the
-kruntimes reaper does rely on the value. A timestamp in the future never keeps a heartbeat fresh for longer. Callers
-pass in the time.
+kruntimes reaper, which gives up on silent Pods, does rely on the value. A timestamp in the future never keeps a
+heartbeat fresh for longer. Callers pass in the time.
 """
 
 import math
@@ -17,6 +17,8 @@ TRUST_SECONDS = 15.0
 """How long a heartbeat stays fresh. The bound is inclusive: it is still fresh at 15.000 s."""
 MAX_SKEW_SECONDS = 30.0
 """The largest allowed skew from Berth's wall clock, inclusive. Beyond it the kruntimes reaper gives up on a Pod."""
+_NOT_TRUSTED = -1.0
+"""As `Heartbeat.trusted_for`: the heartbeat is not fresh even at the moment when it is seen."""
 
 
 class Pulse(IntEnum):
@@ -47,10 +49,10 @@ class Heartbeat(Struct, frozen=True):
 def first_sight(stamp: int | None, *, monotonic: float, wall: int) -> Heartbeat:
     """Record a candidate's first heartbeat, which is trusted for 15 s minus the age of its timestamp."""
     if stamp is None:
-        return Heartbeat(None, monotonic, moved=False, trusted_for=-1.0)
+        return Heartbeat(None, monotonic, moved=False, trusted_for=_NOT_TRUSTED)
     age = (wall - stamp) / SECOND
-    if age < -MAX_SKEW_SECONDS:
-        return Heartbeat(stamp, monotonic, moved=False, trusted_for=-1.0, skewed=True)
+    if age < -MAX_SKEW_SECONDS:  # the timestamp is too far in the future
+        return Heartbeat(stamp, monotonic, moved=False, trusted_for=_NOT_TRUSTED, skewed=True)
     return Heartbeat(stamp, monotonic, moved=False, trusted_for=TRUST_SECONDS - max(age, 0.0))
 
 
@@ -58,12 +60,15 @@ def observe(before: Heartbeat, stamp: int | None, *, monotonic: float) -> Heartb
     """Record a later heartbeat. An unchanged timestamp has no effect."""
     if stamp == before.stamp:
         return before
-    return Heartbeat(stamp, monotonic, moved=stamp is not None, trusted_for=-1.0 if stamp is None else TRUST_SECONDS)
+    if stamp is None:
+        return Heartbeat(None, monotonic, moved=False, trusted_for=_NOT_TRUSTED)
+    return Heartbeat(stamp, monotonic, moved=True)
 
 
 def judge(heartbeat: Heartbeat, *, monotonic: float, wall: int) -> tuple[Pulse, float]:
     """Return the pulse, and the monotonic time after which it may change without an event (infinity if never)."""
     if not heartbeat.moved:
+        # Berth has seen no change yet, so the verdict of `first_sight` stands until its time is up.
         seconds_left = heartbeat.seen_at + heartbeat.trusted_for - monotonic
         if heartbeat.skewed:
             return Pulse.SKEWED, math.inf
@@ -78,4 +83,5 @@ def judge(heartbeat: Heartbeat, *, monotonic: float, wall: int) -> tuple[Pulse, 
         seconds_until_valid = seconds_ahead - MAX_SKEW_SECONDS if seconds_ahead > 0 else math.inf
         return Pulse.SKEWED, monotonic + min(seconds_left, seconds_until_valid)
     # The pulse changes when the heartbeat expires, or when its timestamp falls too far behind the wall clock.
-    return Pulse.FRESH, monotonic + min(seconds_left, seconds_ahead + MAX_SKEW_SECONDS)
+    seconds_until_skewed = seconds_ahead + MAX_SKEW_SECONDS
+    return Pulse.FRESH, monotonic + min(seconds_left, seconds_until_skewed)

@@ -33,8 +33,8 @@ class Groups:
     def put(self, group: Group) -> None:
         """Add or update a group. A new UID under a known name replaces the old group."""
         name = (group.kind, group.namespace, group.name)
-        self.remove(self._by_name.get(name, ""))
-        self.remove(group.uid)
+        self.remove(self._by_name.get(name, ""))  # the group that has the name now; "" is the UID of no group
+        self.remove(group.uid)  # this group's earlier version, which may have had another name
         self.version += 1
         self._by_uid[group.uid] = group
         self._by_name[name] = group.uid
@@ -52,6 +52,7 @@ class Groups:
 
     def follow(self, before: Item | None, after: Item | None) -> None:
         """Update the membership of an item. `before` is None for a new item, and `after` for a deleted one."""
+        # The item leaves its old group if the item was deleted, or now names another group.
         if before is not None and before.group and (after is None or after.group != before.group):
             _discard(self._members, (before.namespace, before.group), before.uid)
         if after is not None and after.group:

@@ -43,12 +43,13 @@ class Heartbeats:
             self._offset = wall / SECOND - monotonic
         before = self._heartbeats.get(uid)
         if self._frozen_at is not None:
+            # A frozen monotonic clock stays at 0.
             self._heartbeats[uid] = first_sight(stamp, monotonic=0.0, wall=self._frozen_at)
         elif before is None:
             self._heartbeats[uid] = first_sight(stamp, monotonic=monotonic, wall=wall)
         else:
             self._heartbeats[uid] = observe(before, stamp, monotonic=monotonic)
-        return self._judge(uid, monotonic, wall)
+        return self._update_pulse(uid, monotonic, wall)
 
     def pin(self, uid: str, pulse: Pulse) -> None:
         """Set a pulse from a dump, without a heartbeat. It does not expire."""
@@ -74,22 +75,28 @@ class Heartbeats:
             # The wall clock has jumped, which changes the skew of every timestamp.
             self._offset = offset
             due = list(self._heartbeats)
-        while (head := self._due.head()) is not None and head[0] <= monotonic:
+        while (head := self._due.head()) is not None:
+            due_at, uid = head
+            if due_at > monotonic:
+                break
             self._due.pop()
-            due.append(head[1])
+            due.append(uid)
         changed = []
         for uid in due:
             before = self._pulses[uid]
-            if self._judge(uid, monotonic, wall) is not before:
+            if self._update_pulse(uid, monotonic, wall) is not before:
                 changed.append(uid)
         return changed
 
     def next_change(self) -> float:
         """Return the next monotonic time at which `advance` may find a change, or infinity if there is none."""
         head = self._due.head()
-        return math.inf if head is None else head[0]
+        if head is None:
+            return math.inf
+        due_at, _uid = head
+        return due_at
 
-    def _judge(self, uid: str, monotonic: float, wall: int) -> Pulse:
+    def _update_pulse(self, uid: str, monotonic: float, wall: int) -> Pulse:
         """Evaluate a candidate's heartbeat, store and return its pulse, and set the timer for the next change."""
         if self._frozen_at is not None:
             monotonic = 0.0

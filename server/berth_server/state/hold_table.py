@@ -129,7 +129,8 @@ class HoldTable:
         if not self._records:
             return []
         standing = self.standing_of(uid)
-        keys = (NOMINATION, uid), (RETRY_HOLD, uid), (STANDING, standing.uid if standing else uid)
+        standing_owner = standing.uid if standing else uid  # for a member of a tree, the owner is the root group
+        keys = (NOMINATION, uid), (RETRY_HOLD, uid), (STANDING, standing_owner)
         return [self._records[key] for key in keys if key in self._records]
 
     def nomination(self, item: Item) -> Hold | None:
@@ -140,7 +141,10 @@ class HoldTable:
         version.
         """
         record = self._records.get((NOMINATION, item.uid))
-        return None if record is None or 0 < record.version <= item.version else record.value
+        if record is None:
+            return None
+        has_status_caught_up = 0 < record.version <= item.version  # the version is 0 until the status is cleared
+        return None if has_status_caught_up else record.value
 
     def with_nomination(self, item: Item) -> Item:
         """Return an observed item with the nomination of the table, which its status may not show yet."""
@@ -172,9 +176,9 @@ class HoldTable:
         A reservation does not count if the item's maximum run time ends before the owner is expected to start
         (backfill).
         """
-        if item.passes_kept_capacity:
+        if item.passes_kept_capacity:  # such as the Pod of a DaemonSet, or one that Kueue has admitted
             return ()
-        seconds = item.max_run_time or inf
+        seconds = item.max_run_time or inf  # `window` is the longest run time that may backfill
         return tuple(standing for standing in self._ahead_of(item, self.standings) if seconds > standing.window)
 
     def wanted_by_others(self, item: Item, columns: Columns) -> Wanted | None:
@@ -182,6 +186,7 @@ class HoldTable:
 
         There is no backfill for short items here, because new Nodes may start a gang long before its expected start.
         """
+        # Only the blocking reservation of a single item does not steer.
         ahead = [standing for standing in self._ahead_of(item, self.all_standings) if standing.steers]
         if not ahead:
             return None
@@ -196,11 +201,13 @@ class HoldTable:
         gathered = np.zeros(columns.used.shape, np.int64)
         with_gathered = []
         for standing in standings:
-            fitting = self.members_of([replace(standing, assignments=standing.gathered)], columns, ())
+            # `standing.gathered` has the places where members would fit right now, and `assignments` the planned
+            # places.
+            fitting = self.members_of([replace(standing, assignments=standing.gathered)], columns, besides=())
             gathered = np.maximum(gathered, summed(columns, ((row, item.requests) for row, item in fitting)))
             assignments = dict.fromkeys((*standing.assignments, *standing.gathered))
             with_gathered.append(replace(standing, assignments=tuple(assignments)))
-        members = self.members_of(with_gathered, columns, ())
+        members = self.members_of(with_gathered, columns, besides=())
         row_set = {row for row, _ in members}
         rows = np.array(sorted(row_set), np.intp)
         has_terms = any(item.terms for _, item in members)
@@ -275,11 +282,11 @@ class HoldTable:
         counted = self._from_priority(columns, self._groups.priority_of(item))
         others = counted.by_uid
         held = counted.held
-        left_out = (others.keys() & besides) | (others.keys() & {item.uid})
+        left_out = (others.keys() & besides) | (others.keys() & {item.uid})  # the trial's items, and the item itself
         if len(left_out) == len(others):
             return NO_NOMINEES
         if left_out:
-            # The cached sums include the item itself and the trial's items, so sum up their candidates without them.
+            # The cached sums include these items, so sum up their candidates again without them.
             others = others.copy()
             for uid in left_out:
                 del others[uid]
@@ -291,6 +298,7 @@ class HoldTable:
         sums = self._cached_sums
         version = self._groups.version
         if sums is None or sums.columns is not columns or (sums.priority, sums.groups_version) != (priority, version):
+            # The cache is empty, or is for another layout, priority or state of the groups.
             by_uid: dict[str, HeldRow] = {}
             for name, items in self._by_name.items():
                 row = _row_of(columns, name)
@@ -335,6 +343,7 @@ class HoldTable:
         if item.stage is not Stage.PENDING or item.assigned or item.terminating:
             return ""
         retry = self._records.get((RETRY_HOLD, item.uid))
+        # A nomination goes before the hold for the retry of a failed bind.
         return item.nominated or ("" if retry is None else retry.value.candidate)
 
     def _nominee(self, uid: str) -> Item | None:
@@ -363,7 +372,7 @@ def _row_of(columns: Columns, name: Named) -> int | None:
 
 
 def kept_by(standings: Iterable[Standing], columns: Columns) -> Int64s:
-    """Add up `Standing.kept` on each row, as a read-only int64[resources, candidates]."""
+    """Add up the capacity that these reservations keep on each row, as a read-only int64[resources, candidates]."""
     row_of = columns.row_of_uid
     kept = (pair for standing in standings for pair in standing.kept.items())
     return summed(columns, ((row_of[uid], requests) for uid, requests in kept if uid in row_of))

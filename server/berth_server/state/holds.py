@@ -67,7 +67,7 @@ class Hold(Frozen):
     def related(self, item: Item) -> Related:
         """Return the object that the state stores."""
         kind = RETRY_HOLD if self.cause is HoldCause.RETRY else NOMINATION
-        return Related(item.pool, kind, item.namespace, item.uid, item.uid, 0, self)
+        return Related(item.pool, kind, item.namespace, name=item.uid, uid=item.uid, version=0, value=self)
 
 
 class Standing(Frozen):
@@ -82,7 +82,7 @@ class Standing(Frozen):
     name: str
     priority: int
     order: tuple[int, int, str]
-    """The owner's position in the queue, as `QueueKey.order`. Smaller goes first."""
+    """The sort key of the owner in the queue (`QueueKey.order`). Smaller goes first."""
     pools: tuple[PoolKey, ...]
     members: frozenset[str]
     """The UIDs of the owner's pending items."""
@@ -115,7 +115,8 @@ class Standing(Frozen):
 
         This is false only for the blocking reservation of a single item.
         """
-        return self.is_soft or len(self.members) > 1 or bool(self.gathered)
+        is_for_a_gang = len(self.members) > 1 or bool(self.gathered)
+        return self.is_soft or is_for_a_gang
 
     def title_for(self, namespace: str) -> str:
         """Return the owner's name for a reader in that namespace, who must not learn the names of other tenants."""
@@ -124,9 +125,11 @@ class Standing(Frozen):
     @property
     def related(self) -> Related:
         """The object that the state stores."""
-        return Related(self.pools[0], STANDING, self.namespace, self.uid, self.uid, 0, self)
+        # A related object names a single pool, but readers of this record use `pools`.
+        return Related(self.pools[0], STANDING, self.namespace, name=self.uid, uid=self.uid, version=0, value=self)
 
 
 def above_holds(item: Item) -> Item:
     """Return a copy of the item against which no hold counts, to predict where another scheduler could put it."""
+    # The copy leaves its group, because a member has the priority of its group.
     return replace(item, priority=_ABOVE_ALL, group=None, nominated="")

@@ -17,7 +17,7 @@ class RelatedIndex(Protocol):
     KINDS: ClassVar[frozenset[str]]
 
     def apply(self, before: Related | None, after: Related | None) -> None:
-        """Apply the addition, update or removal of one object."""
+        """Apply the addition (`before` is None), update, or removal (`after` is None) of one object."""
         ...
 
 
@@ -38,7 +38,7 @@ class Indexes:
     def get(self, index_type: type[T]) -> T:
         """Return the complete index of that type."""
         if index_type not in self._built or index_type in self._backlogs:
-            for _ in self.build(index_type):
+            for _ in self.build(index_type):  # run all remaining steps now
                 pass
         return cast("T", self._built[index_type])
 
@@ -51,7 +51,8 @@ class Indexes:
                 key: related for key, related in last_first if related.kind in index_type.KINDS
             }
         while backlog := self._backlogs.get(index_type):
-            self._built[index_type].apply(None, backlog.popitem()[1])
+            _key, related = backlog.popitem()
+            self._built[index_type].apply(None, related)
             yield
         self._backlogs.pop(index_type, None)
 

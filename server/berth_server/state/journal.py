@@ -48,9 +48,15 @@ class Journal(deque[Undo]):
     @property
     def horizon(self) -> int:
         """The oldest generation that the state can be rewound to."""
-        # Once the log is full, older entries are lost, and some of those may have the generation of the first.
-        return self[0][0] + 1 if len(self) == self.maxlen else 0
+        if len(self) != self.maxlen:
+            return 0  # no entry has been lost yet
+        # Several entries can share a generation, so some entries of the oldest generation may be lost already.
+        oldest_generation, _table, _key, _replaced = self[0]
+        return oldest_generation + 1
 
     def changed_since(self, generation: int) -> bool:
         """Whether anything that decisions read has changed since the state was at `generation`."""
-        return bool(self) and self[-1][0] >= generation
+        if not self:
+            return False
+        newest_generation, _table, _key, _replaced = self[-1]
+        return newest_generation >= generation

@@ -31,10 +31,12 @@ _NOWHERE: Mapping[str, "Presence"] = MappingProxyType({})
 
 
 class Presence(Struct, frozen=True):
-    """What one item contributes to one candidate. `requests` includes `Item.tally`, which no capacity limits."""
+    """What one item contributes to one candidate."""
 
     place: Place
+    """The item's kind and namespace. This is not a place on a candidate."""
     requests: Requests
+    """The item's requests, followed by its `tally`: amounts that are summed up too, but that no capacity limits."""
     target: Target
     priority: int
 
@@ -75,7 +77,11 @@ class Occupancy:
         self._unindex_by_name(item.uid)
         wanted: dict[str, Presence] = {}
         if item.holds_capacity:
-            assigned = item.assigned_uid or self._resolve(self._index_by_name(item))
+            assigned: str | None = item.assigned_uid
+            if not assigned:
+                # The item has only its candidate's name. Remember the item, because that name's UID may change.
+                candidate_name = self._index_by_name(item)
+                assigned = self._resolve(candidate_name)
             if assigned is not None:
                 wanted[assigned] = presence_of(item)
         if reserved_on is not None:
@@ -96,7 +102,7 @@ class Occupancy:
             self._where[uid] = wanted
         else:
             del self._where[uid]
-        for candidate in {**before, **wanted}:
+        for candidate in {**before, **wanted}:  # the old and the new candidates, each once
             self._change(uid, candidate, before.get(candidate), wanted.get(candidate))
 
     def snapshot(self) -> dict[str, dict[str, Presence]]:
@@ -155,8 +161,10 @@ class Occupancy:
         self._touched(candidate, uid, before, after)
 
     def _count_priority(self, presence: Presence, change: int) -> None:
-        key = presence.place[0], presence.priority
-        if count := self.priorities.pop(key, 0) + change:
+        kind, _namespace = presence.place
+        key = kind, presence.priority
+        count = self.priorities.pop(key, 0) + change
+        if count:
             self.priorities[key] = count
 
 

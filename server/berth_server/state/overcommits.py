@@ -26,7 +26,7 @@ class Overcommits:
         """The overcommitted candidates that are not counted yet."""
         self._counted = 0
 
-    def look(self, candidate: Candidate, use: Mapping[str, int]) -> None:
+    def check(self, candidate: Candidate, use: Mapping[str, int]) -> None:
         """Check a candidate whose usage or capacity may have changed. Only advertised resources are checked."""
         for resource, amount in (candidate.capacity or {}).items():
             if use.get(resource, 0) > amount:
@@ -34,11 +34,11 @@ class Overcommits:
                     self._current[candidate.uid] = None
                     self._new.add(candidate.uid)
                 return
-        self.forget(candidate.uid)
+        self.forget(candidate.uid)  # every resource is within the capacity
 
     def forget(self, uid: str) -> None:
         """Record that a candidate was removed or is no longer overcommitted."""
-        if self._current:
+        if self._current:  # nearly always empty
             self._current.pop(uid, None)
             self._new.discard(uid)
 

@@ -30,6 +30,7 @@ T = TypeVar("T")
 _LOG_BOUND = 4096
 """The log of changed rows is emptied at this length."""
 MAX_IMAGE_FACETS = 256
+"""The most results that `Pool.image_facet` caches."""
 _epochs = count(1)
 
 
@@ -115,14 +116,15 @@ class Pool(Mutable):
         self._rows[candidate.name] = _Row(candidate, availability, dict(use))
         is_same_candidate = row is not None and row.candidate.uid == candidate.uid
         if not is_same_candidate or not self._has_columns_for(candidate):
-            self._columns = None
-        elif row is not None:
+            self._columns = None  # a new row or a new resource needs a new layout
+        elif row is not None:  # always true here, which the type checker cannot see
             if row.candidate.capacity != candidate.capacity:
                 self._capacity_changed()
             if row.candidate.traits != candidate.traits:
                 self.forget_facets()
             elif candidate.images != row.candidate.images:
-                self._forget_images({name for name, _ in row.candidate.images.items() ^ candidate.images.items()})
+                differing = row.candidate.images.items() ^ candidate.images.items()  # added, removed or resized
+                self._forget_images({image for image, _size in differing})
         self._write_row(candidate.name)
 
     def remove(self, name: str) -> None:
@@ -157,7 +159,7 @@ class Pool(Mutable):
 
     def candidates(self) -> Sequence[Candidate]:
         """Return the current candidates in row order."""
-        self.columns()
+        self.columns()  # rebuilds `_candidates` if the layout has changed
         return self._candidates
 
     def snapshot(self) -> "Pool":
@@ -215,7 +217,7 @@ class Pool(Mutable):
         return bool(self._rows)
 
     def _has_columns_for(self, candidate: Candidate) -> bool:
-        """Whether the current layout has a column for each of the candidate's resources."""
+        """Whether the current layout has a column for each resource that the candidate advertises or sums up."""
         return self._columns is not None and all(
             resource in self._columns.resources for resource in (*(candidate.capacity or ()), *candidate.tallied)
         )
@@ -242,13 +244,13 @@ class Pool(Mutable):
         names = tuple(sorted(self._rows))
         rows = [self._rows[name] for name in names]
         self._candidates = [row.candidate for row in rows]
-        # A resource gets a column only if a candidate advertises it or lists it in `tallied`. A request for any other
-        # resource fits nowhere.
+        # A resource gets a column only if a candidate advertises it, or lists it in `tallied` as an amount that is
+        # summed up without a capacity. A request for any other resource fits nowhere.
         tallied = {name for row in rows for name in row.candidate.tallied}
         advertised = sorted({resource for row in rows for resource in row.candidate.capacity or ()} | tallied)
         self._availability = np.array([row.availability for row in rows], np.uint8)
-        self._capacity = _matrix([row.candidate.capacity or {} for row in rows], advertised, NOT_ADVERTISED)
-        self._used = _matrix([row.use for row in rows], advertised, 0)
+        self._capacity = _matrix([row.candidate.capacity or {} for row in rows], advertised, missing=NOT_ADVERTISED)
+        self._used = _matrix([row.use for row in rows], advertised, missing=0)
         uids = tuple(row.candidate.uid for row in rows)
         if uids != self._uids:
             self._uids = uids
@@ -290,12 +292,12 @@ class Pool(Mutable):
 
 
 def of_rows(values: NDArray[Any], rows: NDArray[np.intp] | slice) -> NDArray[Any]:
-    """Return `values[..., rows]`. `take` is several times faster than an index array, and keeps rows contiguous."""
+    """Return `values[..., rows]`. For an array of rows, `take` is several times faster, and keeps rows contiguous."""
     return values[..., rows] if isinstance(rows, slice) else values.take(rows, axis=-1)
 
 
 def _matrix(rows: Sequence[Mapping[str, int]], resources: Sequence[str], missing: int) -> Int64s:
-    """Return the amounts as int64[R, N], at most MAX_UNITS."""
+    """Return the amounts as int64[R, N], at most MAX_UNITS. A row that lacks a resource gets `missing`."""
     matrix = np.empty((len(resources), len(rows)), np.int64)
     for line, resource in zip(matrix, resources, strict=True):
         amounts = [row.get(resource, missing) for row in rows]

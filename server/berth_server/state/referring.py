@@ -25,13 +25,15 @@ class ReferenceIndex:
         value = related.value
         self.remove(key)
         if isinstance(value, Referring):
-            self._buckets.setdefault((*key[:2], value.target), {})[key] = value
+            item_kind, kind, _namespace, _name = key
+            self._buckets.setdefault((item_kind, kind, value.target), {})[key] = value
             self._targets[key] = value.target
 
     def remove(self, key: RelatedKey) -> None:
         """Remove an object, if it is indexed."""
         if key in self._targets:
-            bucket_key = (*key[:2], self._targets.pop(key))
+            item_kind, kind, _namespace, _name = key
+            bucket_key = (item_kind, kind, self._targets.pop(key))
             del self._buckets[bucket_key][key]
             if not self._buckets[bucket_key]:
                 del self._buckets[bucket_key]

@@ -34,6 +34,7 @@ class RefusedPlace:
     """The candidate's UID."""
     subjects: tuple[str, ...] = ()
     """Who avoids the candidate: the `Kind/name` of items, of their controllers, and of claims that they use."""
+    # PSEUDONYM makes a redacted dump replace the field's strings with pseudonyms.
     labels: tuple[Mapping[str, str], ...] = field(default=(), metadata=PSEUDONYM)
     """Items without a controller also avoid the place if they have exactly one of these sets of labels."""
     devices: tuple[DeviceName, ...] = ()
@@ -41,7 +42,9 @@ class RefusedPlace:
 
     def concerns(self, item: Item, subjects: AbstractSet[str]) -> bool:
         """Whether an item avoids the candidate. `subjects` has the `Kind/name` of its controller and its claims."""
-        return not subjects.isdisjoint(self.subjects) or (not item.owners and item.labels in self.labels)
+        if not subjects.isdisjoint(self.subjects):
+            return True
+        return not item.owners and item.labels in self.labels  # without a controller, only labels show a similar item
 
 
 class Refusals:
@@ -58,6 +61,7 @@ class Refusals:
 
     def apply(self, before: Related | None, after: Related | None) -> None:
         """Apply the addition, update or removal of one refusal."""
+        # `near` is the pool of the affected items, so `near.kind` is Pod or Run.
         if after is not None:
             self._by_tenant.setdefault((after.near.kind, after.namespace), {})[after.name] = after
         elif before is not None:
@@ -71,6 +75,7 @@ class Refusals:
         refusals = self._by_tenant.get((item.kind, item.namespace))
         if refusals is None:
             return []
-        subjects = {revision_name(item), *claims}
+        controller_or_item = revision_name(item)  # the `Kind/name` of the direct controller, or else of the item
+        subjects = {controller_or_item, *claims}
         relevant = (refusal for refusal in refusals.values() if refusal.value.concerns(item, subjects))
         return [refusal.value for refusal in sorted(relevant, key=attrgetter("version"))]

@@ -20,7 +20,7 @@ ITEM_DIGITS: Final = slice(8, 18)
 
 def new_prefix() -> str:
     """Return the digits with which all IDs of this process start."""
-    return secrets.token_hex(4)
+    return secrets.token_hex(4)  # a byte gives two digits
 
 
 def item_digits(item_uid: str) -> str:
@@ -35,8 +35,11 @@ def new_id(prefix: str, item_uid: str, candidate_name: str, owner: str) -> str:
 
 def is_id_of(reservation_id: str, item_uid: str, candidate_name: str, owner: str) -> bool:
     """Whether the ID was made for this item, candidate and owner, by whichever process."""
-    return reservation_id.startswith(_hashed_digits(item_uid, candidate_name, owner), ITEM_DIGITS.start)
+    after_prefix = reservation_id[ITEM_DIGITS.start :]
+    return after_prefix.startswith(_hashed_digits(item_uid, candidate_name, owner))
 
 
 def _hashed_digits(item_uid: str, candidate_name: str, owner: str) -> str:
-    return item_digits(item_uid) + blake2b(f"{item_uid} {candidate_name} {owner}".encode(), digest_size=3).hexdigest()
+    """Return the middle of an ID: 10 digits for the item, then 6 for the item with its candidate and owner."""
+    of_all_three = blake2b(f"{item_uid} {candidate_name} {owner}".encode(), digest_size=3).hexdigest()
+    return item_digits(item_uid) + of_all_three

@@ -141,7 +141,7 @@ class Reservation:
     @property
     def outlasts_bind(self) -> bool:
         """Whether the reservation stays after a failed write that can be tried again."""
-        return self.is_callers and self.term > 0
+        return self.is_callers and self.term > 0  # without a term, it was made for a single bind
 
     @property
     def is_callers(self) -> bool:
@@ -159,7 +159,10 @@ class MemberAssignment(Frozen):
 
 
 class Terms(Frozen):
-    """The arguments of `Reservations.hold` that all members of one tree share. `group` is the root's UID."""
+    """The arguments of `Reservations.hold` that all members of one tree share.
+
+    `group` is the root's UID, and `wall` becomes `created_at`. The other fields are those of `Reservation`.
+    """
 
     group: str
     owner: str
@@ -231,6 +234,7 @@ class Reservations:
 
     def is_revocable(self, held: Reservation) -> bool:
         """Whether no bind has been sent for the item or its tree, so that ending it leaves no tree partly bound."""
+        # A member is in `_by_group` until `commit` starts to bind its tree.
         return held.state.is_unsent and (not held.group or held.id in self._by_group.get(held.group, ()))
 
     def __iter__(self) -> Iterator[Reservation]:
@@ -243,7 +247,10 @@ class Reservations:
     def next_due(self) -> float:
         """Return the monotonic time at which the next HELD reservation may expire, or infinity if there is none."""
         head = self._expiries.head()
-        return inf if head is None else head[0]
+        if head is None:
+            return inf
+        due_at, _reservation_id = head
+        return due_at
 
     # --- decisions ------------------------------------------------------------------------------------------------
 
@@ -296,7 +303,8 @@ class Reservations:
     def inherit(self, held: Sequence[Reservation]) -> None:
         """Add the reservations that an earlier leader made for one item or one tree. No filter has checked them yet."""
         for reservation in held:
-            self._hold(reservation, ()).checked_generation = UNCHECKED
+            self._hold(reservation, assumed=())
+            reservation.checked_generation = UNCHECKED
             if reservation.group:
                 self._by_group.setdefault(reservation.group, {})[reservation.id] = reservation
 
@@ -304,6 +312,7 @@ class Reservations:
         item = reservation.item
         candidate = reservation.candidate
         self._by_id[reservation.id] = self._by_item[item.uid] = reservation
+        # `by_name` is true for a Node: a binding names no UID, so it also lands on a recreated Node of that name.
         self._state.reserve(item, candidate.uid, candidate.name if candidate.by_name else "", assumed)
         reservation.checked_generation = self._state.generation
         self._hold_until(reservation, reservation.held_until)
@@ -320,7 +329,8 @@ class Reservations:
         held = [*earlier, *self.hold_some(assignments, terms)]
         # Each reservation advances the state's generation by one. If nothing else advanced it, the filter results are
         # still valid.
-        if self._state.generation - held[0].checked_generation < len(held):
+        changes_since_first = self._state.generation - held[0].checked_generation
+        if changes_since_first < len(held):
             for reservation in held:
                 reservation.checked_generation = self._state.generation
         self._by_group.setdefault(terms.group, {}).update((reservation.id, reservation) for reservation in held)
@@ -330,7 +340,7 @@ class Reservations:
         """Start binding a tree, and return its reservations. From now on, each ends independently of the others."""
         members = list(self._by_group.pop(root).values())
         for reservation in members:
-            if reservation.state is State.PRE_BINDING:
+            if reservation.state is State.PRE_BINDING:  # its `held_until` was the time-out of PreBind
                 reservation.state = State.HELD
                 reservation.held_until = held_until
             self.renew(reservation, held_until)
@@ -339,7 +349,7 @@ class Reservations:
     def exclude(self, reservation: Reservation, end: End) -> None:
         """End the reservation of one member of an uncommitted tree, and keep the others."""
         members = self._by_group.get(reservation.group, {})
-        if len(members) > 1:
+        if len(members) > 1:  # the last member stays in `_by_group`, so that `drop` removes the tree's entry
             members.pop(reservation.id, None)
         self.drop(reservation, end)
 
@@ -399,8 +409,11 @@ class Reservations:
 
     def pass_time(self, now: float) -> None:
         """Expire the HELD reservations that are due at or before `now`."""
-        while (head := self._expiries.head()) is not None and head[0] <= now:
-            reservation = self._by_id[head[1]]
+        while (head := self._expiries.head()) is not None:
+            due_at, reservation_id = head
+            if due_at > now:
+                break
+            reservation = self._by_id[reservation_id]
             if reservation.held_until > now:
                 # `start_term` has renewed the reservation without moving it in the heap.
                 self._hold_until(reservation, reservation.held_until)
@@ -466,7 +479,7 @@ class Reservations:
         else:
             reservation.state = State.HELD
             reservation.newest = None
-            reservation.held_until = 0.0
+            reservation.held_until = 0.0  # `held_again` starts a new term
             reservation.checked_generation = UNCHECKED
             if reservation.group:
                 # The unbound members end together again, until a repeated BindGroup binds them.
@@ -483,11 +496,13 @@ class Reservations:
         if item.group and item.group != reservation.item.group:
             root = self._state.groups.get(reservation.group)
             if root is not None and root.source and root.name == item.group:
-                # The group of a gang run was only renamed. The item is in the same tree, and keeps its reservation.
+                # Only a declared gang has a `source`. The group of its run was renamed, so the item is in the same
+                # tree, and keeps its reservation.
                 reservation.item = replace(reservation.item, group=item.group)
         if reservation.state.is_unsent:
             if reservation.is_callers and self._state.occupancy.assigned_to(item) == reservation.candidate.uid:
-                # A write of the previous leader may land late. The other members of a tree keep their places.
+                # The item is assigned as reserved, although this process has sent no bind: a write of the previous
+                # leader may land late. The other members of a tree keep their places.
                 self.exclude(reservation, End.HANDED_OVER)
             elif not _is_still_placeable(reservation, item):
                 self.drop(reservation, _end_caused_by(item))
@@ -530,13 +545,13 @@ class Reservations:
         if self._state.occupancy.assigned_to(seen) == reservation.candidate.uid:
             self.drop(reservation, End.HANDED_OVER)
         elif reservation.state is State.UNCONFIRMED:
-            self.not_written(reservation, End.ITEM_CHANGED)
+            self.not_written(reservation, End.ITEM_CHANGED)  # the item has a newer version, so the write cannot land
         else:
             self.drop(reservation, End.ITEM_CHANGED)
 
 
 def _end_caused_by(item: Item) -> End:
-    """Return why a reservation ends whose item is no longer placeable."""
+    """Return why a reservation ends whose item is no longer placeable: TAKEN if the item is assigned by now."""
     return End.TAKEN if item.holds_capacity else End.ITEM_CHANGED
 
 

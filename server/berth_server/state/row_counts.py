@@ -34,10 +34,12 @@ class Selected(Struct, frozen=True):
 
     def weight(self, target: Target) -> int:
         """Return what one item adds to the count: 1 if it matches, else 0."""
-        return int((self.leaving or not target.leaving) and self.selector.matches(dict(target.labels)))
+        if target.leaving and not self.leaving:
+            return 0  # the item is terminating, and this query leaves such items out
+        return int(self.selector.matches(dict(target.labels)))
 
     def by_candidate(self, targets: Targets) -> Iterable[Mapping[str, int]]:
-        """Return the counts of the matches by candidate UID, in parts. Terminating items are always included."""
+        """Return the counts by candidate UID, as mappings to add up. Terminating items are always included."""
         return targets.selected(self.selector)
 
 
@@ -51,7 +53,7 @@ class Having(Struct, frozen=True):
         return target.terms.count(self.term)
 
     def by_candidate(self, targets: Targets) -> Iterable[Mapping[str, int]]:
-        """Return the counts of the matches by candidate UID, in parts."""
+        """Return the counts of the matches by candidate UID, as mappings to add up."""
         return [targets.having(self.term)]
 
 
@@ -65,7 +67,7 @@ class OfTypes(Struct, frozen=True):
         return sum(isinstance(term, self.types) for term in target.terms)
 
     def by_candidate(self, targets: Targets) -> Iterable[Mapping[str, int]]:
-        """Return the counts of the matches by candidate UID, in parts."""
+        """Return the counts of the matches by candidate UID, as mappings to add up."""
         return (targets.having(term) for term in targets.terms() if isinstance(term, self.types))
 
 
@@ -87,7 +89,7 @@ class _Cached(Mutable):
             changes = targets.changes_since(self.generations[position])
             if changes is None:
                 return False
-            for target, candidate, sign in changes:
+            for target, candidate, sign in changes:  # `sign` is 1 for an added item, and -1 for a removed one
                 row = columns.row_of_uid.get(candidate)
                 if row is not None and (weight := query.weight(target)):
                     self.counts[row] += sign * weight
@@ -95,18 +97,19 @@ class _Cached(Mutable):
         return True
 
 
-def row_counts(pool: Pool, sources: list[Targets], query: Query, slot: Hashable) -> Int64s:
+def row_counts(pool: Pool, sources: list[Targets], query: Query, cache_name: Hashable) -> Int64s:
     """Return the query's count for each row as int64[N]. The caller must neither change nor keep the array.
 
-    The sum over `sources` is cached under `slot` and `query`, so a query takes one entry however many namespaces it
-    covers. If the slot was last used with other sources, such as those of an earlier `Trial`, the sum is recomputed.
+    `sources` has the placed items of each namespace to count. Their sum is cached under `cache_name` and `query`, so a
+    query takes one entry however many namespaces it covers. If the entry was last used with other sources, such as
+    those of an earlier `Trial`, the sum is recomputed.
     """
-    columns = pool.columns()  # first: a new layout empties `derived`
+    columns = pool.columns()  # this comes first, because a new layout empties the pool's cache `derived`
     cache: OrderedDict[Hashable, _Cached] = pool.derived.setdefault("row counts", OrderedDict())
-    cached = cache.pop((slot, query), None)
+    cached = cache.pop((cache_name, query), None)  # stored again below, as the most recently used
     if cached is None or cached.sources != sources or not cached.catch_up(query, columns):
         cached = _Cached(sources, [targets.generation for targets in sources], _from_scratch(sources, query, columns))
-    cache[slot, query] = cached
+    cache[cache_name, query] = cached
     if len(cache) > MAX_CACHED:
         cache.popitem(last=False)
     return cached.counts
@@ -124,6 +127,7 @@ def _by_row(by_candidate: Iterable[Mapping[str, int]], columns: Columns) -> Int6
     """Sum up counts by candidate UID. Candidates outside the pool go to an extra row, which is cut off."""
     parts = list(by_candidate)
     size = len(columns)
-    rows = np.fromiter(map(columns.row_of_uid.get, chain.from_iterable(parts), repeat(size)), np.intp)
+    uids = chain.from_iterable(parts)
+    rows = np.fromiter(map(columns.row_of_uid.get, uids, repeat(size)), np.intp)  # `size` is the extra row
     amounts = np.fromiter(chain.from_iterable(part.values() for part in parts), np.float64)
-    return np.bincount(rows, amounts, size + 1)[:size].astype(np.int64)
+    return np.bincount(rows, weights=amounts, minlength=size + 1)[:size].astype(np.int64)

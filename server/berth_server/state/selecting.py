@@ -39,7 +39,7 @@ class BySelector(Generic[T]):
         # The releases of one Helm chart share most labels, so take the label under which the fewest entries are filed.
         rarest = self._filed[entry] = min(required, key=self._crowding)
         by_value = self._buckets.setdefault(rarest.key, {})
-        for value in rarest.values or (None,):
+        for value in rarest.values or (None,):  # Exists has no values, and is filed under None
             by_value.setdefault(value, {})[entry] = None
 
     def remove(self, entry: T) -> None:
@@ -72,7 +72,9 @@ class BySelector(Generic[T]):
     def _crowding(self, requirement: Requirement) -> tuple[bool, int]:
         """Rank a requirement as the place to file an entry: In before Exists, then the emptier buckets first."""
         by_value = self._buckets.get(requirement.key, {})
-        return not requirement.values, sum(len(by_value.get(value, ())) for value in requirement.values)
+        is_exists = not requirement.values
+        filed_entries = sum(len(by_value.get(value, ())) for value in requirement.values)
+        return is_exists, filed_entries
 
 
 class SelectorIndex:
@@ -97,24 +99,31 @@ class SelectorIndex:
         self.remove(key)
         if not isinstance(selector, Selector):
             return
-        if any(
+        requires_one_value = any(
             requirement.operator is Operator.IN and len(requirement.values) == 1
             for requirement in selector.requirements or ()
-        ):
-            self._buckets.setdefault(key[:3], BySelector()).add(key, selector)
+        )
+        if requires_one_value:
+            self._buckets.setdefault(_scope_of(key), BySelector()).add(key, selector)
             self._filed[key] = selector
 
     def remove(self, key: RelatedKey) -> None:
         """Remove an object, if it is indexed."""
         if self._filed.pop(key, None) is not None:
-            self._buckets[key[:3]].remove(key)
-            if not self._buckets[key[:3]]:
-                del self._buckets[key[:3]]
+            scope = _scope_of(key)
+            self._buckets[scope].remove(key)
+            if not self._buckets[scope]:
+                del self._buckets[scope]
 
-    def matching(self, place: tuple[str, str, str], labels: Mapping[str, str]) -> Iterator[Selector]:
-        """Yield the selectors that match `labels`. `place` is a RelatedKey without the name."""
-        if place not in self._buckets:
+    def matching(self, scope: tuple[str, str, str], labels: Mapping[str, str]) -> Iterator[Selector]:
+        """Yield the selectors that match `labels`. `scope` is (kind of the items, "Service", namespace)."""
+        if scope not in self._buckets:
             return
-        for key in self._buckets[place].near(labels):
+        for key in self._buckets[scope].near(labels):
             if self._filed[key].matches(labels):
                 yield self._filed[key]
+
+
+def _scope_of(key: RelatedKey) -> tuple[str, str, str]:
+    item_kind, kind, namespace, _name = key
+    return item_kind, kind, namespace

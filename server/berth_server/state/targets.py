@@ -57,7 +57,7 @@ class Targets:
     __slots__ = ("_by_labels", "_by_pair", "_by_term", "_catalog", "_leaving", "_log", "_namespace", "generation")
 
     def __init__(self, catalog: TargetCatalog | None = None, namespace: str = "") -> None:
-        """The distinct labels and terms are also kept in `catalog`, under `namespace`."""
+        """The distinct labels and terms are also reported to `catalog`, the index over all namespaces, if given."""
         self._catalog = catalog
         self._namespace = namespace
         self._by_labels: dict[LabelSet, TargetCounts] = {}
@@ -65,6 +65,7 @@ class Targets:
         self._by_pair: dict[tuple[str, str], set[LabelSet]] = {}
         """For each label, as (key, value), the label sets that contain it."""
         self._by_term: dict[Hashable, TargetCounts] = {}
+        """For each distinct term, how often it occurs on each candidate."""
         self._leaving: dict[LabelSet, TargetCounts] = {}
         """Like `_by_labels`, for the terminating items only."""
         self._log: deque[Change] = deque(maxlen=LOG_LENGTH)
@@ -87,7 +88,7 @@ class Targets:
             self._leaving.setdefault(target.labels, TargetCounts()).add(candidate, 1)
         for term in target.terms:
             having = self._by_term.setdefault(term, TargetCounts())
-            if self._catalog is not None and not having:
+            if self._catalog is not None and not having:  # the first item with this term
                 self._catalog.add_term(self._namespace, term)
             having.add(candidate, 1)
 
@@ -116,32 +117,32 @@ class Targets:
                 if self._catalog is not None:
                     self._catalog.remove_term(self._namespace, term)
 
-    def matching(self, selector: Selector, besides: Mapping[str, Target]) -> set[str]:
+    def matching(self, selector: Selector, own_targets: Mapping[str, Target]) -> set[str]:
         """Return the UIDs of the candidates with a target that matches `selector`.
 
-        `besides` excludes the item that is being placed. It maps a candidate UID to that item's target there.
+        `own_targets` excludes the item that is being placed. It maps a candidate UID to that item's target there.
         """
         uids: set[str] = set()
         for labels in self._label_sets(selector):
             if selector.matches(dict(labels)):
                 counts = self._by_labels[labels]
-                # The item itself is one of the counted targets where `besides` has it, so it takes a second one there.
+                # Where the item itself is among the counted targets, the count must exceed 1. Elsewhere 0 is the bar.
                 uids.update(
                     candidate
                     for candidate, count in counts.items()
-                    if count > (candidate in besides and besides[candidate].labels == labels)
+                    if count > (1 if candidate in own_targets and own_targets[candidate].labels == labels else 0)
                 )
         return uids
 
-    def bearing(self, bears: Callable[[Any], bool], besides: Mapping[str, Target]) -> set[str]:
-        """Return the UIDs of the candidates with a term for which `bears` is true. See `matching` for `besides`."""
+    def bearing(self, bears: Callable[[Any], bool], own_targets: Mapping[str, Target]) -> set[str]:
+        """Return the UIDs of the candidates with a term for which `bears` is true, not counting `own_targets`."""
         uids: set[str] = set()
         for term, counts in self._by_term.items():
             if bears(term):
                 uids.update(
                     candidate
                     for candidate, count in counts.items()
-                    if count > (besides[candidate].terms.count(term) if candidate in besides else 0)
+                    if count > (own_targets[candidate].terms.count(term) if candidate in own_targets else 0)
                 )
         return uids
 
@@ -181,6 +182,7 @@ class Targets:
         """
         if selector.requirements is None:
             return ()  # this selector matches nothing
+        # For each In requirement, and each of its values: the label sets that have that label.
         by_requirement = [
             [self._by_pair.get((requirement.key, value), ()) for value in requirement.values]
             for requirement in selector.requirements

@@ -80,11 +80,11 @@ class View:
     """
 
     __slots__ = (
-        "_around",
         "_changed_in_trial",
         "_overlay",
         "_own_targets",
         "_place",
+        "_state",
         "_targets",
         "_uid",
         "columns",
@@ -99,20 +99,21 @@ class View:
     )
 
     def __init__(
-        self, around: SharedState, pool: Pool, item: Item, generation: int, besides: AbstractSet[str] = frozenset()
+        self, state: SharedState, pool: Pool, item: Item, generation: int, besides: AbstractSet[str] = frozenset()
     ) -> None:
         """`besides` has the UIDs of the items that a trial has placed or removed. Their holds are ignored."""
         self.pool = pool
         self.columns = columns = pool.columns()
         self.generation = generation
-        self._around = around
-        """The rest of the state, around the pool."""
+        self._state = state
+        """The rest of the live state, beside the pool."""
         self._uid = item.uid
         self._changed_in_trial = besides
         self._overlay: Overlay | None = None
-        occupancy = around.occupancy
+        occupancy = state.occupancy
         self._place = place = (item.kind, item.namespace)
-        presences = occupancy.where(item.uid)
+        """The scope of the item's label selectors."""
+        presences = occupancy.where(item.uid)  # by candidate UID; empty unless the item is assigned or reserved
         self._targets = occupancy.targets.get(place, _NO_TARGETS)
         """The placed items of the item's own kind and namespace."""
         self._own_targets = _NOWHERE
@@ -122,7 +123,7 @@ class View:
             self._own_targets = {uid: presence.target for uid, presence in presences.items() if presence.place == place}
             if own_candidates := [uid for uid in presences if uid in columns.row_of_uid]:
                 self.used = _used_without(occupancy, columns, item.uid, own_candidates)
-        holds = around.holds
+        holds = state.holds
         self.nominees, self.nominated = holds.nominees_against(columns, item, besides)
         # An item that has its capacity already keeps it, so that a new standing reservation cannot fail a bind.
         self.standings = holds.standings_against(item) if holds.standings and not presences else ()
@@ -143,7 +144,7 @@ class View:
         """The waiting items whose place this item must leave alone, each with its row. See `state.holds`."""
         if not self.standings:
             return self.nominees
-        return [*self.nominees, *self._around.holds.members_of(self.standings, self.columns, self._changed_in_trial)]
+        return [*self.nominees, *self._state.holds.members_of(self.standings, self.columns, self._changed_in_trial)]
 
     def kept(self) -> Int64s:
         """Return the capacity that `standings` keep from the item, as int64[R, N]. The pool caches it."""
@@ -155,7 +156,7 @@ class View:
 
     def wanted_by_others(self, item: Item) -> Wanted | None:
         """Return the capacity that the item should use last, or None if there is none."""
-        return self._around.holds.wanted_by_others(item, self.columns) if self.steers else None
+        return self._state.holds.wanted_by_others(item, self.columns) if self.steers else None
 
     def blocked_by(self, standings: tuple[Standing, ...]) -> "View":
         """Return a copy in which the members of these standing reservations are among the `holds`."""
@@ -165,7 +166,8 @@ class View:
 
     def rank_among_holds(self, item: Item) -> tuple[int, str]:
         """Return what decides which nominations count against an item: its priority, and its UID if it is a nominee."""
-        return self._around.groups.priority_of(item), item.uid if self._around.holds.is_nominee(item.uid) else ""
+        own_nomination = item.uid if self._state.holds.is_nominee(item.uid) else ""
+        return self._state.groups.priority_of(item), own_nomination
 
     @property
     def removed(self) -> Mapping[str, Item | Group]:
@@ -174,13 +176,15 @@ class View:
         `used`, `counts` and `terms` already omit them. Related objects, such as claims and VolumeAttachments, still
         name them, so a plugin that reads those must release what these held.
         """
-        in_fork = self._around.removed
+        in_fork = self._state.removed
         in_trial = _NONE_REMOVED if self._overlay is None else self._overlay.evicted
-        return {**in_fork, **in_trial} if in_fork and in_trial else in_fork or in_trial
+        if in_fork and in_trial:
+            return {**in_fork, **in_trial}
+        return in_fork or in_trial  # at most one has entries, so no copy is needed
 
     @property
     def departed(self) -> Departed:
-        """The ended items whose volumes and devices a trial treats as released. See `Departed`."""
+        """The ended items whose volumes and devices a trial treats as released. None assumes no release."""
         return None if self._overlay is None else self._overlay.departed
 
     def free(self) -> Int64s:
@@ -194,8 +198,8 @@ class View:
         overlay = self._overlay
         if overlay is not None and (removed := overlay.removed.get(self._place)) is not None:
             matching -= self._emptied(removed, [Selected(selector, leaving=True)])
-        if overlay is not None and overlay.targets is not None:
-            matching |= overlay.targets.matching(selector, overlay.besides)
+        if overlay is not None and overlay.added_in_namespace is not None:
+            matching |= overlay.added_in_namespace.matching(selector, overlay.own_targets)
         return self._as_found_targets(matching)
 
     def bearing(self, bears: Callable[[Any], bool]) -> FoundTargets:
@@ -204,8 +208,8 @@ class View:
         overlay = self._overlay
         if overlay is not None and (removed := overlay.removed.get(self._place)) is not None:
             targets -= self._emptied(removed, [Having(term) for term in self._targets.terms() if bears(term)])
-        if overlay is not None and overlay.targets is not None:
-            targets |= overlay.targets.bearing(bears, overlay.besides)
+        if overlay is not None and overlay.added_in_namespace is not None:
+            targets |= overlay.added_in_namespace.bearing(bears, overlay.own_targets)
         return self._as_found_targets(targets)
 
     def counts(self, selector: Selector, *namespaces: str, leaving: bool = True) -> Int64s:
@@ -218,11 +222,11 @@ class View:
     def namespaces(self, selector: Selector) -> list[str]:
         """Return the namespaces in which `selector` may match an assigned or reserved item of this kind."""
         kind = self.pool.key.kind
-        occupancy = self._around.occupancy
+        occupancy = self._state.occupancy
         matching = occupancy.catalogs[kind].namespaces(selector)
-        if matching is None:
+        if matching is None:  # the selector requires no label value, so any namespace may have a match
             matching = [namespace for target_kind, namespace in occupancy.targets if target_kind == kind]
-        added = () if self._overlay is None else self._overlay.everywhere
+        added = () if self._overlay is None else self._overlay.added
         return sorted({*matching, *(namespace for target_kind, namespace in added if target_kind == kind)})
 
     def having(self, term: Hashable, namespace: str) -> Int64s:
@@ -232,42 +236,42 @@ class View:
     def terms(self, term_type: type[T], bears: Callable[[T], bool]) -> list[tuple[T, Int64s]]:
         """Return each term of a type for which `bears` returns true, with its count on each row. Any namespace counts.
 
-        For a SelectingTerm, use `terms_selecting`.
+        For a SelectingTerm, which selects items by label as an affinity term does, use `terms_selecting`.
         """
-        catalog = self._around.occupancy.catalogs[self.pool.key.kind]
+        catalog = self._state.occupancy.catalogs[self.pool.key.kind]
         return self._terms_with_counts(catalog.of_type(term_type), term_type, bears)
 
     def terms_selecting(self, item: Item, bears: Callable[[Any], bool]) -> list[tuple[Any, Int64s]]:
         """Like `terms`, for the SelectingTerms that may select an item. `bears` must check whether they do."""
-        catalog = self._around.occupancy.catalogs[self.pool.key.kind]
+        catalog = self._state.occupancy.catalogs[self.pool.key.kind]
         return self._terms_with_counts(catalog.selecting(item.namespace, item.labels), SelectingTerm, bears)
 
     def group(self, namespace: str, name: str) -> Group | None:
         """Return the PodGroup with that name, or None."""
-        return self._around.groups.named(POD_GROUP, namespace, name)
+        return self._state.groups.named(POD_GROUP, namespace, name)
 
     def members(self, group: Group) -> AbstractSet[str]:
         """Return the UIDs of a PodGroup's members."""
-        return self._around.groups.linked(group)
+        return self._state.groups.linked(group)
 
     def is_placed(self, uid: str) -> bool:
         """Whether an item is assigned or reserved, and has not finished. Ignores a trial's changes."""
-        return bool(self._around.occupancy.where(uid))
+        return bool(self._state.occupancy.where(uid))
 
     def leaving(self, row: int) -> list[str]:
         """Return the UIDs of the terminating items on a row."""
-        occupancy = self._around.occupancy
+        occupancy = self._state.occupancy
         candidate = self.columns.uids[row]
         return [uid for uid in occupancy.ledger.items_on(candidate) if occupancy.where(uid)[candidate].target.leaving]
 
     def placed_terms(self) -> PlacedTerms:
         """Return the terms of the other assigned or reserved items, row by row."""
         overlay = self._overlay
-        occupancy = self._around.occupancy
+        occupancy = self._state.occupancy
         if overlay is None:
-            return PlacedTerms(self.pool, occupancy, {}, {}, [self._own_targets])
+            return PlacedTerms(self.pool, occupancy, added={}, removed={}, own=[self._own_targets])
         return PlacedTerms(
-            self.pool, occupancy, overlay.everywhere, overlay.removed, [self._own_targets, overlay.besides]
+            self.pool, occupancy, overlay.added, overlay.removed, [self._own_targets, overlay.own_targets]
         )
 
     @property
@@ -275,11 +279,11 @@ class View:
         """Whether any placed item of this kind, in any namespace, has a term."""
         kind = self.pool.key.kind
         overlay = self._overlay
-        if self._around.occupancy.catalogs[kind].has_terms:
+        if self._state.occupancy.catalogs[kind].has_terms:
             return True
         if overlay is None:
             return False
-        return any(targets.bears for (target_kind, _), targets in overlay.everywhere.items() if target_kind == kind)
+        return any(targets.bears for (target_kind, _), targets in overlay.added.items() if target_kind == kind)
 
     def domains(self, key: str) -> Domains:
         """Return the domains of a label key, by each candidate's own labels."""
@@ -292,7 +296,7 @@ class View:
         )
 
     def _domain(self, candidate: Candidate, key: str) -> str | None:
-        return topology_value(candidate, key, self._around.related)
+        return topology_value(candidate, key, self._state.related)
 
     def facet(self, name: Hashable, compute: Callable[[Sequence[Candidate]], T]) -> T:
         """Return `compute(candidates)`, cached under `name` until a candidate's `traits` change."""
@@ -309,7 +313,7 @@ class View:
     def bears(self) -> bool:
         """Whether any placed item in the item's namespace has a term."""
         overlay = self._overlay
-        added = overlay is not None and overlay.targets is not None and overlay.targets.bears
+        added = overlay is not None and overlay.added_in_namespace is not None and overlay.added_in_namespace.bears
         return self._targets.bears or added
 
     def with_overlay(self, overlay: Overlay) -> "View":
@@ -333,28 +337,28 @@ class View:
 
     def related(self, kind: str, namespace: str, name: str) -> Any:
         """Return the translated value of a related object, or None if there is no such object."""
-        entry = self._around.related.get((self.pool.key.kind, kind, namespace, name))
+        entry = self._state.related.get((self.pool.key.kind, kind, namespace, name))
         return None if entry is None else entry.value
 
     def related_object(self, kind: str, namespace: str, name: str) -> Related | None:
         """Return a related object with its UID and version, or None if there is no such object."""
-        return self._around.related.get((self.pool.key.kind, kind, namespace, name))
+        return self._state.related.get((self.pool.key.kind, kind, namespace, name))
 
     def index(self, index_type: type[Index]) -> Index:
         """Return the state's index of that type, which is built on first use."""
-        return self._around.indexes.get(index_type)
+        return self._state.indexes.get(index_type)
 
     def build_index(self, index_type: type[RelatedIndex]) -> Iterator[None]:
         """Return the steps that build an index ahead of its first use. They stay valid across an await."""
-        return self._around.indexes.build(index_type)
+        return self._state.indexes.build(index_type)
 
     def selecting(self, kind: str, namespace: str, labels: Mapping[str, str]) -> list[Selector]:
         """Return the selectors of the objects of this kind that select `labels`. Only Services are indexed."""
-        return list(self._around.selectors.matching((self.pool.key.kind, kind, namespace), labels))
+        return list(self._state.selectors.matching((self.pool.key.kind, kind, namespace), labels))
 
     def referring(self, kind: str, target: str) -> Collection[Any]:
         """Return the values of the related objects of this kind that refer to the name `target`, such as a Node's."""
-        return self._around.references.to(self.pool.key.kind, kind, target)
+        return self._state.references.to(self.pool.key.kind, kind, target)
 
     def assumed(self, plugin: str) -> Mapping[ClaimKey, Assumption]:
         """Return the volumes or devices that a plugin has chosen for the claims of other items, by claim.
@@ -363,19 +367,21 @@ class View:
         out.
         """
         if self._overlay is None:
-            return self._around.assumed.of_plugin(plugin, {self._uid})
-        stored = self._around.assumed
-        assumptions = stored.of_plugin(plugin, {self._uid, *(stored.by_holder.keys() & self._overlay.evicted.keys())})
-        in_trial = self._overlay.assumed.of_plugin(plugin, {self._uid})
+            return self._state.assumed.of_plugin(plugin, excluded={self._uid})
+        stored = self._state.assumed
+        evicted_holders = stored.by_holder.keys() & self._overlay.evicted.keys()
+        assumptions = stored.of_plugin(plugin, excluded={self._uid, *evicted_holders})
+        in_trial = self._overlay.assumed.of_plugin(plugin, excluded={self._uid})
         return {**assumptions, **in_trial} if assumptions and in_trial else in_trial or assumptions
 
     def is_forbidden(self, kind: str) -> bool:
         """Whether Berth cannot list this kind of object, so that `related` finds none even if some exist."""
-        return (self.pool.key.kind, FORBIDDEN, "", kind) in self._around.related
+        # The state has a marker for each such kind: a related object without a namespace, named after the kind.
+        return (self.pool.key.kind, FORBIDDEN, "", kind) in self._state.related
 
     def is_unavailable(self, kind: str) -> bool:
         """Whether this kind of object cannot be listed because of a failure, and not because Berth lacks the right."""
-        return bool(self.related(FORBIDDEN, "", kind))
+        return bool(self.related(FORBIDDEN, "", kind))  # the marker's value is true after a failure
 
     def why_unlisted(self, kind: str) -> str:
         """Return the words to append to "cannot list ..." if an undecodable object is the cause, and else ""."""
@@ -388,16 +394,17 @@ class View:
 
     def has_lower_priority(self, priority: int) -> bool:
         """Whether an assigned or reserved item of this kind has a lower priority. Ignores a trial's changes."""
+        own_kind, _namespace = self._place
         return any(
-            kind == self._place[0] and placed_priority < priority
-            for kind, placed_priority in self._around.occupancy.priorities
+            kind == own_kind and placed_priority < priority
+            for kind, placed_priority in self._state.occupancy.priorities
         )
 
     def candidate_named(self, name: str) -> Candidate | None:
         """Return the candidate with that name in any pool of this kind and namespace, or None."""
         kind, namespace, _ = self.pool.key
-        uid = self._around.candidate_uids.get((kind, namespace, name))
-        return None if uid is None else self._around.candidates[uid]
+        uid = self._state.candidate_uids.get((kind, namespace, name))
+        return None if uid is None else self._state.candidates[uid]
 
     def _terms_with_counts(
         self, in_state: Iterable[OwnedTerm], term_type: type, bears: Callable[[Any], bool]
@@ -405,7 +412,7 @@ class View:
         """Count the terms that satisfy `bears`, among `in_state` and the trial's terms of a type."""
         wanted = [(namespace, term) for namespace, term in in_state if bears(term)]
         if self._overlay is not None:
-            for (kind, namespace), targets in self._overlay.everywhere.items():
+            for (kind, namespace), targets in self._overlay.added.items():
                 terms = targets.terms() if kind == self.pool.key.kind else ()
                 wanted += [(namespace, term) for term in terms if isinstance(term, term_type) and bears(term)]
             wanted = list(dict.fromkeys(wanted))
@@ -419,15 +426,16 @@ class View:
         """
         overlay = self._overlay
         places = [(self.pool.key.kind, namespace) for namespace in namespaces]
-        layers: list[_TargetLayer] = [(np.add, self._around.occupancy.targets, self._own_targets)]
+        layers: list[_TargetLayer] = [(np.add, self._state.occupancy.targets, self._own_targets)]
         if overlay is not None:
-            layers += [(np.add, overlay.everywhere, overlay.besides), (np.subtract, overlay.removed, _NOWHERE)]
+            layers += [(np.add, overlay.added, overlay.own_targets), (np.subtract, overlay.removed, _NOWHERE)]
         counts = np.zeros(len(self.columns), np.int64)
         for layer, (combine, by_place, own_targets) in enumerate(layers):
             if sources := [by_place[place] for place in places if place in by_place]:
-                combine(counts, row_counts(self.pool, sources, query, (namespaces, layer)), out=counts)
+                combine(counts, row_counts(self.pool, sources, query, cache_name=(namespaces, layer)), out=counts)
             for uid, target in own_targets.items():
                 row = self.columns.row_of_uid.get(uid)
+                # Subtract the item itself only if its namespace was counted, and this layer has that namespace.
                 if row is not None and self._place in places and self._place in by_place:
                     counts[row] -= query.weight(target)
         return counts
@@ -444,8 +452,8 @@ class View:
         return {uid for uid, count in left.items() if count <= 0}
 
     def _as_found_targets(self, uids: set[str]) -> FoundTargets:
-        # Ignore targets on unknown candidates. The item cannot be placed next to them, and counting them would deny it
-        # the affinity exception for the first of a set of matching items.
+        # Ignore targets on unknown candidates, because the item cannot be placed next to them. The first of a set of
+        # items with affinity to each other may go anywhere while no target exists, and these targets would deny that.
         known = [uid for uid in uids if self._is_in_namespace(uid)]
         row_of = self.columns.row_of_uid
         rows = np.array(sorted(row_of[uid] for uid in known if uid in row_of), np.intp)
@@ -453,8 +461,9 @@ class View:
 
     def _is_in_namespace(self, uid: str) -> bool:
         """Whether the candidate with this UID is known, and its pool has the kind and namespace of this view's pool."""
-        candidate = self._around.candidates.get(uid)
-        return candidate is not None and candidate.pool[:2] == self.pool.key[:2]
+        candidate = self._state.candidates.get(uid)
+        key = self.pool.key
+        return candidate is not None and candidate.pool.kind == key.kind and candidate.pool.namespace == key.namespace
 
 
 def _used_without(occupancy: Occupancy, columns: Columns, item_uid: str, candidates: list[str]) -> Int64s:

@@ -51,11 +51,11 @@ class Overlay(Frozen):
 
     used: Int64s
     """The resource usage of each row, with the trial's placements and removals."""
-    targets: Targets | None
+    added_in_namespace: Targets | None
     """The targets that the trial has placed with the kind and namespace of the view's item, if any."""
-    besides: Mapping[str, Target]
+    own_targets: Mapping[str, Target]
     """The target of the item's own placement in the trial, by candidate UID. The view leaves it out."""
-    everywhere: Mapping[Place, Targets]
+    added: Mapping[Place, Targets]
     """The targets that the trial has placed, in all namespaces."""
     removed: Mapping[Place, Targets]
     """The targets of the state that the trial has removed."""
@@ -66,3 +66,4 @@ class Overlay(Frozen):
     evicted: Mapping[str, Item]
     """The assigned or reserved items that the trial has removed, by UID."""
     departed: Departed
+    """The ended items whose volumes and devices the trial treats as released."""

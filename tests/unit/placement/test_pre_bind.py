@@ -33,10 +33,10 @@ class Provisioning(Flat):
         return np.zeros(len(view.columns), np.uint8)[rows]
 
     def reserve(self, prepared, view, row):
-        return (Assumption(self.NAME, ("ns", prepared), view._around.related["Pod", CLAIM, "ns", prepared].version),)
+        return (Assumption(self.NAME, ("ns", prepared), view._state.related["Pod", CLAIM, "ns", prepared].version),)
 
     def pre_bind(self, item, candidate, assumed, view, wall):
-        claim = view._around.related["Pod", CLAIM, "ns", item.name]
+        claim = view._state.related["Pod", CLAIM, "ns", item.name]
         if claim.version == assumed[0].value:
             patch = {"metadata": {"annotations": {"node": candidate.name}}}
             return Send([PatchObject(CLAIM, "ns", item.name, claim.uid, claim.version, patch)])

@@ -199,5 +199,5 @@ def test_random_lives_agree_with_a_fresh_look(seed: int) -> None:
                 twin = Heartbeats()
                 for known, heartbeat in monitor.heartbeats._heartbeats.items():
                     twin._heartbeats[known] = heartbeat
-                    want = twin._judge(known, monitor.clock.monotonic(), monitor.clock.wall())
+                    want = twin._update_pulse(known, monitor.clock.monotonic(), monitor.clock.wall())
                     assert monitor.heartbeats.pulse(known) is want

@@ -34,10 +34,12 @@ class Adapter:
     def __init__(self, name: str, plugin: Any, reads: plugins.Reads, arguments: dict[str, object]) -> None:
         self.NAME = name
         self.ARGUMENTS: dict[str, Any] = {}
+        """The accepted values that a built-in plugin lists. It is empty, because `loading` has checked `arguments`."""
         self.arguments = arguments
         self.kinds: frozenset[str] = frozenset(plugin.kinds)
         self.reads = reads
         self.class_key = item_values(reads)
+        """A function that extracts the declared values of an item."""
         self._plugin = plugin
         self._caller = PluginCaller(name)
 
@@ -57,12 +59,13 @@ class FilterAdapter(Adapter):
     def __init__(self, name: str, plugin: Any, reads: plugins.Reads, arguments: dict[str, object]) -> None:
         super().__init__(name, plugin, reads, arguments)
         self.REASONS = reasons = tuple(plugin.reasons)
-        self.HINTS = dict.fromkeys(reasons, _hints(reads))
+        self.HINTS = dict.fromkeys(reasons, _hints(reads))  # the queueing hints are the same for every reason
         # An eviction changes only a candidate's usage, so it can help only if the plugin reads that.
         self.RESOLVABLE = reasons if reads.candidate_used else ()
         # Gangs and preemption assume that a row-local filter depends on usage only as a capacity limit does. A custom
         # plugin may do anything with the usage, so the members of a gang are then tried one by one.
         self.ROW_LOCAL = not reads.candidate_used
+        # The cache of the plugin's answers. For a filter, usage includes what is held for nominated items.
         self._codes = (
             ArrayAnswers(self._caller, reads, self._ask_array_filter, counts_nominees=True)
             if isinstance(plugin, plugins.ArrayFilter)
@@ -70,7 +73,7 @@ class FilterAdapter(Adapter):
         )
         self.filter = self._codes.of_rows
         self.filter_row = self._codes.of_row
-        self.filter_tentatively = self._codes.tentative
+        self.filter_tentatively = self._codes.tentative  # for rows that other filters reject; it ignores failures
 
     def detail(self, prepared: Values, view: View, row: int, code: int) -> str:
         """Show the declared labels of the candidate. Annotations may be private, so they are left out."""
@@ -100,6 +103,7 @@ class ScoreAdapter(Adapter):
     FIXED: Final = False
     """False even if the plugin reads no usage: a row is scored only while it is feasible, which depends on usage."""
     SCALED: Final = False
+    """The plugin returns final scores, which are not normalized by those of other rows."""
 
     def __init__(self, name: str, plugin: Any, reads: plugins.Reads, arguments: dict[str, object]) -> None:
         super().__init__(name, plugin, reads, arguments)
@@ -108,7 +112,8 @@ class ScoreAdapter(Adapter):
             if isinstance(plugin, plugins.ArrayScore)
             else SimpleAnswers(self._caller, reads, self._ask_score, counts_nominees=False)
         )
-        self.score_row = self.raw = self._scores.of_row
+        self.score_row = self._scores.of_row
+        self.raw = self._scores.of_row  # the score for display needs no conversion
 
     def score(self, prepared: Values, view: View, rows: Rows | slice) -> Int64s:
         """Return the plugin's score for each of `rows`."""
@@ -164,20 +169,21 @@ def adapted(name: str, plugin: plugins.Plugin, reads: plugins.Reads, arguments: 
         SortAdapter: plugins.QueueSort,
     }
     # A plugin can have several roles, so create a class that derives from the adapter of each.
-    cls = type(name, tuple(adapter for adapter, role in roles.items() if isinstance(plugin, role)), {})
+    bases = tuple(adapter for adapter, role in roles.items() if isinstance(plugin, role))
+    cls = type(name, bases, {})
     adapter: Adapter = cls(name, plugin, reads, arguments)
     return adapter
 
 
 def _hints(reads: plugins.Reads) -> frozenset[QueueingHint]:
     """Return the events after which a value in `reads` may differ. A change of the item itself always requeues it."""
-    hints = {ADDED}
+    hints = {ADDED}  # a new candidate can always help
     if reads.candidate_labels or reads.candidate_annotations:
         hints.add(QueueingHint(ChangeKind.CANDIDATE_CHANGED, Scope.POOL))
     if reads.candidate_capacity:
         hints.add(QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL))
     if reads.candidate_used:
-        # More use can help too, for example with a plugin that avoids empty Nodes.
+        # More use can help too, for example with a plugin that avoids empty Nodes. TARGET_ADDED reports a placed item.
         hints.add(QueueingHint(ChangeKind.CAPACITY_RELEASED, Scope.POOL))
         hints.add(QueueingHint(ChangeKind.TARGET_ADDED, Scope.NAMESPACE))
     return frozenset(hints)

@@ -17,7 +17,6 @@ Throughout, `item` is the declared values of the item, and not the item itself.
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Any, Final
@@ -87,7 +86,7 @@ class Answers(ABC):
 
     def of_rows(self, item: Values, view: View, rows: Rows | slice) -> Codes:
         """Return the answer for each of `rows`. Raises PluginError."""
-        slots = view.facet(self, self._slots)
+        slots = view.facet(self, self._slots)  # cached in the pool, with this object as the key
         slot_ids = slots.of_row[rows]
         table = slots.tables.get(item) or self._table(slots, item)
         answers = table.answers.take(slot_ids)
@@ -107,7 +106,8 @@ class Answers(ABC):
             position = self._first_failure(item, slots, stale_slots, amounts)
             if position is None:
                 raise
-            row = np.arange(len(view.columns))[rows][stale][first_positions[position]]
+            stale_rows = np.arange(len(view.columns))[rows][stale]
+            row = stale_rows[first_positions[position]]
             raise error.on(view.columns.names[row]) from error
         table.amounts[:, stale_slots] = amounts
         return table.answers.take(slot_ids)
@@ -136,12 +136,13 @@ class Answers(ABC):
         batches = [(0, len(distinct))] if len(rows) else []
         while batches:
             start, end = batches.pop()
-            with suppress(PluginError):
-                compute = partial(self._compute, item, slots, distinct[start:end], amounts[:, start:end])
+            compute = partial(self._compute, item, slots, distinct[start:end], amounts[:, start:end])
+            try:
                 answers[start:end] = self._caller.run(compute, counts_errors=False)
-                continue
-            if end - start > 1:
-                batches += [(start, (start + end) // 2), ((start + end) // 2, end)]
+            except PluginError:
+                if end - start > 1:
+                    middle = (start + end) // 2
+                    batches += [(start, middle), (middle, end)]
         return answers[index_of_row]
 
     @abstractmethod
@@ -170,7 +171,7 @@ class Answers(ABC):
                     end = high
                     break
             else:
-                return None
+                return None  # neither half fails by itself
         return start
 
     def _memoize(self, item: Values, candidate: Values) -> int:
@@ -184,9 +185,10 @@ class Answers(ABC):
         """Assign a slot to each of a pool's candidates."""
         values = [candidate_values(self._reads, candidate) for candidate in candidates]
         if self._amount_count:
-            return _Slots(np.arange(len(values)), values)
-        numbers: dict[Values, int] = {}
-        return _Slots(np.array([numbers.setdefault(value, len(numbers)) for value in values], np.intp), list(numbers))
+            return _Slots(np.arange(len(values)), values)  # amounts differ from row to row
+        slot_by_values: dict[Values, int] = {}  # values that are new get the next slot
+        of_row = [slot_by_values.setdefault(value, len(slot_by_values)) for value in values]
+        return _Slots(np.array(of_row, np.intp), list(slot_by_values))
 
     def _table(self, slots: _Slots, item: Values) -> _Table:
         """Add an empty table for an item's values. If there are too many tables, drop the oldest."""
@@ -211,6 +213,7 @@ class Answers(ABC):
             if (index := columns.resources.get(resource)) is not None:
                 amounts[line] = view.used[index][rows]
                 if self._counts_nominees and view.nominated is not None:
+                    # Add what is held for nominated items, but cap the sum so that it cannot overflow.
                     amounts[line] += np.minimum(view.nominated[index][rows], MAX_UNITS - amounts[line])
         return amounts
 
@@ -253,10 +256,12 @@ class ArrayAnswers(Answers):
     """The answers of an ArrayFilter or ArrayScore, which is called once with arrays for many candidates."""
 
     def _compute(self, item: Values, slots: _Slots, slot_ids: Rows, amounts: Int64s) -> Codes:
+        # One array for each declared value: first the names, labels and annotations, then the amounts.
         columns = [*(column.take(slot_ids) for column in slots.columns), *(column.copy() for column in amounts)]
         answers: Codes = self._ask(self._views.item(item), self._views.candidates(columns, len(slot_ids)))
         return answers
 
     def _compute_one(self, item: Values, candidate: Values) -> int:
         columns = [np.array([value], np.int64 if isinstance(value, int) else object) for value in candidate]
-        return int(self._ask(self._views.item(item), self._views.candidates(columns, 1))[0])
+        (answer,) = self._ask(self._views.item(item), self._views.candidates(columns, size=1))
+        return int(answer)

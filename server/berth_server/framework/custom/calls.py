@@ -18,6 +18,8 @@ T = TypeVar("T")
 _MAX_PROBLEM: Final = 200
 """The longest description of a failure, in characters."""
 _MAX_SORT_KEY: Final = 2**63
+_NUMBER_KINDS: Final = "iuf"
+"""numpy's letters for signed integers, unsigned integers and floats."""
 
 
 class BadAnswerError(Exception):
@@ -62,8 +64,9 @@ def problem_of(error: BaseException) -> str:
         text = ""
     if not isinstance(error, BadAnswerError):
         text = f"{type(error).__name__}: {text}" if text else type(error).__name__
+    # One character more than the limit is enough to show that the text must be cut.
     text = "".join(char if char.isprintable() else " " for char in text[: _MAX_PROBLEM + 1])
-    return text if len(text) <= _MAX_PROBLEM else f"{text[: _MAX_PROBLEM - 3]}..."
+    return text if len(text) <= _MAX_PROBLEM else f"{text[: _MAX_PROBLEM - len('...')]}..."
 
 
 def code_of(reasons: Sequence[str], answer: object) -> int:
@@ -87,13 +90,15 @@ def codes_of(reasons: Sequence[str], answer: object, count: int) -> Codes:
     codes = np.zeros(count, np.uint8)
     # Go backwards, so that a candidate with several reasons ends up with the first.
     for code in range(len(reasons), 0, -1):
-        if reasons[code - 1] in answer:
-            codes[answer[reasons[code - 1]]] = code
+        reason = reasons[code - 1]
+        if reason in answer:
+            codes[answer[reason]] = code
     return codes
 
 
 def score_of(answer: Any) -> int:
     """Convert the answer of a Score to an integer."""
+    # The first test is a shortcut for the usual case. Python counts a bool as a number, but a bool is no score.
     is_number = type(answer) is int or (isinstance(answer, Real) and not isinstance(answer, bool))
     if is_number and 0 <= answer <= MAX_NODE_SCORE:
         return int(answer)
@@ -102,10 +107,12 @@ def score_of(answer: Any) -> int:
 
 def scores_of(answer: object, count: int) -> Codes:
     """Convert the answer of an ArrayScore to integers."""
-    if not isinstance(answer, np.ndarray) or answer.dtype.kind not in "iuf" or answer.shape != (count,):
+    if not isinstance(answer, np.ndarray) or answer.dtype.kind not in _NUMBER_KINDS or answer.shape != (count,):
         raise BadAnswerError(f"score returned {_described(answer)}; it must return an array of {count} numbers")
     values = np.asarray(answer)
-    if len(outside := values[~((values >= 0) & (values <= MAX_NODE_SCORE))]):
+    is_in_range = (values >= 0) & (values <= MAX_NODE_SCORE)  # false for NaN too
+    outside = values[~is_in_range]
+    if len(outside):
         raise BadAnswerError(f"score returned {outside[0]}; it must return numbers from 0 to {MAX_NODE_SCORE}")
     return values.astype(np.uint8)
 

@@ -44,8 +44,10 @@ def load(choices: Iterable[PluginConfig], built_in: Collection[str]) -> list[Ada
                 f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {known}. "
                 f"To add one, install the package that has it in the entry-point group {PLUGIN_GROUP}"
             )
-        if len(values := sorted({point.value for point in points})) > 1:
-            raise ProfileError(f"{choice.path}: several packages have this plugin ({', '.join(values)}); keep only one")
+        classes = sorted({point.value for point in points})  # each as `module:Class`
+        if len(classes) > 1:
+            listed = ", ".join(classes)
+            raise ProfileError(f"{choice.path}: several packages have this plugin ({listed}); keep only one")
         if choice.enabled:
             loaded.append(_built(choice, _imported(choice, points[0])))
     return loaded
@@ -101,7 +103,7 @@ def _built(choice: PluginConfig, cls: Any) -> Adapter:
     """Create the plugin with the profile's arguments, and return its adapter. Raises ProfileError."""
     try:
         plugin = cls(**_arguments(choice, cls))
-        reads = plugin.reads
+        reads = plugin.reads  # the values that the plugin declares to read; a property may raise
     except ProfileError:
         raise
     except ValueError as error:
@@ -130,15 +132,17 @@ def _arguments(choice: PluginConfig, cls: Any) -> dict[str, object]:
         except msgspec.ValidationError as error:
             raise ProfileError(f"{path}: {error}") from None
     for key, field in fields.items():
-        if field.name not in arguments and field.default is field.default_factory is dataclasses.MISSING:
+        is_required = field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING
+        if is_required and field.name not in arguments:
             raise ProfileError(f"{choice.path}.arguments.{key}: is required")
     return arguments
 
 
 def _fields(cls: Any) -> Mapping[str, dataclasses.Field[Any]]:
     """Return the arguments by their names in the config file, which are in camelCase like all its keys."""
-    return {
-        re.sub(r"(?<=[^_])_(.)", lambda match: match[1].upper(), field.name): field
-        for field in dataclasses.fields(cls)
-        if field.init
-    }
+    return {_camel_case(field.name): field for field in dataclasses.fields(cls) if field.init}
+
+
+def _camel_case(name: str) -> str:
+    """Turn `max_load` into `maxLoad`. A leading underscore stays."""
+    return re.sub(r"(?<=[^_])_(.)", lambda match: match[1].upper(), name)

@@ -108,7 +108,7 @@ class _CandidatesView(_CandidateView):
 
     def __init__(self, attributes: dict[str, Any], size: int) -> None:
         super().__init__(attributes)
-        object.__setattr__(self, "_size", size)
+        object.__setattr__(self, "_size", size)  # the class's own `__setattr__` refuses every write
 
     def __len__(self) -> int:
         return self._size
@@ -116,6 +116,7 @@ class _CandidatesView(_CandidateView):
 
 def item_values(reads: Reads) -> Callable[[Item], Values]:
     """Return a function that extracts the declared values of an item."""
+    # The declared fields, by their names in Berth's own Item, where `created` is called `arrival`.
     fields = ["arrival" if name == "created" else name for name in _ITEM_FIELDS if getattr(reads, f"item_{name}")]
     labels = reads.item_labels
     annotations = reads.item_annotations
@@ -152,7 +153,9 @@ class _Layout:
     def __init__(self, reads: Reads, subject: str, fields: Sequence[str], mappings: Sequence[str]) -> None:
         self._fields = list(enumerate(fields))
         self._mappings = []
+        """For each mapping with declared keys: its name, its argument of `Reads`, and the position of each key."""
         self._empty: dict[str, Any] = {}
+        """The mappings without declared keys, by name. They are the same in every view."""
         positions = count(len(fields))
         for name in mappings:
             field = f"{subject}_{name}"
@@ -195,5 +198,5 @@ class Views:
     def _item_view(self, values: Values) -> Any:
         attributes = self._item.attributes(values)
         if "created" in attributes:
-            attributes["created"] = instant(attributes["created"])
+            attributes["created"] = instant(attributes["created"])  # from microseconds to a datetime
         return _ItemView(attributes)

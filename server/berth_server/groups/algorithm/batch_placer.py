@@ -66,7 +66,7 @@ class BatchPlacer:
     async def place(self, shape: Shape, count: int) -> Rows:
         """Place `count` members in every domain. Return their rows as [domains, count], with NO_ROW where none fits.
 
-        Raises IncomparableError and PluginError.
+        Raises PluginError, and IncomparableError if the rows have no keys that are independent of each other.
         """
         await self._context.pause()
         return self._place_one(shape) if count == 1 else await self._place_many(shape, count)
@@ -74,15 +74,16 @@ class BatchPlacer:
     def _place_one(self, shape: Shape) -> Rows:
         """Place one member in each domain, on the cell with the smallest key."""
         keys = self._current_keys(shape)
-        best = keys[0].reshape(-1, self._width)
+        best = keys[0].reshape(-1, self._width)  # the first part of each key, as a grid
         cells = best.argmin(axis=1) + self._starts
-        # Each later part of the key breaks the ties that the earlier ones left.
+        # Each later part of the key breaks the ties that the earlier ones left. INFEASIBLE is larger than any key.
         for part in keys[1:]:
-            best = np.where(best == best.take(cells)[:, np.newaxis], part.reshape(best.shape), INFEASIBLE)
+            is_tied_for_best = best == best.take(cells)[:, np.newaxis]
+            best = np.where(is_tied_for_best, part.reshape(best.shape), INFEASIBLE)
             cells = best.argmin(axis=1) + self._starts
         rows = self._rows[cells]
         fits = keys[0].take(cells) != INFEASIBLE
-        shape.add(rows[fits])
+        shape.add(rows[fits])  # adds one member's usage to each of these rows
         self._changed.append(cells[fits])
         return np.where(fits, rows, NO_ROW)[:, np.newaxis]
 
@@ -94,7 +95,8 @@ class BatchPlacer:
         lines = cells // self._width
         offers_per_line = np.bincount(lines, minlength=len(self._starts))
         # The offers are sorted by domain, so an offer's turn is its distance from the first offer of its domain.
-        turns = np.arange(len(cells)) - (offers_per_line.cumsum() - offers_per_line)[lines]
+        first_offer_of_line = offers_per_line.cumsum() - offers_per_line
+        turns = np.arange(len(cells)) - first_offer_of_line[lines]
         taken = turns < count
         chosen = np.full((len(self._starts), count), NO_ROW, np.intp)
         chosen[lines[taken], turns[taken]] = self._rows[cells[taken]]
@@ -113,17 +115,18 @@ class BatchPlacer:
         A member may improve a row's key, as with a score that prefers full Nodes. The next member then takes that row
         too, but not before the first one has. So an offer's key is the row's worst key so far.
         """
-        saved = [(array, array.copy()) for array in shape.scratch]
+        saved = [(array, array.copy()) for array in shape.scratch]  # the arrays that `shape.add` changes
         cells = np.arange(len(self._rows))
         keys = self._current_keys(shape)
-        # Each line keeps its `count` best keys so far on the left, and receives the new offers on the right.
+        # Each line keeps its `count` best keys so far on the left, and receives the new offers on the right. Only the
+        # first part of a key is kept. The initial value lets every feasible offer into the race, and no other.
         best = np.full((len(self._starts), count + self._width), INFEASIBLE - 1, np.int64)
         all_cells = []
         all_keys = []
         for _ in range(count):
             lines, columns = np.divmod(cells, self._width)
             best[lines, count + columns] = keys[0]
-            best.partition(count - 1, axis=1)
+            best.partition(count - 1, axis=1)  # column `count - 1` now has the worst key that still wins
             in_race = np.flatnonzero(keys[0] <= best[lines, count - 1])
             cells = cells[in_race]
             keys = keys.take(in_race, axis=1)
@@ -144,7 +147,9 @@ class BatchPlacer:
 
     def _current_keys(self, shape: Shape) -> Int64s:
         """Return the keys of all cells for the next member. Only the cells that changed are re-evaluated."""
-        keys, seen = self._keys.get(shape) or (self._initial_keys(shape), len(self._changed))
+        if shape not in self._keys:
+            self._keys[shape] = self._initial_keys(shape), len(self._changed)
+        keys, seen = self._keys[shape]  # `seen` entries of the log are in the keys already
         if seen < len(self._changed):
             cells = np.concatenate(self._changed[seen:])
             keys[:, cells] = shape.keys(self._rows[cells])
@@ -159,7 +164,8 @@ class BatchPlacer:
         # Keys omit the scores that are scaled relative to other rows. That is right only if such a score is equal for
         # all feasible rows of a line, so compare the neighbours within each line.
         for raw in shape.scaled(self._rows[feasible]):
-            if np.diff(raw)[np.diff(feasible // self._width) == 0].any():
+            is_next_in_same_line = np.diff(feasible // self._width) == 0
+            if np.diff(raw)[is_next_in_same_line].any():
                 raise IncomparableError
         keys = np.full((len(order_keys), len(self._rows)), INFEASIBLE, np.int64)
         keys[:, cells] = order_keys
@@ -168,6 +174,7 @@ class BatchPlacer:
 
 def _worse(keys: Int64s, other_keys: Int64s) -> Int64s:
     """Compare two arrays of keys column by column, and return the lexicographically larger key of each pair."""
+    # Go from the last part to the first, so that an earlier part overrides the later ones unless it ties.
     is_larger = keys[-1] > other_keys[-1]
     for left, right in zip(keys[-2::-1], other_keys[-2::-1], strict=True):
         is_larger = (left > right) | ((left == right) & is_larger)

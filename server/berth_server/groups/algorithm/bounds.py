@@ -43,6 +43,7 @@ def classify(members: Sequence[Item], *, by_labels: bool) -> list[list[Item]]:
         # Specs are slow to compare, so a cheap key sorts the members first. Missing an equal class only costs time.
         classes = by_key.setdefault((item.pool, item.requests, item.nominated, labels), [])
         for members_of_class in classes[-_COMPARED:]:
+            # Replicas usually share one spec object, and identity is quick to check.
             if members_of_class[0].spec is item.spec or members_of_class[0].spec == item.spec:
                 members_of_class.append(item)
                 break
@@ -72,10 +73,11 @@ def passing(cycle: Cycle, *, is_monotone: bool) -> Mask:
     is row-local if its result for a row depends on that row alone.
     """
     mask = np.ones(len(cycle.view.columns), np.bool_)
-    for plugin, _, prepared in cycle.cycle_state.filters:
+    for plugin, _offset, prepared in cycle.cycle_state.filters:
         if is_monotone or plugin.ROW_LOCAL:
             rows = np.flatnonzero(mask)
-            # A custom filter expects only rows that passed all earlier filters, but here some were left out.
+            # A custom filter expects only rows that passed all earlier filters, but here some were left out. So
+            # ask it tentatively: a row on which it raises an error then counts as passing.
             custom = None if is_monotone else cycle.profile.custom_filters.get(plugin.NAME)
             call = plugin.filter if custom is None else custom.filter_tentatively
             mask[rows] = guarded(plugin.NAME, call, prepared, cycle.view, rows) == 0
@@ -88,6 +90,7 @@ async def possible(context: PlacementContext, group: Tree, places: Sequence[Regi
     # Capacity that is held for a member is free for that member alone, so a count for its class would be too low.
     if any(map(context.has_own_place, members)):
         return list(places)
+    # If no member depends on where the others go, placing a member can only take rows away from the others.
     is_monotone = all(context.is_independent(item) for item in members)
     mask = await _Counter(context, places, is_monotone).possible(group)
     return [place for place, is_possible in zip(places, mask, strict=True) if is_possible]
@@ -110,11 +113,12 @@ class _Counter(Frozen):
     _context: PlacementContext
     _places: Sequence[Region]
     _is_monotone: bool
+    """Whether placing a member can only take rows away from the others."""
 
     async def possible(self, group: Tree) -> Mask:
         """Return whether the group may reach its minimum, for each place."""
         if isinstance(group, Leaf):
-            return await self._upper_bound(group) >= group.needed
+            return await self._upper_bound(group) >= group.needed  # the pending members that its minimum takes
         # Each child is counted as if it were alone. Siblings can only lower the true number, so this stays a bound.
         children = [await self.possible(child) for child in group.children]
         enough: Mask = sum(children, np.zeros(len(self._places), np.int64)) >= group.minimum
@@ -146,8 +150,11 @@ class _Counter(Frozen):
         for (row_order, _, key), exclusion in exclusions.items():
             view = self._context.trial.view(exclusion.item)
             if row_order == _row_order(view):  # otherwise candidates came or went during a pause
-                limit = self._exclusion_limit(view, place_of_row[row_order], exclusion, key, len(leaf.pending))
-                bound = np.minimum(bound, total - sum(exclusion.fitting) + limit)
+                limit = self._exclusion_limit(
+                    view, place_of_row[row_order], exclusion, key, unlimited=len(leaf.pending)
+                )
+                outside_exclusion = total - sum(exclusion.fitting)
+                bound = np.minimum(bound, outside_exclusion + limit)
         return bound
 
     def _exclusion_limit(
@@ -162,7 +169,8 @@ class _Counter(Frozen):
         domains = view.domains(key)
         labelled = np.flatnonzero(exclusion.rows & domains.present)
         # Only the first row of each pair of place and domain counts 1, so the sum over a place counts its domains.
-        _, first = np.unique(place_of_row[labelled] * len(domains.values) + domains.codes[labelled], return_index=True)
+        pair_numbers = place_of_row[labelled] * len(domains.values) + domains.codes[labelled]
+        _, first = np.unique(pair_numbers, return_index=True)
         limit_per_row = (exclusion.rows & ~domains.present) * unlimited
         limit_per_row[labelled[first]] = 1
         return self._sums(place_of_row, limit_per_row)
@@ -176,11 +184,12 @@ class _Counter(Frozen):
 
     def _sums(self, place_of_row: Rows, amounts: Int64s) -> Int64s:
         """Add up an amount for each row to an amount for each place."""
-        return np.bincount(place_of_row, amounts, len(self._places) + 1)[:-1].astype(np.int64)
+        sums = np.bincount(place_of_row, weights=amounts, minlength=len(self._places) + 1)
+        return sums[:-1].astype(np.int64)  # the last entry is for the rows outside all places
 
 
 def _row_order(view: View) -> _RowOrder:
-    return view.pool.key, view.columns.epoch
+    return view.pool.key, view.columns.epoch  # the epoch changes when candidates come or go
 
 
 def _exclusions(cycle: Cycle) -> set[tuple[Hashable, str]]:

@@ -75,6 +75,7 @@ class PlacementContext:
         """Whether members avoid the capacity that other gangs wait for. `evaluate` sets it for its second pass."""
         self._state = state
         self._refusals = state.indexes.get(Refusals)
+        """The candidates on which a bind has failed, which the item and similar items avoid."""
         self._engines = engines
         self._pause = pause
         self._rows: dict[tuple[PoolKey, int, Region, str], Mapping[str, Rows]] = {}
@@ -87,17 +88,20 @@ class PlacementContext:
             self._rows.clear()
 
     async def warm_up(self, members: Sequence[Item], *, indexes_only: bool = False) -> None:
-        """Let the plugins fill their slow caches for these members, with pauses in between."""
+        """Let the plugins fill their slow caches for these members, with pauses in between.
+
+        With `indexes_only`, fill only the caches that items share.
+        """
         for number, item in enumerate(members, 1):
             for _ in self._engines[item.kind].profile_of(item).warm_up(item, self._state, indexes_only=indexes_only):
                 await self.pause()
-            if not number % CHUNK:
+            if number % CHUNK == 0:
                 await self.pause()
 
     def cycle(self, item: Item) -> Cycle:
         """Create a scheduling cycle for one member."""
         view = self.trial.view(item)
-        view.steers &= self.steers
+        view.steers &= self.steers  # the first pass turns steering off
         return self._engines[item.kind].cycle(item, view)
 
     def profile_of(self, item: Item) -> Profile:
@@ -106,6 +110,7 @@ class PlacementContext:
 
     def is_independent(self, item: Item) -> bool:
         """Whether a member's placement stays valid no matter where later members are placed."""
+        # A profile can couple items that have no constraints of their own, as with a default topology spread.
         return self.kinds.of(item).eligibility.is_independent(item) and not self.profile_of(item).couples_items
 
     def has_own_place(self, item: Item) -> bool:
@@ -128,6 +133,7 @@ class PlacementContext:
         The result is the sum of the members' costs in `framework.steering`. The members must not be in the trial.
         """
         standings = self._state.holds.all_standings
+        # A waiting gang wants the candidates of its plan, and those on which its members would fit right now.
         wanted_candidates = {uid for standing in standings for _, uid in (*standing.assignments, *standing.gathered)}
         if not wanted_candidates:
             return 0
@@ -142,7 +148,7 @@ class PlacementContext:
             row = cycle.view.columns.row_of_uid.get(member.candidate)
             if steering is not None and row is not None:
                 total += steering.costs().item(row)
-                self.trial.place(member.item, member.candidate, member.assumed)
+                self.trial.place(member.item, member.candidate, member.assumed)  # the next member's cost depends on it
         self.trial.undo(mark)
         return total
 
@@ -150,6 +156,7 @@ class PlacementContext:
         """Return the rows of a pool that are in the region, ascending."""
         if not region:
             return np.arange(len(view.columns))
+        # Split the enclosing region by the innermost label, and take the part that has this region's value.
         label, value = region[-1]
         return self._domains(view, region[:-1], label).get(value, _NOWHERE)
 
@@ -185,14 +192,15 @@ class PlacementContext:
         for view in views:
             values.update(self._domains(view, region, group.key))
         if pinned is not None:
-            # A group without pending members stays in its domain and needs no candidate there.
-            values = {pinned} if pinned in values or not views else set()
+            # The scheduled members pin the group to their domain. Only pending members need a candidate there.
+            has_pending_members = bool(views)
+            values = {pinned} if pinned in values or not has_pending_members else set()
         return [(*region, (group.key, value)) for value in sorted(values)]
 
     def nominated(self, group: Tree, places: Sequence[Region]) -> Region | None:
         """Return the place to which the group's pending members are nominated. None if that is no place, or several."""
         # A place also has the keys of the ancestors. Rack 1 of zone a is not rack 1 of zone b.
-        keys = [key for key, _ in places[0]]
+        keys = [key for key, _value in places[0]]  # all places have the same keys
         members = (item for leaf in leaves(group) for item in leaf.pending)
         nominations = {(item.pool, item.nominated) for item in members if item.nominated}
         nominated_to = set()
@@ -206,7 +214,7 @@ class PlacementContext:
     def _pinned(self, group: Tree) -> str | None:
         """Return the domain of the scheduled members, or None if no member is scheduled. Raises PinnedError."""
         values: set[str] = set()
-        for uid in set(seats(group)):
+        for uid in set(seats(group)):  # the candidates of the assigned and reserved members
             candidate = self._state.candidates.get(uid)
             value = None if candidate is None else topology_value(candidate, group.key, self._state.related)
             if value is None:

@@ -26,17 +26,24 @@ from berth_server.state.view import Rows
 
 _FEW: Final = 8
 """Selecting one row by index costs as much as reading this many rows of a slice."""
+_ONLY_SHAPE: Final = 0
+"""The index of the members' single shape."""
+# The last argument of `Subject.explain` says whether the member is the first that does not fit in its domain.
+_FIRST_REFUSAL: Final = True
+_LATER_REFUSAL: Final = False
 
 
 class CountingEvaluator(DomainEvaluator):
     """The DomainEvaluator for members of one shape."""
 
     def __init__(self, subject: Subject) -> None:
+        """`subject` has the PodGroup (`leaf`), its shapes, and the rows of each domain to try (`places`)."""
         self._subject = subject
         (self._shape,) = subject.shapes.distinct
 
     @override
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
+        """Return each domain's outcome, without placements, and the usage that the members would add there."""
         subject = self._subject
         leaf = self._subject.leaf
         cycle = self._shape.cycle
@@ -54,7 +61,9 @@ class CountingEvaluator(DomainEvaluator):
             fitting = min(int(takes[rows].sum()), len(leaf.pending))
             first_refusal: tuple[Refused, ...] = ()
             if fitting < len(leaf.pending):
-                first_refusal = (Refused(leaf.pending[fitting], subject.explain(cycle, rows, codes[rows], True)),)
+                first_left_over = leaf.pending[fitting]
+                explanation = subject.explain(cycle, rows, codes[rows], _FIRST_REFUSAL)
+                first_refusal = (Refused(first_left_over, explanation),)
             outcome = leaf_outcome(leaf, place, fitting, self._refusals(fitting), first_refusal)
             load = Load()
             if outcome.fits and fitting:
@@ -64,23 +73,26 @@ class CountingEvaluator(DomainEvaluator):
 
     @override
     async def completed(self, outcome: Outcome) -> Outcome:
+        """Return the outcome of the chosen domain with all its placements and refusals."""
         subject = self._subject
         cycle = self._shape.cycle
         rows = subject.places[outcome.region]
         refusals = self._refusals(outcome.found)
         # The first refusal already has its explanation. All later refusals share a second one.
-        explanation = subject.explain(cycle, rows, cycle.filter(rows), False) if refusals > 1 else None
+        explanation = subject.explain(cycle, rows, cycle.filter(rows), _LATER_REFUSAL) if refusals > 1 else None
         # If the group does not fit, only the number of members matters, not their rows.
         chosen = await self._place(rows, outcome.found) if outcome.fits else [0] * outcome.found
-        return await subject.with_members(outcome, chosen + [NO_ROW] * refusals, {0: explanation})
+        row_of_member = chosen + [NO_ROW] * refusals
+        return await subject.with_members(outcome, row_of_member, explanations={_ONLY_SHAPE: explanation})
 
     async def _place(self, rows: Rows, count: int) -> list[int]:
         """Return the row of each of the first `count` members, if they are placed on these `rows` of one domain."""
         self._subject.shapes.reset()
         grid = BatchPlacer(self._subject.context, [rows])
         chosen: list[int] = []
-        for batch in grid.batches([0] * count):
-            chosen += (await grid.place(self._shape, batch.stop - batch.start))[0].tolist()
+        for batch in grid.batches([_ONLY_SHAPE] * count):
+            (rows_in_domain,) = await grid.place(self._shape, batch.stop - batch.start)
+            chosen += rows_in_domain.tolist()
         return chosen
 
     def _refusals(self, placed: int) -> int:
@@ -88,7 +100,9 @@ class CountingEvaluator(DomainEvaluator):
 
         The evaluation stops at the rejection that makes the minimum unreachable.
         """
-        return min(len(self._subject.leaf.pending) - placed, self._subject.slack + 1)
+        left_over = len(self._subject.leaf.pending) - placed
+        may_fail = self._subject.slack  # the members beyond those that the minimum needs
+        return min(left_over, may_fail + 1)
 
 
 def room(shapes: Shapes, rows: Rows | slice) -> Int64s:
@@ -97,14 +111,17 @@ def room(shapes: Shapes, rows: Rows | slice) -> Int64s:
     This is a bisection on all rows at once. Each probe puts members on the rows and asks the filters for one more.
     """
     shapes.reset()
-    by_capacity = copies(shapes.distinct[0].cycle, len(shapes.of_member))[rows]
+    member_count = len(shapes.of_member)
+    by_capacity = copies(shapes.distinct[0].cycle, member_count)[rows]  # how many members the free capacity takes
     low = np.zeros(len(by_capacity), np.int64)
-    high = np.full(len(by_capacity), len(shapes.of_member), np.int64)
+    high = np.full(len(by_capacity), member_count, np.int64)
     # `low` members are known to fit on each row, and more than `high` do not. Usually capacity alone decides, and the
     # first two probes settle the row. The third settles rows that take one member, as with a host port.
     probes = iter((by_capacity, by_capacity + 1, 2))
     while (unsettled := low < high).any():
-        middle = np.minimum(np.maximum(next(probes, (low + high + 1) // 2), low + 1), high)
+        probe = next(probes, (low + high + 1) // 2)  # after these three, bisect
+        middle = np.minimum(np.maximum(probe, low + 1), high)
+        # `middle` members fit if the last of them passes the filters beside the others.
         fits = filter_after(shapes, rows, np.maximum(middle - 1, 0)) == 0
         low = np.where(fits, middle, low)
         high = np.where(fits | ~unsettled, high, middle - 1)

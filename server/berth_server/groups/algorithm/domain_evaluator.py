@@ -54,6 +54,7 @@ class Subject(Frozen):
     places: dict[Region, Rows]
     """The rows of `shapes.view` in each place. Places are in name order."""
     explain: Explain
+    """Says why a member fits none of some rows."""
 
     @property
     def slack(self) -> int:
@@ -81,7 +82,8 @@ class Subject(Frozen):
             ]
             if outcome.fits:
                 placed += [Placed(members[index], uids[rows[index]]) for index in chunk if rows[index] != NO_ROW]
-        return replace(outcome, placed=tuple(placed), refused=(*outcome.refused, *refused[1:]))
+        later_refusals = refused[1:]
+        return replace(outcome, placed=tuple(placed), refused=(*outcome.refused, *later_refusals))
 
 
 class MixedEvaluator(DomainEvaluator):
@@ -97,6 +99,7 @@ class MixedEvaluator(DomainEvaluator):
         self._chosen: dict[Region, Rows] = {}
         """For each place, the row of each member, or NO_ROW if the member does not fit."""
         self._explanations: dict[Region, dict[int, Any]] = {place: {} for place in subject.places}
+        """For each place: the index of a shape -> why its members were refused there."""
 
     @override
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
@@ -121,7 +124,9 @@ class MixedEvaluator(DomainEvaluator):
         rows = self._subject.places
         largest_first = sorted(rows, key=lambda place: -len(rows[place]))
         while largest_first:
-            batch_size = max(_MAX_CELLS // max(len(rows[largest_first[0]]), len(self._shapes)), 1)
+            largest_domain = len(rows[largest_first[0]])
+            cells_per_place = max(largest_domain, len(self._shapes))
+            batch_size = max(_MAX_CELLS // cells_per_place, 1)
             yield sorted(largest_first[:batch_size])
             largest_first = largest_first[batch_size:]
 
@@ -130,20 +135,22 @@ class MixedEvaluator(DomainEvaluator):
         subject = self._subject
         shapes = self._subject.shapes
         grid = BatchPlacer(subject.context, [subject.places[place] for place in places])
+        # One array [places, members] for each batch. The empty first one lets `concatenate` work without a batch.
         chosen = [np.zeros((len(places), 0), np.intp)]
         refusals = np.zeros(len(places), np.int64)
         unexplained = np.ones((len(shapes.distinct), len(places)), np.bool_)
         for batch in grid.batches(shapes.of_member):
             shape = shapes.of_member[batch.start]
-            chosen.append(await grid.place(shapes.distinct[shape], batch.stop - batch.start))
-            if chosen[-1].min() > NO_ROW:
+            rows_of_batch = await grid.place(shapes.distinct[shape], batch.stop - batch.start)
+            chosen.append(rows_of_batch)
+            if rows_of_batch.min() > NO_ROW:  # NO_ROW is smaller than every row
                 continue  # the whole batch fits in every place
-            refused = (chosen[-1] == NO_ROW).sum(axis=1)
+            refused = (rows_of_batch == NO_ROW).sum(axis=1)
             # Explain a shape's first refusal in a place, unless that place had already failed.
             needs_explanation = (refused > 0) & (refusals <= subject.slack) & unexplained[shape]
-            for line in np.flatnonzero(needs_explanation).tolist():
-                unexplained[shape, line] = False
-                await self._explain(places[line], shape)
+            for place_index in np.flatnonzero(needs_explanation).tolist():
+                unexplained[shape, place_index] = False
+                await self._explain(places[place_index], shape)
             refusals += refused
             if refusals.min() > subject.slack:
                 break
@@ -155,14 +162,18 @@ class MixedEvaluator(DomainEvaluator):
         await subject.context.pause()
         cycle = subject.shapes.distinct[shape].cycle
         rows = subject.places[place]
-        explanations[shape] = subject.explain(cycle, rows, cycle.filter(rows), not explanations)
+        is_first_refusal = not explanations
+        explanations[shape] = subject.explain(cycle, rows, cycle.filter(rows), is_first_refusal)
 
     def _tried(self, place: Region) -> Rows:
         """Return the row of each member, up to the refusal that makes the minimum unreachable."""
         rows = self._chosen[place]
         slack = self._subject.slack
         refused = np.flatnonzero(rows == NO_ROW)
-        return rows if len(refused) <= slack else rows[: refused[slack] + 1]
+        if len(refused) <= slack:
+            return rows
+        fatal_refusal = refused[slack]
+        return rows[: fatal_refusal + 1]
 
     def _outcome(self, place: Region) -> tuple[Outcome, Load]:
         """Return the outcome of one place without its placements, and the load that the members add to it."""
@@ -170,12 +181,14 @@ class MixedEvaluator(DomainEvaluator):
         leaf = self._subject.leaf
         fits = self._tried(place) != NO_ROW
         refused = np.flatnonzero(~fits)
-        first = tuple(
+        first_refusal = tuple(  # empty if every member fits
             Refused(leaf.pending[index], self._explanations[place][self._shapes[index]])
             for index in refused[:1].tolist()
         )
         load = Load()
-        for shape, count in enumerate(np.bincount(self._shapes[: len(fits)][fits]).tolist()):
+        shapes_of_fitting = self._shapes[: len(fits)][fits]
+        for shape, count in enumerate(np.bincount(shapes_of_fitting).tolist()):
             if count:
                 load.add(subject.context, subject.shapes.distinct[shape].cycle.item, count)
-        return leaf_outcome(leaf, place, len(fits) - len(refused), len(refused), first), load
+        found = len(fits) - len(refused)
+        return leaf_outcome(leaf, place, found, unschedulable=len(refused), refused=first_refusal), load

@@ -42,6 +42,8 @@ from berth_server.groups.model.outcome import NOBODY, Outcome, OutcomeCode, Plac
 from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves, seats
 
 NOWHERE: Final = "no feasible placements found"
+_EVERYWHERE: Final[Region] = ()
+"""The region of all candidates. A region is a list of the topology labels that its candidates must have."""
 
 
 async def evaluate(
@@ -77,6 +79,7 @@ async def evaluate(
             return outcome
         context.steers = True
         steered = await _evaluate_once(context, root, explain, search=search, skip=skip)
+        # The steered result wins if it places no fewer members, and takes less from the waiting gangs.
         is_better = len(steered.placed) >= len(outcome.placed) and await context.steering_cost(steered.placed) < cost
     except PluginError as error:
         return Outcome(root, OutcomeCode.ERROR, message=str(error))
@@ -94,13 +97,15 @@ async def _evaluate_once(
     try:
         outcome = await evaluation.root(root)
         if search and outcome.verdict is OutcomeCode.UNSCHEDULABLE:
-            searched = await search_for(context, root, evaluation.possible.get(id(root)))
+            # The search returns a placement, or the reason why it has found none.
+            searched = await search_for(context, root, places=evaluation.possible.get(id(root)))
             if isinstance(searched, Outcome):
                 # The search stops at the minimum and leaves it in the trial, so a greedy pass can add the surplus.
-                outcome = merged(searched, await evaluation.group(remainder(searched), (), keep=False))
+                surplus = await evaluation.group(remainder(searched), _EVERYWHERE, keep=False)
+                outcome = merged(searched, surplus)
             else:
                 outcome = replace(outcome, search=searched)
-    except (PinnedError, PluginError) as error:
+    except (PinnedError, PluginError) as error:  # PinnedError: scheduled members already violate a topology constraint
         return Outcome(root, OutcomeCode.ERROR, message=str(error))
     finally:
         context.trial.undo(mark)
@@ -119,13 +124,14 @@ class _Evaluation:
         self._explain = explain
         self._skip = skip
         self.has_skipped = False
+        """Whether `skip` took effect, so that some places may be left out or unexplained."""
         self.possible: dict[int, list[Region]] = {}
         """The places that counting has not ruled out, by the `id` of a group."""
 
     async def root(self, root: Tree) -> Outcome:
         """Evaluate a tree, and undo its placements in the trial."""
         mark = self._context.trial.mark()
-        outcome = await self.group(root, (), keep=False)
+        outcome = await self.group(root, _EVERYWHERE, keep=False)
         await self._undo(mark)
         return outcome
 
@@ -145,7 +151,7 @@ class _Evaluation:
             best = await self._in_all_places(group, places)
         if best is None:
             # A composite, or members that affect each other's filters, must be tried in the trial, place by place.
-            if not group.key:
+            if not group.key:  # without a topology key, the region is the only place
                 return await self._within(group, region)
             best = await self._best_outcome(group, await self._one_by_one(group, places), len(places))
         if keep:
@@ -166,14 +172,15 @@ class _Evaluation:
             return None
         outcome, _ = await self._tentative(group, place)
         if not outcome.placed or self._context.count_refused(outcome.placed):
-            return None
-        return replace(outcome, tried=_tried_records([outcome], {}))
+            return None  # nothing fits there, or a member would go to a candidate on which its bind has failed
+        return replace(outcome, tried=_tried_records([outcome], points={}))
 
     async def _in_all_places(self, leaf: Leaf, places: list[Region]) -> Outcome | None:
         """Evaluate a leaf in all places at once, without the trial. Return None if members must be tried one by one."""
         context = self._context
         if leaf.key and context.steers:
             return None  # steering compares domains by each member's candidate, which counting does not give
+        # A shape is a set of members that the plugins treat alike. A leaf with too few members needs no shapes.
         shapes = None if is_unresolvable(leaf) else await shapes_of(context, leaf.pending)
         if shapes is None:
             return None
@@ -184,7 +191,7 @@ class _Evaluation:
         )
         try:
             outcomes = await evaluator.outcomes()
-        except IncomparableError:
+        except IncomparableError:  # the score of one candidate depends on the others
             return None
         if leaf.key:
             best = await self._best_outcome(leaf, outcomes, len(places))
@@ -206,6 +213,7 @@ class _Evaluation:
             return [await self._tentative(group, place) for place in places]
         members = [item for leaf in leaves(group) for item in leaf.pending]
         possible_places = self.possible[id(group)] = await possible(self._context, group, places)
+        # `ranked` is None if the places have no order that allows stopping early.
         ranked = await best_first(self._context, members, possible_places, is_whole=is_all_or_nothing(group))
         # Explanations are costly, and only those of the first place are reported.
         self.has_skipped = True
@@ -257,13 +265,13 @@ class _Evaluation:
         if not feasible:
             first = outcomes[0]
             message = f"0/{place_count} placements are available, first placement status: {first.message}"
-            return replace(first, message=message, tried=_tried_records(outcomes, {}))
+            return replace(first, message=message, tried=_tried_records(outcomes, points={}))
         drawbacks = [await self._drawbacks(outcomes[index]) for index in feasible]
         least = min(drawbacks)
         feasible = [index for index, drawback in zip(feasible, drawbacks, strict=True) if drawback == least]
         if len(feasible) == 1:
-            return replace(outcomes[feasible[0]], tried=_tried_records(outcomes, {}))
-        scheduled = len(seats(group))
+            return replace(outcomes[feasible[0]], tried=_tried_records(outcomes, points={}))
+        scheduled = len(seats(group))  # the members that are assigned or reserved already
         finalists = [results[index] for index in feasible]
         points = await scores(
             self._context,
@@ -291,7 +299,7 @@ class _Evaluation:
         succeeded = 0
         left = len(group.children)
         children: list[Outcome] = []
-        so_far = prospect(group.minimum, succeeded, left)
+        so_far = prospect(group.minimum, succeeded, left)  # whether the minimum is reached, or can still be
         for child in group.children:
             if so_far is Prospect.HOPELESS:
                 break
@@ -312,14 +320,14 @@ def _tried_records(outcomes: list[Outcome], points: Mapping[int, int]) -> tuple[
     """Summarize the outcome of each place. `points` has the scores of the compared places, by index in `outcomes`."""
     return tuple(
         Tried(
-            outcome.region,
-            outcome.verdict,
-            outcome.found,
-            outcome.message,
-            outcome.refused[0] if outcome.refused else None,
-            outcome.blocker,
-            points.get(number),
-            outcome.children,
+            region=outcome.region,
+            verdict=outcome.verdict,
+            placed=outcome.found,
+            message=outcome.message,
+            first=outcome.refused[0] if outcome.refused else None,
+            blocker=outcome.blocker,
+            score=points.get(number),
+            children=outcome.children,
         )
         for number, outcome in enumerate(outcomes)
     )
@@ -334,7 +342,7 @@ def _as_failure(outcome: Outcome, verdict: OutcomeCode, message: str) -> Outcome
 def _composite_failure(group: Composite, region: Region, children: list[Outcome], left: int) -> Outcome:
     """Return the outcome of a composite of which too few children fit. `left` children were not tried."""
     succeeded = sum(child.fits for child in children)
-    message = short(group.minimum, succeeded, len(children) - succeeded, left)
+    message = short(group.minimum, scheduled=succeeded, unschedulable=len(children) - succeeded, left=left)
     message_for_children = f'ancestor composite pod group "{group.name}" is unschedulable'
     outcome = failed(
         group,
@@ -349,4 +357,5 @@ def _composite_failure(group: Composite, region: Region, children: list[Outcome]
     first_failed = next((child for child in children if not child.fits), None)
     if first_failed is None:
         return outcome
+    # `blocker` names the first leaf that failed: a leaf below the failed child, or that child itself.
     return replace(outcome, refused=first_failed.refused, blocker=first_failed.blocker or first_failed.group.name)

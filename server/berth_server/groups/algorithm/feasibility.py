@@ -31,14 +31,14 @@ def is_finished(group: Tree) -> bool:
     """Whether a group has only succeeded members, and so needs no domain."""
     below = list(leaves(group))
     has_succeeded = any(leaf.succeeded for leaf in below)
-    has_live_members = any(leaf.pending or leaf.seats for leaf in below)
+    has_live_members = any(leaf.pending or leaf.seats for leaf in below)  # waiting, or assigned or reserved
     return has_succeeded and not has_live_members
 
 
 def is_all_or_nothing(tree: Tree) -> bool:
     """Whether a group fits only if all its pending members do."""
     if isinstance(tree, Leaf):
-        return tree.needed >= len(tree.pending)
+        return tree.needed >= len(tree.pending)  # `needed` is what the minimum still lacks
     return tree.minimum >= len(tree.children) and all(map(is_all_or_nothing, tree.children))
 
 
@@ -46,4 +46,5 @@ def is_unresolvable(tree: Tree) -> bool:
     """Whether a group has too few members or children to reach its minimum, regardless of capacity."""
     if isinstance(tree, Leaf):
         return len(tree.pending) < tree.needed
-    return sum(not is_unresolvable(child) for child in tree.children) < tree.minimum
+    viable_children = sum(not is_unresolvable(child) for child in tree.children)
+    return viable_children < tree.minimum

@@ -64,7 +64,8 @@ async def fill(
         cycle = context.cycle(item)
         rows = context.rows(cycle.view, region)
         if start and item is leaf.pending[0]:
-            rows = rows[rows == cycle.view.columns.row_of_uid.get(start, -1)]
+            start_row = cycle.view.columns.row_of_uid.get(start, -1)  # -1 matches no row, if the candidate is gone
+            rows = rows[rows == start_row]
         codes = cycle.filter(rows)
         row = _choose(cycle, rows, codes)
         if row >= 0:
@@ -73,12 +74,13 @@ async def fill(
             context.trial.place(item, candidate, assumed)
             filled.placed.append(Placed(item, candidate, assumed))
         else:
-            filled.refused.append(Refused(item, explain(cycle, rows, codes, not filled.refused)))
-            if item.uid in leaf.required:
+            is_first_refusal = not filled.refused
+            filled.refused.append(Refused(item, explain(cycle, rows, codes, is_first_refusal)))
+            if item.uid in leaf.required:  # no other member can replace it, as with the master among workers
                 return replace(filled, prospect=Prospect.HOPELESS, left=filled.left - 1)
         filled.left -= 1
         filled.prospect = prospect(leaf.minimum, scheduled + len(filled.placed), filled.left)
-    if filled.prospect is Prospect.OPEN:
+    if filled.prospect is Prospect.OPEN:  # no member is left to try
         filled.prospect = Prospect.HOPELESS
     return filled
 
@@ -86,5 +88,6 @@ async def fill(
 def _choose(cycle: Cycle, rows: Rows, codes: Codes) -> int:
     """Return the row among `rows` that the item goes to, or -1 if none is feasible."""
     feasible = rows[codes == 0]
-    best = cycle.choose(codes) if len(rows) == len(cycle.view.columns) else cycle.score(feasible).best()
+    is_whole_pool = len(rows) == len(cycle.view.columns)  # `choose` has shortcuts, but needs a code for every row
+    best = cycle.choose(codes) if is_whole_pool else cycle.score(feasible).best()
     return chosen(cycle, best, feasible)  # a nomination, steering or an earlier refusal can override the scores

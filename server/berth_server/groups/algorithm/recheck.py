@@ -55,14 +55,15 @@ def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outco
     needed = {leaf.group.uid: leaf.group.minimum - len(leaf.placed) for leaf in placed_leaves(outcome)}
     regions = {leaf.group.uid: leaf.region for leaf in placed_leaves(outcome)}
     for leaf in leaves(outcome.group):
-        seats = Counter(
-            counted_seat(state, state.items[uid]) for uid in state.groups.linked(objects[leaf.uid]) - newly_placed
-        )
+        other_members = state.groups.linked(objects[leaf.uid]) - newly_placed
+        seats = Counter(counted_seat(state, state.items[uid]) for uid in other_members)
         del seats[None]  # members that are not scheduled, or are leaving
         succeeded = headcount(state, objects[leaf.uid]).succeeded if leaf.succeeded else 0
         has_too_few = seats.total() + succeeded < needed.get(leaf.uid, 0)
-        if has_too_few or seats.keys() - set(leaf.seats):
+        new_seats = seats.keys() - set(leaf.seats)
+        if has_too_few or new_seats:
             return False
+        # No seat is None by now; `or ""` is for the type checker. The empty region contains every candidate.
         if not all(_is_within(state, seat or "", regions.get(leaf.uid, ())) for seat in seats):
             return False
     return True
@@ -71,6 +72,7 @@ def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outco
 def _is_unchanged(state: ClusterState, group: Group, evaluated: Mapping[str, Group]) -> bool:
     """Whether a group still has the spec that was evaluated, and has gained no child since."""
     now = state.groups.get(group.uid)
+    # A write of the status changes the version too, so the comparison leaves the version out.
     if now is None or replace(now, version=group.version) != group:
         return False
     return all(child.uid in evaluated for child in state.groups.children(group))
@@ -100,10 +102,13 @@ def still_fit(
     """
     # Usually the plugins treat all members alike, and all are in one region. One pass then checks them together.
     region, first = members[0]
-    shapes = Shapes(context, first.item)
+    shapes = Shapes(context, first.item)  # a shape is a set of members that the plugins treat alike
     alike = list[Placed]()
     for own_region, member in members:
-        if own_region != region or not shapes.add(member.item) or len(shapes.distinct) > 1:
+        if own_region != region:
+            break
+        has_shape = shapes.add(member.item)  # False for a member that must be tried by itself
+        if not has_shape or len(shapes.distinct) > 1:
             break
         alike.append(member)
         if len(alike) == len(members) or must_pause():
@@ -123,12 +128,15 @@ def _all_fit(context: PlacementContext, shapes: Shapes, region: Region, alike: S
     kind = context.kinds.of(alike[0].item)
     view = context.trial.view(alike[0].item)
     if any(unjudged(kind, member.item, view, context.profile_of(member.item)) for member in alike):
-        return False
+        return False  # a member has a constraint that Berth cannot evaluate
+    # The members by row. A candidate that is gone gets the row -1, which is in no region.
     counts = Counter(shapes.view.columns.row_of_uid.get(member.candidate, -1) for member in alike)
     if not counts.keys() <= set(context.rows(shapes.view, region).tolist()):
         return False
     # Put all but one of its members on each row, and ask the filters whether the last one fits.
-    return not filter_after(shapes, np.array(list(counts)), np.array(list(counts.values())) - 1).any()
+    rows = np.array(list(counts))
+    all_but_one = np.array(list(counts.values())) - 1
+    return not filter_after(shapes, rows, all_but_one).any()
 
 
 def place_again(context: PlacementContext, region: Region, member: Placed, *, any_claims: bool = False) -> bool:
@@ -137,11 +145,14 @@ def place_again(context: PlacementContext, region: Region, member: Placed, *, an
     Unless `any_claims` is set, the member must also get the same volumes and devices. Raises PluginError.
     """
     cycle = context.cycle(member.item)
-    if recheck(context.kinds.of(member.item), cycle, member.candidate) is not None:
+    misfit = recheck(context.kinds.of(member.item), cycle, member.candidate)
+    if misfit is not None:
         return False
     row = cycle.view.columns.row_of_uid[member.candidate]
     assumed = cycle.reserve(row)
-    if row not in context.rows(cycle.view, region) or not (any_claims or assumed == member.assumed):
+    if row not in context.rows(cycle.view, region):
+        return False
+    if not any_claims and assumed != member.assumed:
         return False
     context.trial.place(member.item, member.candidate, assumed)
     return True
@@ -172,9 +183,11 @@ async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -
             # Leave out rejections by row-local filters, such as capacity. Later members cannot cause those, so they
             # show that the cluster has changed since the evaluation and must not be waived.
             row_local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
-            codes = cycle.filter_all(row)  # `reasons[code - 1]` is the (plugin, reason) of a code
-            codes_by_uid[member.item.uid] = tuple(
-                code for code in codes if cycle.profile.reasons[code - 1][0] not in row_local
-            )
+            waivable = []
+            for code in cycle.filter_all(row):
+                plugin_name, _reason = cycle.profile.reasons[code - 1]  # codes start at 1
+                if plugin_name not in row_local:
+                    waivable.append(code)
+            codes_by_uid[member.item.uid] = tuple(waivable)
         context.trial.place(member.item, member.candidate, member.assumed)
     return codes_by_uid

@@ -32,7 +32,10 @@ class Load(Mutable):
     """The resource usage that the placed members add to a topology domain."""
 
     amounts: dict[tuple[PoolKey, str, str], int] = msgspec.field(default_factory=dict)
-    """The amounts by (pool, resource whose capacity counts, resource under which use is recorded). See `Share`."""
+    """The amounts by (pool, resource whose capacity counts, resource under which use is recorded).
+
+    The two names can differ. For Pods, the use of cpu is a separate sum, with defaults for missing requests.
+    """
     member_by_pool: dict[PoolKey, Item] = msgspec.field(default_factory=dict)
     """One member for each pool of candidates. The trial needs a member to return a view of that pool."""
 
@@ -66,7 +69,8 @@ async def scores(context: PlacementContext, counts: Sequence[int], loads: Mappin
         await context.pause()
         views = {pool: context.trial.view(item) for pool, item in member_by_pool.items()}
         fullness += _fullness(context, views, chunk)
-    return [(count * MAX_SCORE // most if most else 0) + full for count, full in zip(counts, fullness, strict=True)]
+    count_scores = [count * MAX_SCORE // most if most else 0 for count in counts]
+    return [count_score + full for count_score, full in zip(count_scores, fullness, strict=True)]
 
 
 async def best_first(
@@ -80,15 +84,17 @@ async def best_first(
     resources, a place may score more with fewer members. Then no such order exists, and the result is None.
     """
     load = Load()
-    resources = set[Hashable]()
+    resource_sets = set[Hashable]()
     for chunk in chunks(members):
         await context.pause()
         for item in chunk:
             load.add(context, item)
-            resources.add((item.pool, *(share.resource for share in context.kinds.of(item).eligibility.shares(item))))
-    if len(resources) > 1 and not is_whole:
+            shares = context.kinds.of(item).eligibility.shares(item)  # the item's usage of each scored resource
+            resource_sets.add((item.pool, *(share.resource for share in shares)))
+    if len(resource_sets) > 1 and not is_whole:
         return None
-    points = await scores(context, [1] * len(places), dict.fromkeys(places, load))
+    equal_counts = [1] * len(places)  # every place is assumed to take all members, so only its utilization differs
+    points = await scores(context, equal_counts, dict.fromkeys(places, load))
     return [places[index] for index in sorted(range(len(places)), key=lambda index: -points[index])]
 
 
@@ -107,7 +113,7 @@ def _fullness(
         capacity_by_resource: dict[tuple[str, str], int] = {}
         for (pool, resource, use), amount in load.amounts.items():
             key = (pool.kind, resource)
-            (capacity, used) = totals[pool, resource, use]
+            capacity, used = totals[pool, resource, use]  # each has one entry for each domain
             use_by_resource[key] = use_by_resource.get(key, 0) + used[index] + amount
             capacity_by_resource[key] = capacity_by_resource.get(key, 0) + capacity[index]
         utilizations = [
@@ -123,16 +129,18 @@ def _totals(view: View, domains: Sequence[Rows], resource: str, use: str) -> tup
     """Return each domain's capacity of `resource` and usage of `use`. Candidates without `resource` are ignored."""
     rows = np.concatenate(domains)
     resources = view.columns.resources
-    edges = np.cumsum([0, *map(len, domains)])
+    edges = np.cumsum([0, *map(len, domains)])  # where each domain begins and ends in `rows`
     nothing = np.zeros(len(rows), np.int64)
     capacity = view.columns.capacity[resources[resource]][rows] if resource in resources else nothing
     used = view.used[resources[use]][rows] if use in resources else nothing
+    # The capacity is negative where a candidate does not list the resource.
     return _sums(np.maximum(capacity, 0), edges), _sums(np.where(capacity > 0, used, 0), edges)
 
 
 def _sums(values: Int64s, edges: Int64s) -> list[int]:
     """Return the sum of the values between each pair of adjacent edges, without overflow."""
     fits_int64 = int(values.max(initial=0)) * len(values) < _SAFE
+    # With the type `object`, numpy adds Python's integers, which have no limit.
     running = np.concatenate(([0], values)).cumsum(dtype=np.int64 if fits_int64 else object)
     sums: list[int] = np.diff(running[edges]).tolist()
     return sums

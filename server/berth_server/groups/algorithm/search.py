@@ -51,8 +51,14 @@ class _Layout(Frozen):
             yield from child.leaves()
 
 
-_Goal = tuple[str, bool]
-"""A count that the search must reach: the name of a leaf, and True for its required members or False for the rest."""
+class _Goal(NamedTuple):
+    """A count that the search must reach. Each leaf (PodGroup) has one for its required members, and one for the rest.
+
+    No other member can replace a *required* member, such as the one master among many workers.
+    """
+
+    leaf_name: str
+    is_required: bool
 
 
 class _Class(Mutable, eq=False):
@@ -67,7 +73,7 @@ class _Class(Mutable, eq=False):
     @property
     def goal(self) -> _Goal:
         """The count to which these members contribute."""
-        return self.leaf.name, self.members[0].uid in self.leaf.required
+        return _Goal(self.leaf.name, self.members[0].uid in self.leaf.required)
 
 
 _Move = tuple[_Class, str]
@@ -93,9 +99,10 @@ async def search(context: PlacementContext, root: Tree, places: Sequence[Region]
     searcher = _Searcher(context, root)
     if searcher.is_trivial:
         return SearchEnd.NOT_NEEDED
-    # `_places` treats these two kinds of root specially, so the caller's places would be wrong for them.
+    # `_places` has rules of its own for a root with too few members, and for one whose members have all succeeded. So
+    # the caller's places would be wrong for these.
     if places is None or is_unresolvable(root) or is_finished(root):
-        places = await possible(context, root, _places(context, root, ()))
+        places = await possible(context, root, _places(context, root, region=()))
     try:
         for layout in searcher.layouts(root, places):
             if placed := await searcher.place(layout):
@@ -121,11 +128,12 @@ class _Searcher:
         # the search would try all their orders. So they count only if a term can select them.
         one_of_each_pool = {member.pool: member for member in members}.values()
         labels_matter = not self._is_monotone or any(item.terms for item in members)
+        # `bears_anywhere` says whether any placed item has a term, which could select the members' labels.
         labels_matter = labels_matter or any(context.trial.view(item).bears_anywhere for item in one_of_each_pool)
         self._classes_by_leaf = {leaf.name: _classes(leaf, by_labels=labels_matter) for leaf in leaves(root)}
         """The members of each class, by the name of their leaf."""
-        # With two anti-affinity keys, one choice can block more candidates than another, so even equal members need
-        # the search.
+        # Equal, independent members need no search, unless they have several terms: with two anti-affinity keys, one
+        # choice can block more candidates than another.
         one_class = isinstance(root, Leaf) and len(self._classes_by_leaf[root.name]) == 1
         self.is_trivial = not members or (one_class and self._is_monotone and len(members[0].terms) <= 1)
         """True if the greedy pass was exact, so that no other order or choice of candidates can fit more members."""
@@ -168,8 +176,10 @@ class _Searcher:
             for alike in self._classes_by_leaf[leaf.name]
         ]
         # For each goal, how many members are still to be placed.
-        needed = {(leaf.name, True): len(leaf.required) for leaf, _ in layout.leaves()}
-        needed |= {(leaf.name, False): max(leaf.needed - len(leaf.required), 0) for leaf, _ in layout.leaves()}
+        needed: dict[_Goal, int] = {}
+        for leaf, _region in layout.leaves():
+            needed[_Goal(leaf.name, is_required=True)] = len(leaf.required)
+            needed[_Goal(leaf.name, is_required=False)] = max(leaf.needed - len(leaf.required), 0)
         trial = self._context.trial
         seen = set[Hashable]()
         # The depth is the number of members, so the search keeps its own stack instead of recursing. `stack` has the
@@ -188,7 +198,7 @@ class _Searcher:
                     trial.undo(mark)
                 continue
             chosen, candidate = move
-            item = chosen.members[len(chosen.candidates)]
+            item = chosen.members[len(chosen.candidates)]  # the first member of the class that is not placed yet
             chosen.candidates.append(candidate)
             # Members of a class are interchangeable, so many orders lead to one state. A known state is a dead end.
             state = tuple(tuple(sorted(alike.candidates)) for alike in classes)
@@ -207,7 +217,7 @@ class _Searcher:
         cycle = self._context.cycle(item)
         row = cycle.view.columns.row_of_uid.get(candidate)
         # If the candidate changed during a pause, the commit rejects the decision.
-        assumed = () if row is None or cycle.filter_one(row) else cycle.reserve(row)
+        assumed = cycle.reserve(row) if row is not None and cycle.filter_one(row) == 0 else ()
         self.has_assumed |= bool(assumed)
         self._context.trial.place(item, candidate, assumed)
         return Placed(item, candidate, assumed)
@@ -228,7 +238,8 @@ class _Searcher:
             feasible = rows[cycle.filter(rows) == 0]
             # With affinity or spread, a later member can make a rejected row feasible, so the bound must include it.
             usable = feasible if self._is_monotone else rows[passing(cycle, is_monotone=False)[rows]]
-            slack[alike.goal] += min(left, int(copies(cycle, left)[usable].sum()))
+            room_by_capacity = int(copies(cycle, left)[usable].sum())
+            slack[alike.goal] += min(left, room_by_capacity)
             if len(feasible):
                 uids = cycle.view.columns.uids
                 size = sum(amount for _, amount in cycle.item.requests)

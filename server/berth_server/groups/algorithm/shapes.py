@@ -45,6 +45,7 @@ class Shape:
     def __init__(self, cycle: Cycle) -> None:
         self.cycle = cycle
         amount_by_index: dict[int, int] = {}
+        # The `tally` has amounts that are summed up like requests, but that no capacity limits.
         for resource, amount in (*cycle.item.requests, *cycle.item.tally):
             index = cycle.view.columns.resources.get(resource)
             if index is not None and amount:
@@ -52,9 +53,11 @@ class Shape:
         self._asked = [(cycle.view.used[index], amount) for index, amount in amount_by_index.items()]
         """For each resource that a member uses: the array with the usage of all rows, and the member's amount."""
         self._steering = steering_of(cycle)
+        """The cost of each row that a waiting gang wants, or None if no gang wants any."""
         if self._steering is not None:
-            self._steering.conflicts()  # this reads the live state, so it cannot wait until `keys` needs it
+            self._steering.conflicts()  # fills its cache now, because the live state may change before `keys` runs
         self._repulsions = _repulsions(cycle)
+        """The filters that can predict how members repel each other, by name."""
         self._repelled = [
             (codes, codes.copy(), codes_with_member)
             for codes, codes_with_member in self._repulsions.values()
@@ -79,7 +82,8 @@ class Shape:
         if self.cycle.item.terms and not self._repulsions:
             return False  # the member has affinity terms, and no plugin can say how they affect its copies
         is_local = all(plugin.ROW_LOCAL or plugin.NAME in self._repulsions for plugin, _, _ in cycle_state.filters)
-        return is_local and (self._is_comparable or cycle_state.leader is None)
+        has_argmax_score = cycle_state.leader is not None  # a score that picks the best row itself, as for Runs
+        return is_local and (self._is_comparable or not has_argmax_score)
 
     @cached_property
     def _is_comparable(self) -> bool:
@@ -90,8 +94,10 @@ class Shape:
         """
         cycle_state = self.cycle.cycle_state
         if cycle_state.leading is not None:
-            return isinstance(cycle_state.leading[0], Comparable)
+            only_score, _prepared = cycle_state.leading
+            return isinstance(only_score, Comparable)
         active_scores = sum(prepared is not None for _, _, prepared in cycle_state.scores)
+        # A FIXED score does not depend on usage. A SCALED score is normalized by the scores of the other rows.
         simple_scores = sum(plugin.FIXED or not plugin.SCALED for plugin, _, _ in self._scores)
         return simple_scores + len(self._repeatable_scores) == active_scores
 
@@ -107,7 +113,7 @@ class Shape:
         # The item differs, for example in a Job's index label. It has this shape all the same if the plugins that apply
         # read equal values, and the plugins that skip the first member skip this item too.
         return self._class_keys_of(item) == self._class_keys and all(
-            guarded(plugin.NAME, plugin.prepare, item, view) is None for plugin in cycle_state.silent
+            guarded(plugin.NAME, plugin.prepare, item, view) is None for plugin in cycle_state.skipped
         )
 
     def add(self, rows: Rows | slice, counts: Int64s | None = None) -> None:
@@ -116,12 +122,13 @@ class Shape:
         `rows` must not contain duplicates. Sums are capped at MAX_UNITS.
         """
         for used, amount in self._asked:
+            # Each step is capped before it is computed, so that nothing overflows an int64.
             added = amount if counts is None else np.minimum(counts, MAX_UNITS // amount) * amount
             used[rows] = np.minimum(used[rows], MAX_UNITS - added) + added
         for codes, _, codes_with_member in self._repelled:
             before = codes[rows]
             added = codes_with_member[rows] if counts is None else np.where(counts > 0, codes_with_member[rows], 0)
-            codes[rows] = np.where(before, before, added)
+            codes[rows] = np.where(before, before, added)  # a row that is rejected already keeps its code
 
     def reset(self) -> None:
         """Undo the rejections that members have caused by repelling each other."""
@@ -154,7 +161,7 @@ class Shape:
                 raise IncomparableError
             keys = np.array(parts)
         if self._steering is not None:
-            keys = np.vstack((self._steering.costs()[rows], keys))
+            keys = np.vstack((self._steering.costs()[rows], keys))  # the cost decides before the scores do
         np.putmask(keys[0], rejected != 0, INFEASIBLE)
         return keys
 
@@ -172,7 +179,7 @@ class Shape:
         custom = self.cycle.profile.custom
         rejected = np.zeros(len(rows), np.uint8)
         for plugin, _, prepared in self.cycle.cycle_state.filters:
-            if plugin.NAME in custom:
+            if plugin.NAME in custom:  # a user's plugin may see only the rows that are still feasible
                 rejected |= on_feasible(plugin.filter, prepared, view, rows, rejected)
             else:
                 rejected |= guarded(plugin.NAME, plugin.filter, prepared, view, rows)
@@ -186,18 +193,19 @@ class Shape:
                 total += on_feasible(plugin.score, prepared, self.cycle.view, rows, rejected) * weight
             elif not plugin.SCALED:
                 raw = guarded(plugin.NAME, plugin.score, prepared, self.cycle.view, rows)
-                total += guarded(plugin.NAME, plugin.scale, raw, 0, 0) * weight
+                total += guarded(plugin.NAME, plugin.scale, raw, 0, 0) * weight  # an unscaled score ignores the bounds
         return total
 
     @cached_property
     def _scores(self) -> list[tuple[IncrementalScore, int, Prepared]]:
         """The IncrementalScores that apply to the members, each with its weight and its prepared value."""
-        both = zip(self.cycle.profile.patched, self.cycle.cycle_state.scores, strict=True)
+        # `incremental` has each score plugin whose result for a row depends on that row alone, and None for any other.
+        both = zip(self.cycle.profile.incremental, self.cycle.cycle_state.scores, strict=True)
         return [(plugin, weight, prepared) for plugin, (_, weight, prepared) in both if plugin and prepared is not None]
 
     @cached_property
     def _repeatable_scores(self) -> list[tuple[Score, Prepared]]:
-        """The scores of the Repeatable plugins, which members do not change."""
+        """The scores of the plugins in `_repulsions`. Placing a member does not change these scores."""
         scores = self.cycle.cycle_state.scores
         return [(plugin, prepared) for plugin, _, prepared in scores if plugin.NAME in self._repulsions]
 
@@ -211,7 +219,7 @@ class Shape:
             guarded(plugin.NAME, self.cycle.profile.repeatable[plugin.NAME].copy_key, item, self.cycle.view)
             if plugin.NAME in self._repulsions
             else guarded(plugin.NAME, plugin.class_key, item)
-            for plugin in self.cycle.cycle_state.speaking
+            for plugin in self.cycle.cycle_state.active
         ]
 
 
@@ -238,15 +246,18 @@ class Shapes:
         self._by_requests: dict[Hashable, list[int]] = {}
         """The indexes in `distinct`, by the requests of the shape, so that a member is compared with few shapes."""
         self.view = cycle.view.detached()
+        """A view with a private copy of the pool's usage, to which the shapes add their members."""
         self._base = self.view.used.copy()
         """The usage without any member."""
         self.distinct: list[Shape] = []
+        """The shapes, in the order of their first members."""
         self.of_member: list[int] = []
         """The index in `distinct` of each member's shape, in member order."""
 
     def add(self, item: Item) -> bool:
         """Classify the next member. Return False if the members must be tried one by one. Raises PluginError."""
         is_like_first = item.pool == self.view.pool.key and self._context.profile_of(item) is self._profile
+        # A member with a place of its own, such as a nomination, is unlike the members that look the same.
         index = self._index(item) if is_like_first and not self._context.has_own_place(item) else None
         if index is None:
             return False

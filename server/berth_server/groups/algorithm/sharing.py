@@ -27,23 +27,23 @@ async def fill_sharing(context: PlacementContext, leaf: Leaf, region: Region, ex
     """Like `filling.fill`, with the retries. If all retries fail, the result is that of the first try."""
     mark = context.trial.mark()
     first_try = await fill(context, leaf, region, explain)
-    if (
-        first_try.prospect is Prospect.ENOUGH
-        or not first_try.refused
-        or not any(member.assumed for member in first_try.placed)
-    ):
-        return first_try
+    if first_try.prospect is Prospect.ENOUGH:
+        return first_try  # the group has reached its minimum
+    if not first_try.refused:
+        return first_try  # the group has too few members, which no other choice can change
+    if not any(member.assumed for member in first_try.placed):
+        return first_try  # no member has chosen a volume or a device
     context.trial.undo(mark)
     # A claim is shared if a member that was refused would use it too. Evaluating that member alone reveals its claims.
     refused = first_try.refused[0].item
-    best_for_refused = _best_first(context, refused, region)[:1]
+    best_for_refused = _best_first(context, refused, region)[:1]  # empty if it fits nowhere even alone
     shared = {assumption.claim for uid in best_for_refused for assumption in _assumed(context, refused, uid)}
     chooser = next((member for member in first_try.placed if _choice(member.assumed, shared)), None)
     if chooser is None:
         return first_try
     # The chooser goes first, so that its candidate decides the claim. Candidates that give the same choice are skipped.
     reordered = replace(leaf, pending=(chooser.item, *(item for item in leaf.pending if item is not chooser.item)))
-    tried = {(), _choice(chooser.assumed, shared)}
+    tried = {(), _choice(chooser.assumed, shared)}  # () is the choice on a candidate where the chooser no longer fits
     steps = STEPS + 2 * len(leaf.pending)
     for uid in _best_first(context, chooser.item, region):
         await context.pause()
@@ -73,7 +73,9 @@ def _assumed(context: PlacementContext, item: Item, candidate: str) -> Assumptio
     """Return the volumes and devices that the item would get on a candidate, or () if it does not fit there."""
     cycle = context.cycle(item)
     row = cycle.view.columns.row_of_uid.get(candidate)
-    return () if row is None or cycle.filter_one(row) else cycle.reserve(row)
+    if row is None or cycle.filter_one(row) != 0:
+        return ()
+    return cycle.reserve(row)  # this only chooses, and changes no state
 
 
 def _choice(assumed: Assumptions, shared: AbstractSet[ClaimKey]) -> Assumptions:

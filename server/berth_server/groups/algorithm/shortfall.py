@@ -32,16 +32,18 @@ def leaf_outcome(
 ) -> Outcome:
     """Return the outcome of a PodGroup in one region, where `found` members fit and `unschedulable` members did not.
 
-    The outcome does not list the placements.
+    The outcome does not list the placements. `refused` has the members that did not fit, or only the first of them.
     """
     if refused and refused[0].item.uid in leaf.required:
-        # No other member can replace a required one, so the group fails here, as it does in `filling`. Count only the
-        # members before the refused one.
+        # No other member can replace a required one, such as the master among workers. So the group fails at this
+        # member, and only the members before it count as found.
         found = next(number for number, item in enumerate(leaf.pending) if item.uid == refused[0].item.uid)
         unschedulable = 1
         refused = refused[:1]
-    scheduled = leaf.minimum - leaf.needed + found
+    counted_already = leaf.minimum - leaf.needed  # the part of the minimum that needs no pending member
+    scheduled = counted_already + found
     if scheduled >= leaf.minimum:
         return Outcome(leaf, OutcomeCode.FITS, region, found=found, refused=refused)
-    message = short(leaf.minimum, scheduled, unschedulable, len(leaf.pending) - found - unschedulable)
+    not_evaluated = len(leaf.pending) - found - unschedulable
+    message = short(leaf.minimum, scheduled, unschedulable, not_evaluated)
     return failed(leaf, message, region, found=found, refused=refused)

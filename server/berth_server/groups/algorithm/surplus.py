@@ -22,6 +22,7 @@ def _with_members_scheduled(group: Tree, placed: Mapping[int, str]) -> Tree:
         return replace(group, children=tuple(_with_members_scheduled(child, placed) for child in group.children))
     seats = (placed[id(item)] for item in group.pending if id(item) in placed)
     pending = tuple(item for item in group.pending if id(item) not in placed)
+    # `required` has the pending members that must be placed, so those that are placed now drop out.
     required = group.required.intersection(item.uid for item in pending)
     return replace(group, pending=pending, seats=(*group.seats, *seats), required=required)
 
@@ -29,7 +30,8 @@ def _with_members_scheduled(group: Tree, placed: Mapping[int, str]) -> Tree:
 def merged(minimum: Outcome, surplus: Outcome) -> Outcome:
     """Combine the outcome of a tree's minimum with the outcome of its `remainder`."""
     if not minimum.fits:
-        return replace(surplus, group=minimum.group)  # a child that the search has left out
+        # The search has left this child out, so only the greedy pass has a result for it.
+        return replace(surplus, group=minimum.group)
     if not surplus.fits:
         return minimum
     placed = minimum.placed + surplus.placed

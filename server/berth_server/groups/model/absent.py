@@ -39,8 +39,10 @@ def count_absent(
 
     `jobs`, `live` and `ended` are the Jobs and the members of that run.
     """
-    if len(live) >= group.minimum or not any(map(is_operated, live)):
+    if len(live) >= group.minimum:
         return 0
+    if not any(map(is_operated, live)):
+        return 0  # only a controller other than a Job can leave members absent
     waiting = [item for item in live if not item.assigned]
     if not all(map(is_operated, waiting)):
         return 0  # a waiting Pod of a Job, or one without a controller, needs the whole minimum
@@ -48,9 +50,9 @@ def count_absent(
     workloads = {item.owners[:1] for item in waiting}
     own_ended = [item for item in ended if item.owners[:1] in workloads]
     if _shows_start(group, live, waiting):
-        retries = 0
+        retries = 0  # a live member shows the start
     elif _shows_start(group, own_ended, waiting):
-        retries = _count_retries(group, ended)
+        retries = _count_retries(group, ended)  # only an ended member shows the start
     else:
         return 0
     expected = max(_count_expected(state, group, jobs, live), retries)
@@ -62,12 +64,14 @@ def _shows_start(group: Group, members: Iterable[Item], waiting: Sequence[Item])
     controllers_of_waiting = {item.owner_uid for item in waiting}
     workloads_of_waiting = {item.owners[:1] for item in waiting}
     for member in members:
-        if not member.assigned or member.terminating or member.eviction_mark:
+        if not member.assigned:
+            continue
+        if member.terminating or member.eviction_mark:  # the mark announces the eviction of the whole gang
             continue  # a gang that is being evicted will need its whole minimum again
         if member.uid in controllers_of_waiting:
             continue  # a Spark driver runs before it creates the executors
         # A Pod of another workload that declares a lower minimum may have started without the rest of this gang.
-        own_minimum = member.declaration.minimum if member.declaration else 0
+        own_minimum = member.declaration.minimum if member.declaration else 0  # 0 means that it declares none
         started_with_fewer = 0 < own_minimum < group.minimum
         if member.owners[:1] in workloads_of_waiting or not started_with_fewer:
             return True
@@ -82,17 +86,24 @@ def _count_retries(group: Group, ended: Sequence[Item]) -> int:
     """
     last_created = max(item.arrival for item in ended)
     failed = [item for item in ended if not item.succeeded and owner_of(item).is_custom]
-    owed = sum(item.ended is None or item.ended > last_created or item.arrival == last_created for item in failed)
+    owed = sum(not _may_have_been_replaced(item, last_created) for item in failed)
     succeeded = sum(item.succeeded for item in ended)
     if owed + succeeded < group.minimum:
         return 0  # some Pods of the minimum have been deleted, and those may have been the replacements
     return owed
 
 
+def _may_have_been_replaced(failed: Item, last_created: int) -> bool:
+    """Whether another Pod, created at `last_created`, came after the end of a failed Pod, and so may be its retry."""
+    if failed.arrival == last_created:
+        return False  # the failed Pod is itself among the newest
+    return failed.ended is not None and failed.ended <= last_created
+
+
 def _count_expected(state: ClusterState, group: Group, jobs: Sequence[JobProgress], live: Sequence[Item]) -> int:
     """Count the members that exist or that a controller has announced, by the table at the top of this file."""
-    members = [state.items[uid] for uid in state.groups.linked(group)]
-    expected = Counter(map(revision_name, live))  # by the `Kind/name` of the controller
+    members = [state.items[uid] for uid in state.groups.linked(group)]  # all members, in any phase
+    expected = Counter(map(revision_name, live))  # by the `Kind/name` of the direct controller, as `title` is
     # A StatefulSet whose Pods are all being deleted has no live member, but it will replace them.
     for owner in set(map(owner_of, members)):
         expected[owner.title] = max(expected[owner.title], owner.replicas(state.related, group.namespace))

@@ -87,6 +87,7 @@ class _Members(Mutable):
     """The members that count as scheduled or may be placed, now or after a delay."""
     ended: list[Item] = msgspec.field(default_factory=list)
     waves: list[Wave] = msgspec.field(default_factory=list)
+    """For each run, the members that must start together. `Roster.waves` fills this in on first use."""
 
 
 class Roster:
@@ -127,7 +128,10 @@ class Roster:
                 self.gated.append(item)
             else:
                 members.live.append(item)
-                (members.pending if self._takes_part(item) else self.aside).append(item)
+                if self._takes_part(item):
+                    members.pending.append(item)
+                else:
+                    self.aside.append(item)  # it cannot be placed now, as during a retry delay
 
     def waves(self, leaf: Group) -> list[Wave]:
         """Return the wave of each run in a PodGroup, in the order of trying. Call this after the last `add`."""
@@ -142,7 +146,7 @@ class Roster:
         return next((wave for wave in others if any(item.uid == self._member_uid for item in wave.live)), first)
 
     def runs(self) -> list[list[str]]:
-        """Return `ReadyTree.runs`."""
+        """Return the UIDs of each run's pending members, for the PodGroups in which runs overlap."""
         runs = []
         for members in self.groups.values():
             if len(members.waves) > 1:
@@ -210,15 +214,17 @@ def _tree(state: ClusterState, group: Group, roster: Roster) -> Tree:
     uids_of_run = {item.uid for item in wave.live}
     pending = [item for item in members.pending if item.uid in uids_of_run]
     roster.aside += [item for item in members.pending if item.uid not in uids_of_run]
-    # Sort by priority, then age, then name. Stable sorts are faster than one sort by tuples.
+    # Sort by priority, then age, then name. Stable sorts, the least important key first, are faster than tuples.
     for key in ("kind", "name", "arrival"):
         pending.sort(key=attrgetter(key))
     pending.sort(key=attrgetter("own_priority"), reverse=True)
-    if required := _required(state, group, wave, pending, has_other_runs=len(uids_of_run) < len(members.live)):
+    has_other_runs = len(uids_of_run) < len(members.live)
+    if required := _required(state, group, wave, pending, has_other_runs=has_other_runs):
         pending.sort(key=lambda item: item.uid not in required)  # the required members go first
+    minimum = group.minimum - wave.absent  # nobody will create the absent members
     # Succeeded members only make up for missing ones. A later wave that is complete is still placed all or nothing.
-    minimum = group.minimum - wave.absent
-    succeeded = min(wave.excused, max(minimum - len(members.seats) - len(pending), 0))
+    missing_members = max(minimum - len(members.seats) - len(pending), 0)
+    succeeded = min(wave.excused, missing_members)  # `excused` is how many succeeded members may count
     seats = tuple(sorted(members.seats))
     return Leaf(group.name, minimum, tuple(pending), seats, group.key, group.uid, succeeded, required)
 
@@ -244,7 +250,8 @@ def _required(
         # The placed members of other runs are among the leaf's seats, because they fix the domain. But they must not
         # make up the minimum of this run, so require enough of its own members.
         spare = [item.uid for item in pending if item.uid not in required]
-        required.update(spare[: max(group.minimum - wave.absent - len(seated) - len(required), 0)])
+        still_lacking = max(group.minimum - wave.absent - len(seated) - len(required), 0)
+        required.update(spare[:still_lacking])
     return frozenset(required)
 
 
@@ -324,7 +331,7 @@ def missing(state: ClusterState, root: Group, count: Callable[[Group], Count]) -
     message = f"{root.title} has {present} of {root.minimum} {what}"
     if counted.absent:
         message += f", and needs {root.minimum - counted.absent} because it has started"
-    if root.hint:
+    if root.hint:  # why the members may never come, with the fix
         return f"{message}; {root.hint}"
     if field := _field_to_lower(state, root):
         return (
@@ -341,16 +348,16 @@ def _field_to_lower(state: ClusterState, group: Group) -> str:
     """
     waiting = []
     for item in filter(is_waiting, map(state.items.__getitem__, state.groups.linked(group))):
-        if not is_operated(item):
+        if not is_operated(item):  # it has no controller, or a Job
             return ""  # for a large Job, this ends the loop at its first waiting Pod
         waiting.append(item)
     if not waiting:
         return ""
-    if not group.source:
+    if not group.source:  # a PodGroup of the Workload API, and not a declared gang
         return "minCount in the PodGroup"
     annotated = max((item.declaration.minimum for item in waiting if item.declaration), default=0)
     one_of_each_controller = {item.owner_uid: item for item in waiting}.values()
-    is_custom = any(owner_of(item).is_custom for item in one_of_each_controller)
+    is_custom = any(owner_of(item).is_custom for item in one_of_each_controller)  # a kind that Berth does not watch
     return field_of_minimum(group.source, group.minimum, annotated=annotated, is_custom=is_custom)
 
 
@@ -362,10 +369,12 @@ def _missing_of_task(root: Group, roster: Roster) -> str:
     if not root.tasks:
         return ""
     wave = roster.wave(root)
-    for task, count in (short_tasks(root, wave.live) - wave.excused_by_task).items():
+    lacking_by_task = short_tasks(root, wave.live) - wave.excused_by_task  # succeeded members make up for some
+    for task, count in lacking_by_task.items():
         wanted = dict(root.tasks)[task]
         field = "minTaskMember or subGroupPolicy"
-        return f"{root.title} has {wanted - count} of the {wanted} members with {TASK}={task[:63]} in {field}"
+        label_value = task[:63]  # Kubernetes allows no longer value
+        return f"{root.title} has {wanted - count} of the {wanted} members with {TASK}={label_value} in {field}"
     return ""
 
 

@@ -53,13 +53,14 @@ def uid_of(namespace: str, name: str) -> str:
 
 def stored_group(related: _RelatedObjects, source: str, namespace: str, name: str) -> Related | None:
     """Return another project's PodGroup, whose value is a Declaration, or None if Berth has none of that name."""
-    followed = FOREIGN_GROUPS.get(source)
+    followed = FOREIGN_GROUPS.get(source)  # the project's resource of PodGroups; None if the source is Berth's label
     return None if followed is None else related.get((BasePod.kind, followed.kind, namespace, name))
 
 
 def _is_unavailable(related: _RelatedObjects, source: str) -> bool:
     """Return True if listing this source's PodGroups fails, so that the terms of their gangs are unknown for now."""
     followed = FOREIGN_GROUPS.get(source)
+    # The state has a FORBIDDEN marker for a resource that it cannot list. A true value means a failure, not a denial.
     marker = None if followed is None else related.get((BasePod.kind, FORBIDDEN, "", followed.kind))
     return marker is not None and bool(marker.value)
 
@@ -86,7 +87,7 @@ def field_of_minimum(source: str, minimum: int, *, annotated: int, is_custom: bo
     `annotated` is the minimum in the annotation of the gang's Pods. `is_custom` is True if the Pods have a controller
     of a kind that Berth does not watch, such as a RayCluster.
     """
-    if annotated < minimum and source != LABEL:
+    if annotated < minimum and source != LABEL:  # the minimum comes from the other project's PodGroup
         return "minMember in the PodGroup"
     if is_custom:
         return f"the annotation {MIN_COUNT} of the waiting Pods and of their template"
@@ -105,7 +106,8 @@ def run_uid(namespace: str, gang: str, founder: WorkloadStart) -> str:
 
 def earlier_run_name(gang: str, founder: WorkloadStart) -> str:
     """Return the name for the group of a run that is not the latest. The latest run has the gang's own name."""
-    return f"{gang[:240]}{RUN_INFIX}{uid_of(*founder)[:8]}"
+    run_id = uid_of(founder.workload, founder.token)[:8]
+    return f"{gang[:240]}{RUN_INFIX}{run_id}"  # at most 253 characters, the limit of an object's name
 
 
 def declared_group(
@@ -118,14 +120,16 @@ def declared_group(
     # Members that have ended describe an earlier wave, unless no others are left.
     members = _up_to_date(related, namespace, [member for member in run.members if member.is_live] or run.members)
     gang = members[0].declaration.name if members else name
-    sources = _sources(members) or [given.source if given and not members else LABEL]
-    pod_group = given if given and given.source == sources[0] else _pod_group(related, sources[0], namespace, gang)
+    default_source = given.source if given and not members else LABEL  # a manifest may have a PodGroup without Pods
+    sources = _sources(members) or [default_source]
+    source = sources[0]  # `_refusal` reports it if there are several
+    pod_group = given if given and given.source == source else _pod_group(related, source, namespace, gang)
     annotated = _newest_terms(members)
     whole_jobs = _whole_jobs(related, run, members)
     minimum = max(pod_group.minimum, annotated.minimum, whole_jobs.minimum)
     refusal = pod_group.refusal or _refusal(members, sources) or whole_jobs.refusal
-    is_awaited = _is_awaited(related, pod_group, given, sources[0])
-    refusal = _deciding_refusal(members, refusal, sources[0], minimum, is_awaited=is_awaited)
+    is_awaited = _is_awaited(related, pod_group, given, source)
+    refusal = _deciding_refusal(members, refusal, source, minimum, is_awaited=is_awaited)
     # The group gets the lowest priority of its members, so that no member gains the right to evict by joining. A
     # member's own priority still protects it from eviction.
     priority = min((member.priority for member in members), default=0)
@@ -136,18 +140,18 @@ def declared_group(
         namespace=namespace,
         name=name,
         version=0,
-        minimum=minimum or 1,
+        minimum=minimum or 1,  # 0 means that nothing states a minimum
         gang=minimum > 1,
         key=pod_group.key or annotated.key,
         priority=priority,
         has_priority=False,
         all_together=(pod_group.disruption_mode or annotated.disruption_mode) == "all",
         arrival=arrival,
-        source=sources[0],
+        source=source,
         refusal=refusal,
         jobs=_job_names(run),
         tasks=_tasks(pod_group, members),
-        hint=_hint(run, members, sources[0], minimum),
+        hint=_hint(run, members, source, minimum),
     )
 
 
@@ -188,7 +192,8 @@ def _deciding_refusal(
 
 def _is_awaited(related: _RelatedObjects, pod_group: Declaration, given: Declaration | None, source: str) -> bool:
     """Return True if the members name a PodGroup that Berth has not seen yet, or cannot read at the moment."""
-    if not pod_group.minimum and not pod_group.refusal and source != LABEL:
+    is_unseen = not pod_group.minimum and not pod_group.refusal  # `_pod_group` has returned empty terms
+    if is_unseen and source != LABEL:
         return True
     return pod_group is not given and _is_unavailable(related, source)
 
@@ -209,7 +214,7 @@ def _up_to_date(related: _RelatedObjects, namespace: str, members: list[Membersh
         else:
             current.append(member)
     for pods in pods_by_workload.values():
-        _, terms = max((_ranked_terms(related, namespace, pod) for pod in pods), key=itemgetter(0))
+        _newest_key, terms = max((_ranked_terms(related, namespace, pod) for pod in pods), key=itemgetter(0))
         current += [pod._replace(declaration=terms) for pod in pods]
     return current
 
@@ -221,10 +226,13 @@ def _ranked_terms(related: _RelatedObjects, namespace: str, pod: Membership) -> 
     """
     controller = pod.owner.stored(related, namespace)
     terms = pod.declaration
+    # `controller.gang` has the terms of the controller's template.
     if controller is not None and controller.gang is not None and controller.gang.name == terms.name:
         terms = replace(controller.gang, accepts_split=terms.accepts_split, hint=terms.hint)
     # A controller that the watch has not shown yet is newer than every controller that the watch has shown.
-    return (controller is None, terms.revision, pod.arrival, terms.minimum, repr(terms)), terms
+    # The last two parts only break ties, so that the result does not depend on the order of the Pods.
+    sort_key = (controller is None, terms.revision, pod.arrival, terms.minimum, repr(terms))
+    return sort_key, terms
 
 
 def _whole_jobs(related: _RelatedObjects, run: GangRun, members: Collection[Membership]) -> Declaration:
@@ -246,13 +254,16 @@ def _whole_jobs(related: _RelatedObjects, run: GangRun, members: Collection[Memb
 def _hint(run: GangRun, members: Collection[Membership], source: str, minimum: int) -> str:
     """Return `Group.hint`: why the run may never get its missing members, with the fix. "" if no reason is known."""
     hints = {member.declaration.hint for member in members}
-    if hints and "" not in hints:
-        return min(hints)
-    if run.copy_of:
+    every_member_has_hint = bool(hints) and "" not in hints
+    if every_member_has_hint:
+        return min(hints)  # any will do, but the choice must be stable
+    if run.copy_of:  # the run's workload repeats an earlier one, as a second RayCluster does
         field = field_of_minimum(source, minimum, annotated=_newest_terms(members).minimum, is_custom=True)
         cause = f"{run.starts[0].workload} looks like a copy of {run.copy_of}, so it needs a minimum of its own"
         return f"{cause}: if it has all its Pods, lower {field} to their number"
-    if len(run.jobs) == len(run.starts) == 1 and not run.is_presumed_whole and run.size < minimum:
+    is_single_job = len(run.jobs) == len(run.starts) == 1
+    # A run is presumed whole if further Jobs may still come, as those of a JobSet do.
+    if is_single_job and not run.is_presumed_whole and run.size < minimum:
         job = run.jobs[0]
         return f"{job.owner.title} runs only {job.size} at once: lower the minimum, unless another workload is to join"
     return ""
@@ -289,7 +300,8 @@ def _newest_terms(members: Collection[Membership]) -> Declaration:
     for field in _ANNOTATIONS:
         stated = [(member.arrival, value) for member in members if (value := getattr(member.declaration, field))]
         if stated:
-            _, terms[field] = max(stated)
+            _arrival, newest_value = max(stated)
+            terms[field] = newest_value
     return Declaration(**terms)
 
 
@@ -304,7 +316,8 @@ def _refusal(members: Collection[Membership], sources: list[str]) -> str:
     if refusals := [declaration.refusal for declaration in waiting if declaration.refusal]:
         return min(refusals)
     for field, annotation in _ANNOTATIONS.items():
-        if len({getattr(declaration, field) for declaration in waiting} - {0, ""}) > 1:
+        stated_values = {getattr(declaration, field) for declaration in waiting} - {0, ""}  # 0 and "" mean unset
+        if len(stated_values) > 1:
             return f"its waiting members differ in the annotation {annotation}: give them the same value"
     return ""
 

@@ -44,19 +44,22 @@ def drafted_group(
     new_pods_by_owner = Counter(member.owner for member in added)
     jobs = _drafted_jobs(added)
     gang = next((member.declaration.name for member in members), name)
+    # The terms of the gang's PodGroup: from the manifests, or else from the PodGroup in the cluster.
     terms = pod_group or Declaration(
         minimum=stored_minimum(state.related, namespace, gang, members),
         key=stored_key(state.related, namespace, gang, members),
     )
-    drafted_run = GangRun()
     live_pods = new_pods_by_owner + _count_live(stored, replaced)
     runs = runs_of(
         state, namespace, gang, members, terms.minimum, jobs, live_pods=live_pods, placed=_placed(kept), key=terms.key
     )
+    # Merge the runs that have a controller of the manifests. If the manifests have no Pod, merge all runs.
+    drafted_run = GangRun()
     for run in runs:
         if not added or not run.owners.isdisjoint(new_pods_by_owner):
             drafted_run.absorb(run)
     owners = drafted_run.owners
+    # The `Kind/name` of the controllers of the other runs. Their ended Pods must not count for this run.
     other_controllers = frozenset(
         revision_name(item) for item in kept if item.declaration and owner_of(item) not in owners
     )
@@ -84,9 +87,10 @@ def _placed(stored: Sequence[Item]) -> dict[GangOwner, list[str]]:
 
 
 def _memberships_of_manifests(new: Sequence[Item], stored: Sequence[Item]) -> list[Membership]:
-    """Describe the new members. The controller in a manifest has no UID, so it is matched by its name.
+    """Return the facts about the new members that affect their gang.
 
-    If a controller of that name has live members, the manifest counts as an update of that controller.
+    The controller in a manifest has no UID, so it is matched by its name. If a controller of that name has live
+    members, the manifest counts as an update of that controller.
     """
     existing = {member.owner.title: member.owner for member in map(membership_of, stored) if member and member.is_live}
     return [
@@ -99,7 +103,11 @@ def _drafted_jobs(added: Sequence[Membership]) -> dict[GangOwner, JobProgress]:
     """Return each Job among the owners as if it had just been created, with as many Pods as the manifests give it."""
     sizes = Counter(member.owner for member in added)
     now = max((member.arrival for member in added), default=0)
-    return {owner: JobProgress("", owner, size, created=now) for owner, size in sizes.items() if owner.is_job}
+    return {
+        owner: JobProgress(target="", owner=owner, size=size, created=now)  # no lookup needs the name of its group
+        for owner, size in sizes.items()
+        if owner.is_job
+    }
 
 
 def _detached(member: Membership) -> Membership:

@@ -64,15 +64,17 @@ def headcount(state: ClusterState, group: Group) -> Headcount:
     if group.kind != POD_GROUP:
         children = state.groups.children(group)
         return _of_children(group, [headcount(state, child) for child in children])
-    wave = next_wave(state, group)
+    wave = next_wave(state, group)  # `wave.live` has the members that are neither finished nor leaving
     assigned_or_reserved = [item for item in wave.live if item.holds_capacity or item.uid in state.reserved]
     active = sum(item.holds_capacity for item in assigned_or_reserved)
     # A Job takes a moment to replace a Pod that has succeeded, and the group must not look degraded meanwhile. So all
-    # successes count while every live member is assigned. Otherwise only those count that `wave` excuses.
+    # successes (`done`) count while every live member is assigned. Otherwise a success counts (`excused`) only if it
+    # does not stand in for a Pod that a Job will still run.
     succeeded = wave.done if active == len(wave.live) else wave.excused
     # With Volcano's minTaskMember, spare workers do not make up for a missing master. So raise the minimum by what the
     # tasks lack.
-    lacking = (short_tasks(group, assigned_or_reserved) - wave.excused_by_task).total()
+    lacking_by_task = short_tasks(group, assigned_or_reserved) - wave.excused_by_task
+    lacking = lacking_by_task.total()
     minimum = max(group.minimum, len(assigned_or_reserved) + succeeded + lacking) if lacking else group.minimum
     return Headcount(
         minimum=minimum,
@@ -89,12 +91,14 @@ def next_wave(state: ClusterState, group: Group) -> Wave:
     members = [state.items[uid] for uid in state.groups.linked(group)]
     live = [item for item in members if item.stage is not Stage.TERMINAL and not is_leaving(state, item)]
     ended = [item for item in members if item.stage is Stage.TERMINAL]
-    return waves_of(state, group, live, ended)[0]
+    first_wave, *_later = waves_of(state, group, live, ended)
+    return first_wave
 
 
 def _of_children(group: Group, children: list[Headcount]) -> Headcount:
     """Return the Headcount of a composite from those of its children."""
     there = sum(child.enough for child in children)
+    # A child that reaches its minimum only with its absent members counts as absent itself.
     shrunk = sum(child.may_bind and not child.enough_soon for child in children)
     return Headcount(
         minimum=group.minimum,

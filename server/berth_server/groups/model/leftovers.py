@@ -27,26 +27,31 @@ def gone_owners(state: ClusterState, namespace: str, members: Sequence[Membershi
     Their Pods only wait for the garbage collector. `members` must include the oldest member of each controller.
     """
     by_age = sorted(members, key=lambda member: (member.arrival, member.waits, member.owner))
+    # An ordered set, oldest first. Pods without a controller, and manifests, have an owner without a UID.
     owners = dict.fromkeys(member.owner for member in by_age if member.owner.uid and not member.owner.is_job)
     stored = {owner: found for owner in owners if (found := owner.stored(state.related, namespace))}
     # A controller that Berth has not seen counts as deleted only if Berth has seen another of the same kind.
     seen_kinds = {owner.kind for owner in stored}
     newest_uid_by_title: dict[str, str] = {}
 
+    def is_superseded(title: str, uid: str) -> bool:
+        """Whether another UID was met first under this `Kind/name`. If none was, this UID is noted as the newest."""
+        return newest_uid_by_title.setdefault(title, uid) != uid
+
     def is_gone(owner: GangOwner) -> bool:
-        if owner.kind == BasePod.kind:
+        if owner.kind == BasePod.kind:  # as a Spark driver owns its executors
             return owner.uid not in state.items
         if owner not in stored:
             # NAMESAKE marks a kind that only shares the name of a watched kind, as OpenKruise's StatefulSet does.
             is_watched = owner.kind in seen_kinds and not owner.uid.startswith(NAMESAKE)
-            return is_watched or newest_uid_by_title.setdefault(owner.title, owner.uid) != owner.uid
+            return is_watched or is_superseded(owner.title, owner.uid)
         parent = stored[owner].parent
         if parent is None:
             return False
         if parent.kind == BasePod.kind:  # the leader of a LeaderWorkerSet owns the StatefulSet of its workers
             return parent.uid not in state.items
         # Berth does not watch Deployments, but two of one name cannot both exist.
-        return newest_uid_by_title.setdefault(f"{parent.kind}/{parent.name}", parent.uid) != parent.uid
+        return is_superseded(f"{parent.kind}/{parent.name}", parent.uid)
 
     # Go from the newest to the oldest, so that the newest controller of each name is the one that counts as existing.
     return set(filter(is_gone, reversed(owners)))
@@ -58,13 +63,14 @@ def of_finished_runs(pods: Sequence[Item], minimum: int) -> set[str]:
     A run has finished when all its Pods have ended, and its minimum has succeeded. Until then a new Pod is a retry. The
     Pods are read in order of age, and after each ended Pod, the loop asks whether the following Pod begins a new run.
     """
+    # Creation times are whole seconds. Within one second, the Pods that have ended count as older.
     by_age = sorted(pods, key=lambda pod: (pod.arrival, pod.stage is not Stage.TERMINAL, pod.version))
     placed = sum(pod.assigned for pod in pods)
     run_begins = 0  # the index of the first Pod of the current run
     succeeded = 0  # within the current run
     last_to_end = by_age[0]
     last_failure = 0  # in wall microseconds
-    for index, (pod, following) in enumerate(pairwise(by_age), 1):
+    for index, (pod, following) in enumerate(pairwise(by_age), 1):  # `index` is that of `following`
         if pod.stage is not Stage.TERMINAL:
             break
         succeeded += has_succeeded(pod)
@@ -74,7 +80,8 @@ def of_finished_runs(pods: Sequence[Item], minimum: int) -> set[str]:
             came_later = following.arrival >= last_to_end.ended
         elif following.assigned:
             # The later Pods can have started as a run of their own only if at least a minimum of them was placed.
-            came_later = following.arrival > pod.arrival and placed - index >= _minimum_of(following, minimum)
+            later_placed = placed - index
+            came_later = following.arrival > pod.arrival and later_placed >= _minimum_of(following, minimum)
         else:
             # Resource versions show the order of the last changes.
             came_later = following.version > last_to_end.version
@@ -94,7 +101,8 @@ def _awaits_retry(newest: Item, last_to_end: Item, last_failure: int) -> bool:
     """
     if not last_to_end.owners:
         return False
-    return last_failure > newest.arrival or not last_to_end.succeeded
+    failed_after_newest_was_created = last_failure > newest.arrival
+    return failed_after_newest_was_created or not last_to_end.succeeded
 
 
 def _minimum_of(pod: Item, of_group: int) -> int:

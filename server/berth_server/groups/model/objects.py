@@ -52,7 +52,7 @@ class GroupResource(Resource, frozen=True, rename="camel"):
     def detach(self) -> None:
         """Copies the raw conditions, which would otherwise keep the whole list response in memory."""
         if self.status is not None and (raw := self.status.conditions):
-            check_conditions(raw)
+            check_conditions(raw)  # raises if they are malformed
             msgspec.structs.force_setattr(self.status, "conditions", raw.copy())
 
     @override
@@ -74,7 +74,7 @@ class CompositePodGroup(GroupResource, frozen=True, rename="camel"):
 
 def follows(*, pod_group: str, composite_pod_group: str) -> tuple[Followed, ...]:
     """Return the group resources to watch. Each argument is an API version, or "" to skip that resource."""
-    followed = []
+    followed = []  # `addon` marks a resource that a cluster need not serve
     if pod_group:
         api = Api(POD_GROUP, API_GROUP, pod_group, "podgroups")
         followed.append(Followed(api, PodGroup, Role.GROUP, addon=True))
@@ -89,7 +89,7 @@ def group_of(resource: GroupResource) -> Group:
     metadata = resource.metadata
     spec = resource.spec or GroupSpec()
     minimum_field = "minCount" if isinstance(resource, PodGroup) else "minGroupCount"
-    gang, minimum, policy_error = _policy(spec.scheduling_policy or {}, minimum_field)
+    is_gang, minimum, policy_error = _policy(spec.scheduling_policy or {}, minimum_field)
     key, key_error = _key(spec.scheduling_constraints or {})
     reference = spec.workload_ref or (spec.pod_group_template_ref or {}).get("workload")
     workload = (reference or {}).get("workloadName")
@@ -106,7 +106,7 @@ def group_of(resource: GroupResource) -> Group:
         name=metadata.name,
         version=metadata.version,
         minimum=minimum,
-        gang=gang,
+        gang=is_gang,
         key=key,
         parent=parent,
         workload=workload,
@@ -131,9 +131,10 @@ def _policy(policy: dict[str, Any], minimum_field: str) -> tuple[bool, int, str]
     """Parse `schedulingPolicy`. Return whether the policy is gang, its minimum, and a validation error or ""."""
     gang = policy.get("gang")
     if gang is None:
-        return False, 1, "" if policy.get("basic") is not None else "spec.schedulingPolicy: must be basic or gang"
+        error = "" if policy.get("basic") is not None else "spec.schedulingPolicy: must be basic or gang"
+        return False, 1, error
     minimum = gang.get(minimum_field) if isinstance(gang, dict) else None
-    if not isinstance(minimum, int) or isinstance(minimum, bool) or minimum < 1:
+    if not isinstance(minimum, int) or isinstance(minimum, bool) or minimum < 1:  # Python's bool is an int
         return True, 1, f"spec.schedulingPolicy.gang.{minimum_field}: must be an integer of at least 1"
     return True, minimum, ""
 
@@ -143,7 +144,9 @@ def _key(constraints: dict[str, Any]) -> tuple[str, str]:
     topology = constraints.get("topology") or []
     if not isinstance(topology, list) or len(topology) > MAX_KEYS:
         return "", f"spec.schedulingConstraints.topology: must be a list of at most {MAX_KEYS} entry"
-    key = topology[0].get("key") if topology and isinstance(topology[0], dict) else ""
-    if topology and not (isinstance(key, str) and key):
+    if not topology:
+        return "", ""  # the group has no topology constraint
+    key = topology[0].get("key") if isinstance(topology[0], dict) else None
+    if not isinstance(key, str) or not key:
         return "", "spec.schedulingConstraints.topology[0].key: must be a label key"
-    return key or "", ""
+    return key, ""

@@ -15,16 +15,26 @@ from berth_server.state.cluster import ClusterState
 def rank_of(state: ClusterState, kinds: Kinds, root: Group) -> Rank:
     """Return the rank of a tree.
 
-    A tree that has scheduled members, but fewer than its minimum, is PARTLY_BOUND if one of these members has not
-    started yet, and DEGRADED if all have. Every other tree is FRESH, also if it is invalid or lacks its parent.
+    A *scheduled* member is assigned or reserved. Only a tree that has some, but fewer than its minimum, gets a boost:
+
+    - PARTLY_BOUND goes before all other work. One of the scheduled members has not started yet.
+    - DEGRADED goes before new work of the same priority. All scheduled members have started.
+
+    Every other tree is FRESH, which means no boost.
     """
-    if root.parent or fault_of(state, root):
-        return Rank.FRESH
-    members = map(state.items.__getitem__, members_below(state, root))
+    if root.parent:
+        return Rank.FRESH  # the topmost group names a parent that does not exist, so the tree cannot be placed
+    if fault_of(state, root):
+        return Rank.FRESH  # the tree is invalid, and cannot be placed either
+    members = (state.items[uid] for uid in members_below(state, root))
+    # `counted_seat` is the member's candidate. It is None if the member waits, has ended or is being deleted.
     scheduled = [item for item in members if counted_seat(state, item) is not None]
-    if not scheduled or headcount(state, root).enough_soon:
+    if not scheduled:
         return Rank.FRESH
-    has_unstarted = any(
-        item.uid in state.reserved or kinds.of(item).eligibility.is_unclaimed(item) for item in scheduled
+    has_minimum_once_reservations_are_bound = headcount(state, root).enough_soon
+    if has_minimum_once_reservations_are_bound:
+        return Rank.FRESH
+    has_unstarted_member = any(
+        item.uid in state.reserved or kinds.of(item).eligibility.is_unstarted(item) for item in scheduled
     )
-    return Rank.PARTLY_BOUND if has_unstarted else Rank.DEGRADED
+    return Rank.PARTLY_BOUND if has_unstarted_member else Rank.DEGRADED

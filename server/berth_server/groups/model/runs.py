@@ -157,7 +157,7 @@ class GangRun(Mutable):
         self.is_presumed_whole |= other.is_presumed_whole
         self.is_operated &= other.is_operated
         self.is_going |= other.is_going
-        self.domains = other.domains | self.domains
+        self.domains = other.domains | self.domains  # where both have a key, this run's domain stays
         self.nodes |= other.nodes
         self.copy_of = self.copy_of or other.copy_of
         if other.last_job_ended is not None:
@@ -171,7 +171,7 @@ class GangRun(Mutable):
     @property
     def is_whole(self) -> bool:
         """Whether the run's Jobs have the minimum, or are assumed to, so that the run needs no further Job."""
-        return self.is_presumed_whole or self.minimum <= max(self.size, 1)
+        return self.is_presumed_whole or self.minimum <= max(self.size, 1)  # any run has a minimum of 1
 
     @property
     def has_placed_member(self) -> bool:
@@ -185,7 +185,10 @@ class GangRun(Mutable):
         The next Jobs need the Pods of that service for their minimum.
         """
         have_ended = bool(self.jobs) and all(job.ended is not None for job in self.jobs)
-        return have_ended and {member.owner.is_job for member in self.members if member.is_live} == {False}
+        if not have_ended:
+            return False
+        live = [member for member in self.members if member.is_live]
+        return bool(live) and not any(member.owner.is_job for member in live)
 
     @property
     def kinds(self) -> set[str]:
@@ -246,7 +249,8 @@ def runs_of(
     # have no Pods count too.
     stored = {owner: progress_of(owner.stored(state.related, namespace)) for owner in by_owner}
     jobs_with_pods = {job.owner for job in stored.values() if job is not None}
-    jobs = {job.owner: job for job in jobs_naming(state, namespace, gang) if job.owner not in jobs_with_pods} | stored
+    without_pods = {job.owner: job for job in jobs_naming(state, namespace, gang) if job.owner not in jobs_with_pods}
+    jobs = without_pods | stored
     jobs.update(given or {})
 
     sees_jobs = any(jobs.values())
@@ -255,10 +259,11 @@ def runs_of(
         part = _of_controller(job.owner if job else owner, job, by_owner[owner], minimum, sees_jobs=sees_jobs)
         if not owner.is_job:
             part.replicas = max(owner.replicas(state.related, namespace), live_pods.get(owner, 0))
-        if len(placed) > 1 and owner in placed:
+        if len(placed) > 1 and owner in placed:  # with a single placed controller, no domains need comparing
             _locate(state, part, placed[owner], key)
         # Controllers of one start, such as the Jobs of a JobSet, form one part.
-        parts[part.starts[0]].absorb(part)
+        (start,) = part.starts
+        parts[start].absorb(part)
     return _divide(parts.values())
 
 
@@ -284,6 +289,7 @@ def by_founder(runs: Sequence[GangRun], before: Mapping[WorkloadStart, GangRun])
     position = {start: index for index, run in enumerate(runs) for start in run.starts}
     kept: dict[int, WorkloadStart] = {}  # the previous founder of each run that had one, by the run's index
     for founder, run in before.items():
+        # A start that still exists shows which of the new runs continues the old run.
         if survivor := next((start for start in (founder, *run.starts) if start in position), None):
             kept.setdefault(position[survivor], founder)
     return {kept.get(index, run.starts[0]): run for index, run in enumerate(runs)}
@@ -303,7 +309,8 @@ def _of_controller(
     any Job of this gang.
     """
     part = GangRun(members, starts=[owner.start])
-    part.is_operated = job is None and bool(owner.titles) and not owner.is_job
+    has_controller = bool(owner.titles)
+    part.is_operated = job is None and has_controller and not owner.is_job
     declarations = [member.declaration for member in members]
     if job is None:
         part.created = min(member.arrival for member in members)
@@ -317,12 +324,13 @@ def _of_controller(
         declarations = [job.declaration] if job.declaration else declarations
     part.minimum = max([minimum, *(declaration.minimum for declaration in declarations)])
     if owner.is_job and any(declaration.wants_all for declaration in declarations) and minimum <= part.size:
-        # The Job is a gang of its own, also within a JobSet.
+        # The Job has `min-count: all`, and the PodGroup asks for no more. So it is a gang of its own, even in a JobSet.
         part.starts = [WorkloadStart(owner.title, owner.uid)]
         part.wants_all = part.is_presumed_whole = True
     elif owner.job_set or (owner.is_job and job is None and sees_jobs):
-        # The JobSet's other Jobs may not exist yet, and the watch of Jobs may lag. Assume that the part has its own
-        # minimum. If that is wrong, its Pods only wait, whereas joining another run could start half a gang.
+        # The size is unknown: a JobSet's other Jobs may not exist yet, or the watch has not shown this Job yet. Assume
+        # that the part has its own minimum. If that is wrong, its Pods only wait, whereas joining another run could
+        # start half a gang.
         part.is_presumed_whole = True
     return part
 
@@ -343,24 +351,24 @@ def _locate(state: ClusterState, part: GangRun, placed: Collection[str], key_of_
 def _joins(part: GangRun, run: GangRun) -> bool:
     """Return True if a part belongs to the latest run. The numbers are those of the table at the top of this file."""
     if any(run.domains.get(key, domain) != domain for key, domain in part.domains.items()):
-        return False  # 0
+        return False  # rule 0
     is_repeat = not run.workloads.isdisjoint(part.workloads)
     if is_repeat and not (part.jobs and run.has_outlived_jobs):
-        return False  # 1
+        return False  # rule 1
     if _are_independent(part, run):
-        return False  # 2 to 4
+        return False  # rules 2 to 4
     if part.jobs and run.is_unseen:
-        return False  # 5
+        return False  # rule 5
     if run.is_going:
-        return True  # 6
+        return True  # rule 6
     if run.last_job_ended is not None:
         # Times are whole seconds, and a short Job can begin and end within one.
-        return part.created < run.last_job_ended or part.created == run.created  # 7, or else 9
+        return part.created < run.last_job_ended or part.created == run.created  # rule 7, or else 9
     # Only a Job records its end, so the end of this run is unknown. But a placed Pod shows that the part was there when
     # the run started. The exception is a successor: an operator's workload, such as a PyTorchJob, has all its roles
     # itself, so a second workload of that kind follows the first and does not complete it.
     is_successor = part.kinds == run.kinds and not any(owner.is_job for owner in part.owners)
-    return part.has_placed_member and not is_successor  # 8, or else 9
+    return part.has_placed_member and not is_successor  # rule 8, or else 9
 
 
 def _are_independent(part: GangRun, run: GangRun) -> bool:

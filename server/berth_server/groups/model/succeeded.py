@@ -39,6 +39,7 @@ def has_succeeded(item: Item) -> bool:
 
 def record_of(group: Group) -> SucceededMembers:
     """Return the record that is stored on a PodGroup."""
+    # `group.conditions` is raw JSON. Most groups have no record, and a search in the bytes spares the parsing.
     return _parsed(group.conditions) if MEMBERS_SUCCEEDED.encode() in group.conditions else _EMPTY
 
 
@@ -48,26 +49,35 @@ def count_succeeded(group: Group, succeeded: AbstractSet[str], unfinished: Abstr
     `unfinished` has the names of the live members. A recorded name that such a member uses again does not count.
     """
     record = record_of(group)
-    return max(record.count, len(record.names | succeeded)) - len(record.names & unfinished)
+    known_by_name = len(record.names | succeeded)
+    # A record that was too long for all its names counts more members than it lists.
+    total = max(record.count, known_by_name)
+    reused_names = record.names & unfinished
+    return total - len(reused_names)
 
 
 def condition_for(group: Group, succeeded: AbstractSet[str]) -> OwnCondition | None:
-    """Return the condition that adds these names to the record, or None if no write is needed.
-
-    The record stops growing at the group's minimum. A root with a minimum of 1 never needs a record, and a declared
-    gang (one with a `source`) has no PodGroup of the Workload API that could store it.
-    """
+    """Return the condition that adds the names in `succeeded` to the record, or None if no write is needed."""
+    is_declared_gang = bool(group.source)
+    if is_declared_gang:
+        return None  # there is no PodGroup of the Workload API that could store the record
+    if group.minimum == 1 and not group.parent:
+        return None  # any later member reaches this minimum alone, and no parent group counts on this group
     record = record_of(group)
-    names = [*sorted(record.names), *sorted(succeeded - record.names)][: group.minimum]
-    if len(names) <= record.count or (group.minimum == 1 and not group.parent) or group.source:
-        return None
-    ends = accumulate(len(name) + 1 for name in names)
+    new_names = succeeded - record.names
+    # The record only serves to reach the minimum, so it stops growing there.
+    names = [*sorted(record.names), *sorted(new_names)][: group.minimum]
+    if len(names) <= record.count:
+        return None  # the record would not grow
+    # List the names that fit into the message. `ends` has the length of the list after each name and its comma.
+    ends = accumulate(len(name) + len(",") for name in names)
     listed = ",".join(name for name, end in zip(names, ends, strict=True) if end <= MAX_NAMES_LENGTH)
-    return OwnCondition(MEMBERS_SUCCEEDED, TRUE, "Succeeded", f"{len(names)} succeeded: {listed}")
+    return OwnCondition(MEMBERS_SUCCEEDED, TRUE, reason="Succeeded", message=f"{len(names)} succeeded: {listed}")
 
 
 @lru_cache(maxsize=256)
 def _parsed(conditions: bytes) -> SucceededMembers:
+    """Read the record from a group's conditions in JSON. A missing or malformed message gives an empty record."""
     stored = read_conditions(conditions).get(MEMBERS_SUCCEEDED)
     match = None if stored is None else _MESSAGE.fullmatch(stored.message)
     if match is None:

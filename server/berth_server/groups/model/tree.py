@@ -14,7 +14,7 @@ class Leaf(Frozen):
 
     name: str
     minimum: int
-    """`gang.minCount`, or 1 for a basic group, less the members that nobody will create (see `absent`)."""
+    """`gang.minCount`, or 1 for a basic group, less the members that nobody will create, as after a scale-down."""
     pending: tuple[Item, ...] = ()
     """The members to place, in the order in which they are tried."""
     seats: tuple[str, ...] = ()
@@ -34,7 +34,9 @@ class Leaf(Frozen):
     def needed(self) -> int:
         """The number of pending members that must be placed. It is negative if the group exceeds its minimum."""
         short = self.minimum - len(self.seats) - self.succeeded
-        return max(short, len(self.required)) if self.required else short
+        if not self.required:
+            return short
+        return max(short, len(self.required))  # required members must be placed even beyond the minimum
 
 
 class Composite(Frozen):

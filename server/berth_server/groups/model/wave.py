@@ -68,12 +68,14 @@ class Wave(Frozen):
         A Job says how many Pods it owes. An operator does not: its first replacement Pod may be the only one, or the
         first of three. So the queue holds such a wave back until its Pods stop arriving.
         """
+        # A Pod is operated if it has a controller other than a Job.
         waiting = [item for item in self.live if not item.assigned and is_operated(item)]
         if not waiting or self.size < minimum:
             return False
         if len(self.live) < minimum:
             return True  # the wave has its minimum only with excused or absent members
-        # Two RayClusters with two Pods each may share a gang of four, or each be half created.
+        # Two RayClusters with two Pods each may share a gang of four, or each be half created. So wait if a custom
+        # controller, whose size Berth cannot read, lacks the minimum and has another of its kind beside it.
         pods_by_owner = Counter(map(owner_of, self.live))
         owners_by_kind = Counter(owner.kind for owner in pods_by_owner if owner.is_custom)
         return any(
@@ -88,12 +90,14 @@ class _Turn(NamedTuple):
     """
 
     is_placed: bool
+    """Whether all members are assigned."""
     is_unreserved: bool
     is_incomplete: bool
     is_not_nominated: bool
     missing: int
     """How many more members the wave must place to have its minimum, but at least 1."""
     has_minimum: bool
+    """Whether the assigned members alone reach the minimum."""
 
 
 def waves_of(state: ClusterState, group: Group, live: Sequence[Item], ended: Sequence[Item]) -> list[Wave]:
@@ -101,7 +105,9 @@ def waves_of(state: ClusterState, group: Group, live: Sequence[Item], ended: Seq
 
     `live` must not contain a member that is terminating or cancelled, or whose candidate is gone.
     """
-    if any(item.owners for item in (*live, *ended)) or any(jobs_naming(state, group.namespace, group.name)):
+    has_controllers = any(item.owners for item in (*live, *ended))
+    # A Job whose template names the group counts even while it has no Pods.
+    if has_controllers or any(jobs_naming(state, group.namespace, group.name)):
         waves = _of_controllers(state, group, live, ended)
     else:
         waves = [_without_controller(group, live, ended)]
@@ -117,9 +123,8 @@ def most_done(state: ClusterState, group: Group) -> int:
     # A Job with `spec.scheduling` does not name its PodGroup. But it owns all members, so any one member leads to it.
     owner_of_any = [owner_of(state.items[uid]) for uid in islice(state.groups.linked(group), 1)]
     owning_jobs = filter(None, (progress_of(owner.stored(state.related, group.namespace)) for owner in owner_of_any))
-    return record_of(group).count + sum(
-        job.done for job in {*owning_jobs, *jobs_naming(state, group.namespace, group.name)}
-    )
+    jobs = {*owning_jobs, *jobs_naming(state, group.namespace, group.name)}
+    return record_of(group).count + sum(job.done for job in jobs)
 
 
 def task_of(item: Item) -> str:
@@ -142,7 +147,7 @@ def _jobs_of(state: ClusterState, group: Group) -> list[JobProgress]:
 
 def _turn(state: ClusterState, wave: Wave, minimum: int) -> _Turn:
     unassigned = [item.uid for item in wave.live if not item.assigned]
-    spare = max(len(wave.live) - minimum, 0)
+    spare = max(len(wave.live) - minimum, 0)  # the members beyond the minimum
     return _Turn(
         is_placed=not unassigned,
         is_unreserved=not any(uid in state.reserved for uid in unassigned),
@@ -157,13 +162,16 @@ def _without_controller(group: Group, live: Sequence[Item], ended: Sequence[Item
     """Return the wave of a PodGroup whose members have no owners, such as bare Pods."""
     past = _of_past_runs(group, live, ended)
     succeeded = [item for item in _succeeded(group, ended) if item.uid not in past]
-    return _wave(group, [], live, succeeded, has_record=not past)
+    # If an earlier run has finished, the PodGroup's record is about that run.
+    return _wave(group, jobs=[], live=live, succeeded=succeeded, has_record=not past)
 
 
 def _of_past_runs(group: Group, live: Sequence[Item], ended: Sequence[Item]) -> set[str]:
     """Return the UIDs of the ended Pods that belong to a finished run. No member may belong to a Job."""
-    if not (live and ended and live[0].kind == BasePod.kind):
+    if not live or not ended:
         return set()
+    if live[0].kind != BasePod.kind:
+        return set()  # only Pods are divided into runs
     past = of_finished_runs([*live, *ended], group.minimum)
     if group.source or not past:
         return past
@@ -177,11 +185,13 @@ def _of_past_runs(group: Group, live: Sequence[Item], ended: Sequence[Item]) -> 
 
 def _of_controllers(state: ClusterState, group: Group, live: Sequence[Item], ended: Sequence[Item]) -> list[Wave]:
     """Return the unsorted waves of a PodGroup whose members have owners, or that a Job names."""
-    # To tell runs apart, the oldest member for each controller and state is enough. It is the last to set its key.
+    # To tell runs apart, the oldest member for each controller and state is enough. The oldest comes last, and so
+    # stays in the dict.
     newest_first = sorted((*ended, *live), key=attrgetter("arrival"), reverse=True)
     oldest = {(item.owners, item.owner_uid, item.stage, item.assigned): item for item in newest_first}
     members = [Membership.of(item) for item in oldest.values()]
-    # `past_runs` names the controllers of other runs. It is set only for manifests and in older dumps.
+    # `past_runs` names the controllers of other runs, and `revision_name` a Pod's direct controller. `past_runs` is set
+    # only for manifests and in older dumps.
     ended = [item for item in ended if revision_name(item) not in group.past_runs]
 
     # The Pods of a deleted controller stop counting once another controller has a live Pod.
@@ -197,7 +207,8 @@ def _of_controllers(state: ClusterState, group: Group, live: Sequence[Item], end
     if not has_jobs:
         past = _of_past_runs(group, live, ended)
         ended = [item for item in ended if item.uid not in past]
-        return [_of_run(state, group, [], live, ended, has_record=not (is_new_run or past))]
+        had_earlier_run = is_new_run or bool(past)
+        return [_of_run(state, group, jobs=[], live=live, ended=ended, has_record=not had_earlier_run)]
     if group.source:
         # A declared group is one run already.
         return [_of_run(state, group, _jobs_of(state, group), live, ended, has_record=True)]
@@ -224,8 +235,9 @@ def _of_run(
     if not absent:
         return wave
     # The run has lost members for good, so no task waits for its missing members either.
-    by_task = wave.excused_by_task | short_tasks(group, live)
-    return replace(wave, excused_by_task=by_task, absent=max(absent - wave.excused, 0))
+    by_task = wave.excused_by_task | short_tasks(group, live)  # the larger count of each task
+    absent_beyond_excused = max(absent - wave.excused, 0)  # a member that is done must not count as absent too
+    return replace(wave, excused_by_task=by_task, absent=absent_beyond_excused)
 
 
 def _current_runs(state: ClusterState, group: Group, members: Sequence[Membership]) -> list[GangRun]:
@@ -234,6 +246,7 @@ def _current_runs(state: ClusterState, group: Group, members: Sequence[Membershi
     Runs stay separate only if they repeat a workload, as two Jobs of a CronJob do, or if a run's Jobs are unseen.
     """
     runs = runs_of(state, group.namespace, group.name, members, group.minimum, live_pods={}, placed={})
+    # The runs with a live member, or else the latest run.
     going = [run for run in runs if any(member.is_live for member in run.members)] or runs[-1:]
     merged = GangRun()
     for run in going:
@@ -265,8 +278,10 @@ def _has_record(state: ClusterState, group: Group, run: GangRun) -> bool:
         return not first_success or run.created < first_success
     # A waiting Pod whose Job the watch has not shown yet may begin a new run, so the record does not count. But if
     # Berth cannot list Jobs, that Job will never be seen.
+    # A Job in a manifest has no UID, and no watch will show it.
     is_job_awaited = any(member.waits and member.owner.is_job and member.owner.uid for member in run.members)
-    return not is_job_awaited or (BasePod.kind, FORBIDDEN, "", JOB) in state.related
+    cannot_list_jobs = (BasePod.kind, FORBIDDEN, "", JOB) in state.related
+    return not is_job_awaited or cannot_list_jobs
 
 
 def _wave(
@@ -282,12 +297,17 @@ def _wave(
     if has_record and record_of(group).count:
         done = count_succeeded(group, {item.name for item in succeeded}, {item.name for item in live})
     by_task = _excused_by_task(group, jobs, succeeded)
-    if not jobs or not (done or any(job.done for job in jobs)):
-        return Wave(live, by_task, done, excused=done)
+    if not jobs:
+        return Wave(live, by_task, done, excused=done)  # no Job owes a Pod, so all done members count
+    if not done and not any(job.done for job in jobs):
+        return Wave(live, by_task, done=0, excused=0)
     # A Job's status counts its own Pods, including deleted ones. Only the Pods of other controllers are counted here.
     job_titles = {job.owner.title for job in jobs}
-    done = max(done, sum(job.done for job in jobs) + sum(revision_name(item) not in job_titles for item in succeeded))
-    owed = sum(job.owed for job in jobs) + sum(revision_name(item) not in job_titles for item in live)
+    succeeded_of_others = sum(revision_name(item) not in job_titles for item in succeeded)
+    live_of_others = sum(revision_name(item) not in job_titles for item in live)
+    done = max(done, sum(job.done for job in jobs) + succeeded_of_others)
+    owed = sum(job.owed for job in jobs) + live_of_others
+    # Done members fill only the part of the minimum that the owed Pods leave open.
     return Wave(live, by_task, done, excused=min(done, max(group.minimum - owed, 0)))
 
 

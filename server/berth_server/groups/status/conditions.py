@@ -43,24 +43,27 @@ Wanted = Iterator[tuple[Group, list[OwnCondition]]]
 """Groups, each with the conditions to set. Their other conditions are left unchanged."""
 
 
-def invalid(groups: Iterable[Group], message: str, first: Mapping[str, str]) -> Wanted:
-    """Yield a False InitiallyScheduled condition for each group of an invalid tree. `first` is as in `wanted`."""
+def invalid(groups: Iterable[Group], message: str, condition_types: Mapping[str, str]) -> Wanted:
+    """Yield a False InitiallyScheduled condition for each group of an invalid tree.
+
+    `condition_types` has the type of that condition for each kind of group.
+    """
     for group in groups:
-        yield group, [OwnCondition(first[group.kind], FALSE, INVALID[group.kind], message, final=True)]
+        yield group, [OwnCondition(condition_types[group.kind], FALSE, INVALID[group.kind], message, final=True)]
 
 
 def wanted(
     state: ClusterState,
     root: Group,
     failures: Mapping[str, GroupFailure],
-    first: Mapping[str, str] = INITIALLY_SCHEDULED,
+    condition_types: Mapping[str, str] = INITIALLY_SCHEDULED,
 ) -> Wanted:
     """Yield the conditions for the groups of a valid tree.
 
-    `failures` holds the failures of the last scheduling attempt, by group UID. `first` maps PodGroup and
+    `failures` holds the failures of the last scheduling attempt, by group UID. `condition_types` maps PodGroup and
     CompositePodGroup to the type name of their InitiallyScheduled condition.
     """
-    return _wanted(state, root, failures, first, ancestors_ok=True)
+    return _wanted(state, root, failures, condition_types, ancestors_ok=True)
 
 
 def _wanted(
@@ -73,33 +76,36 @@ def _wanted(
 ) -> Wanted:
     """Yield the conditions of a subtree. `ancestors_ok` is True if all ancestors have reached their minimums."""
     count = headcount(state, group)
-    ancestors_ok = ancestors_ok and count.enough
+    is_scheduled = ancestors_ok and count.enough  # the group has reached its minimum too
     stored = read_conditions(group.conditions)
     condition_type = condition_types[group.kind]
     was_scheduled = condition_type in stored and stored[condition_type].status == TRUE
     conditions = []
     failure = failures.get(group.uid)
-    if ancestors_ok:
+    if is_scheduled:
         conditions.append(OwnCondition(condition_type, TRUE, SCHEDULED, final=True))
     elif failure is not None and not was_scheduled:
         conditions.append(OwnCondition(condition_type, FALSE, failure.reason, failure.message, final=True))
     satisfied = _satisfied(group, count, was_scheduled=was_scheduled, has_condition=MIN_COUNT_SATISFIED in stored)
     yield group, conditions if satisfied is None else [*conditions, satisfied]
     for child in state.groups.children(group):
-        yield from _wanted(state, child, failures, condition_types, ancestors_ok=ancestors_ok)
+        yield from _wanted(state, child, failures, condition_types, ancestors_ok=is_scheduled)
 
 
 def _satisfied(group: Group, count: Headcount, *, was_scheduled: bool, has_condition: bool) -> OwnCondition | None:
     """Return the MinCountSatisfied condition, or None to leave the stored condition unchanged.
 
-    `has_condition` is True if the group already has this condition. The result is None while reservations are about to
-    complete the minimum, for a group that has never had a scheduled member, and for a group in which no member runs or
-    waits any more.
+    `has_condition` is True if the group already has this condition.
     """
     if count.enough:
         return OwnCondition(MIN_COUNT_SATISFIED, TRUE, SATISFIED)
-    if count.enough_soon or not (count.active or (has_condition and count.waiting)):
-        return None
+    if count.enough_soon:
+        return None  # reservations are about to complete the minimum
+    if not count.active and not has_condition:
+        return None  # the group has never had a scheduled member
+    if not count.active and not count.waiting:
+        return None  # no member runs or waits any more
     what = "members" if group.kind == POD_GROUP else "groups"
-    message = f"{count.there} of {count.minimum} required {what} are scheduled"
+    scheduled = count.there  # succeeded members count too
+    message = f"{scheduled} of {count.minimum} required {what} are scheduled"
     return OwnCondition(MIN_COUNT_SATISFIED, FALSE, BELOW_MIN_COUNT if was_scheduled else PARTIALLY_BOUND, message)

@@ -48,7 +48,7 @@ def failures(outcome: Outcome, suffix: str = "") -> dict[str, GroupFailure]:
 
     `suffix` says what preemption has found. A tree preempts as a whole, so every message ends with the suffix.
     """
-    found = _failures(outcome.group, outcome, None)
+    found = _failures(outcome.group, outcome, ancestor=None)
     return {uid: replace(failure, message=(failure.message + suffix)[:_MAX_MESSAGE]) for uid, failure in found}
 
 
@@ -61,16 +61,14 @@ def _failures(
     group reports that ancestor's failure unless it has a failure of its own that is at least as severe.
     """
     own = None if outcome is None or outcome.fits else _own(outcome)
-    if ancestor is not None and (
-        own is None or _is_inherited(own, ancestor) or (ancestor.error and not _is_error(own))
-    ):
+    if ancestor is not None and _reports_ancestor(own, ancestor):
         yield tree.uid, ancestor.inherited()
     elif own is not None:
         yield tree.uid, own
-        ancestor = _FailedAncestor(tree.name, _is_error(own))
+        ancestor = _FailedAncestor(tree.name, error=_is_error(own))  # for the groups below, this is now the nearest
     if isinstance(tree, Composite):
         tried = () if outcome is None else outcome.children
-        for child, child_outcome in zip_longest(tree.children, tried):
+        for child, child_outcome in zip_longest(tree.children, tried):  # None for a child that was not tried
             yield from _failures(child, child_outcome, ancestor)
 
 
@@ -84,6 +82,11 @@ def _is_error(failure: GroupFailure) -> bool:
     return failure.reason == SCHEDULER_ERROR
 
 
-def _is_inherited(own: GroupFailure, ancestor: _FailedAncestor) -> bool:
-    """Whether the group itself fits and failed only because of an ancestor."""
-    return own.message in (NOBODY, ancestor.inherited().message)
+def _reports_ancestor(own: GroupFailure | None, ancestor: _FailedAncestor) -> bool:
+    """Whether a group shows the failure of an ancestor in place of its `own`, which is None if it has none."""
+    if own is None:
+        return True
+    # The evaluation gives these messages to a group that fits, if its tree places no member or its ancestor fails.
+    if own.message in (NOBODY, ancestor.inherited().message):
+        return True
+    return ancestor.error and not _is_error(own)

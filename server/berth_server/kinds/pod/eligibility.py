@@ -163,7 +163,7 @@ class PodEligibility(KindEligibility):
         return blockers(profile.with_defaults(item, view), view)
 
     @override
-    def is_unclaimed(self, item: Item) -> bool:
+    def is_unstarted(self, item: Item) -> bool:
         """Whether the Pod is bound, but its kubelet has not started it. This has nothing to do with volume claims."""
         return item.assigned and item.phase in ("", "Pending")
 

@@ -99,14 +99,14 @@ class RunEligibility(KindEligibility):
         return not (spec.required_affinity or spec.required_anti)
 
     @override
-    def is_unclaimed(self, item: Item) -> bool:
+    def is_unstarted(self, item: Item) -> bool:
         """Whether the Run is assigned, but runtimed, the agent in its Runtime Pod, has not started it yet."""
         return item.phase == "Scheduled"
 
     @override
     def can_evict(self, item: Item) -> bool:
         """A Run is evicted by taking its assignment back, which is possible only until it starts."""
-        return self.is_unclaimed(item)
+        return self.is_unstarted(item)
 
 
 def retry_ends(item: Item, *, wall: int, monotonic: float) -> float | None:

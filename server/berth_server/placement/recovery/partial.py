@@ -115,8 +115,7 @@ class PartialGroups:
         kinds = {kind.name for kind in self._reader.kinds if kind.writes.can_unassign}
         members = (self._reader.state.items[uid] for uid in members_below(self._reader.state, group))
         assigned = (item for item in members if item.kind in kinds and item.holds_capacity)
-        # An item is *unclaimed* until its candidate has started it.
-        return [item for item in assigned if self._reader.kind(item).eligibility.is_unclaimed(item)]
+        return [item for item in assigned if self._reader.kind(item).eligibility.is_unstarted(item)]
 
     async def _unassign(self, item: Item, message: str) -> bool:
         """Unassign one item, and return whether that succeeded. The write fails if the item has started meanwhile."""

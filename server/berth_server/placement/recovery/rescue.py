@@ -32,20 +32,20 @@ def lost(reader: Reader) -> Iterator[Item]:
     The cost grows with the number of candidates, not of items.
     """
     state = reader.state
-    # The ledger keeps the use of a candidate that is gone. An item is *unclaimed* until its candidate has started it.
+    # The ledger keeps the use of a candidate that is gone.
     for candidate in state.occupancy.ledger.candidates():
         if candidate in state.candidates:
             continue
         for uid in state.occupancy.ledger.items_on(candidate):
             item = state.items.get(uid)
-            if item is not None and item.assigned_uid == candidate and reader.kind(item).eligibility.is_unclaimed(item):
+            if item is not None and item.assigned_uid == candidate and reader.kind(item).eligibility.is_unstarted(item):
                 yield item
     # An item that names its candidate without a UID is not in the ledger while that candidate is unknown.
     for uid in state.occupancy.unresolved():
         item = state.items[uid]
         if (
             item.assigned_name
-            and reader.kind(item).eligibility.is_unclaimed(item)
+            and reader.kind(item).eligibility.is_unstarted(item)
             and reader.kind(item).writes.can_unassign
         ):
             yield item

@@ -129,5 +129,5 @@ async def test_a_tree() -> None:
 
 async def test_the_words_of_an_older_api() -> None:
     """v1alpha2 has a different name for the initially-scheduled condition."""
-    got = await found(pod_group("g", 1), running("a"), first=SCHEDULED_IN_V1ALPHA2)
+    got = await found(pod_group("g", 1), running("a"), condition_types=SCHEDULED_IN_V1ALPHA2)
     assert got["g"]["PodGroupScheduled"] == "True Scheduled"

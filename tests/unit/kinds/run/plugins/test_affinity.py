@@ -246,7 +246,7 @@ def test_details(others: list[Item], affinity: Json | None, want: str) -> None:
 @pytest.mark.parametrize("plugin", ["RunAffinity", "ExistingRunAntiAffinity", "PreferredRunAffinity"])
 def test_silent_without_anything_to_say(plugin: str) -> None:
     """If no Run has affinity terms, the cycle skips every affinity plugin."""
-    assert plugin in {silent.NAME for silent in cycle_with(web(), labels=WEB).cycle_state.silent}
+    assert plugin in {skipped.NAME for skipped in cycle_with(web(), labels=WEB).cycle_state.skipped}
 
 
 # --- preferred affinity --------------------------------------------------------------------------------------------

@@ -73,7 +73,7 @@ def test_a_workspace_that_is_not_bound(found: Related | None, want: str, unbound
 
 def test_without_a_workspace_it_is_silent() -> None:
     """The plugin is skipped for a Run without a workspace."""
-    assert "WorkspacePlacement" in {plugin.NAME for plugin in cycle_with(workspace(), name=None).cycle_state.silent}
+    assert "WorkspacePlacement" in {plugin.NAME for plugin in cycle_with(workspace(), name=None).cycle_state.skipped}
 
 
 @pytest.mark.parametrize(
