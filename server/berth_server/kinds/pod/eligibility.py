@@ -164,7 +164,7 @@ class PodEligibility(KindEligibility):
 
     @override
     def is_unstarted(self, item: Item) -> bool:
-        """Whether the Pod is bound, but its kubelet has not started it. This has nothing to do with volume claims."""
+        """Whether the Pod is bound, but its kubelet has not started it."""
         return item.assigned and item.phase in ("", "Pending")
 
     @override
