@@ -59,6 +59,7 @@ class Grant(ABC, Generic[Bound]):
 
     client: GrantingCalls
     hold: DurationLike | None
+    """The length of a term, as the caller has given it."""
     owner_token: str
     profile: str
     reservations: Sequence[pb.Reservation] = field(default=(), init=False)
@@ -120,7 +121,8 @@ class Grant(ABC, Generic[Bound]):
             with self._noting_lost_response():
                 answer = await self._wait_for_reservation(seconds)
         except BerthError as error:
-            if error.code is not grpc.StatusCode.UNIMPLEMENTED and error.metadata.get("why") != "NoDriver":
+            has_no_line = error.code is grpc.StatusCode.UNIMPLEMENTED or error.metadata.get("why") == "NoDriver"
+            if not has_no_line:
                 raise
             return await self._reserve_now()
         if not answer.reservations:
@@ -157,12 +159,13 @@ class Grant(ABC, Generic[Bound]):
         if loss := self._loss or _as_loss(known_end):
             raise loss
         try:
+            # The ID of any member renews its whole group.
             await self.client.renew_reservation(self.reservations[0], hold=self.hold, owner_token=self.owner_token)
         except BerthError as error:
             if error.cause in _RECOVERABLE and await self._follow_transfer():
                 return
             if self._loss is not None:
-                raise self._loss from None
+                raise self._loss from None  # `_follow_transfer` has found the real cause
             is_older_server = error.code is grpc.StatusCode.UNIMPLEMENTED  # it renews on a repeated Reserve
             may_reserve_again = is_older_server or error.cause == NEW_LEADER
             if not (may_reserve_again and await self._reserve_again()):
@@ -252,7 +255,8 @@ class Grant(ABC, Generic[Bound]):
         self.has_tried_bind = True
         bound = await self._with_reservation(lambda: _answered(self._bind))
         # Members that are still reserved are renewed until the next `bind`, or released on exit.
-        self.is_bound = not (isinstance(bound, group_pb.BindGroupResponse) and any(map(is_kept, bound.members)))
+        has_reserved_members = isinstance(bound, group_pb.BindGroupResponse) and any(map(is_kept, bound.members))
+        self.is_bound = not has_reserved_members
         return bound
 
     async def release(self, *, has_ended: bool) -> None:
@@ -362,7 +366,7 @@ class GroupGrant(Grant[group_pb.BindGroupResponse]):
 
     async def _reserve(self) -> Sequence[pb.Reservation]:
         answer = await self.client.reserve_group(self._group, **self._reserve_options)
-        if not answer.held:
+        if not answer.held:  # the number of reserved members
             raise _not_placed(answer.plan.verdict.reason, answer.plan.message)
         return list(answer.reservations)
 
@@ -429,7 +433,7 @@ def _as_loss(error: Exception | None) -> BerthError | None:
 
 
 def _uid_of(item: pb.Item) -> str:
-    return item.pod.uid or item.run.uid
+    return item.pod.uid or item.run.uid  # only one of the two is set
 
 
 def _places(reservations: Sequence[pb.Reservation]) -> dict[str, str]:

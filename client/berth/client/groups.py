@@ -20,7 +20,7 @@ from berth.v1 import placement_service_pb2 as placement_pb
 NEW_LEADER: Final = "NewLeader"
 """The `cause` of an error for a reservation that the current leader has not inherited from the previous one."""
 _NOT_RESERVED: Final = placement_pb.Failure(
-    code=grpc.StatusCode.NOT_FOUND.value[0],
+    code=grpc.StatusCode.NOT_FOUND.value[0],  # the value is (number, name)
     reason="UNKNOWN_RESERVATION",
     message="it is not bound, and its reservation has ended: if it still exists, reserve the group again.",
 )
@@ -82,6 +82,7 @@ class GroupCalls(Transport):
         tries = count(1)
         response = await self._write(lambda stubs: stubs.groups.BindGroup, request)
         members = {member.item.uid: member for member in response.members}
+        # `pause_before_retry` returns False if the deadline leaves no time, or the client is closed.
         while any(map(is_kept, members.values())) and await pause_before_retry(until, next(tries), self._closed):
             try:
                 response = await self._call_until(lambda stubs: stubs.groups.BindGroup, request, until)
@@ -129,7 +130,8 @@ def _failure_of(error: BerthError) -> placement_pb.Failure:
     metadata = dict(error.metadata)
     if error.reason == "UNKNOWN_RESERVATION":
         metadata.setdefault("cause", NEW_LEADER)  # the leader that had the hold would know how it ended
-    return placement_pb.Failure(code=error.code.value[0], reason=error.reason, message=error.message, metadata=metadata)
+    number, _name = error.code.value
+    return placement_pb.Failure(code=number, reason=error.reason, message=error.message, metadata=metadata)
 
 
 def named_group(group: GroupLike) -> dict[str, Any]:

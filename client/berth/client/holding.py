@@ -117,6 +117,7 @@ class Held(Generic[Bound]):
         self._term: Term | None = None
         """The state that is shared with the client's renewer. None while the reservation is not being renewed."""
         self._watching: asyncio.Task[None] | None = None
+        """The task of `_watch`."""
         self._releasing: asyncio.Task[None] | None = None
 
     @property
@@ -164,7 +165,7 @@ class Held(Generic[Bound]):
         except BaseException:
             await self.release()
             raise
-        period = min(RENEW_SECONDS, seconds / 3)
+        period = min(RENEW_SECONDS, seconds / 3)  # even a short term has time for a second try
         self._term = Term(lambda: self.reservation.id, seconds, self._grant.owner_token, period)
         self._client.renewer.add(self._term)
         self._watching = asyncio.create_task(self._watch(self._term), name="watch a reservation")
@@ -175,7 +176,8 @@ class Held(Generic[Bound]):
 
     def end_for_close(self) -> asyncio.Task[None]:
         """End the hold because its client is closing, and return the task that releases the reservation."""
-        if self._releasing is None and self.lost is None and not self._grant.is_bound:
+        is_still_held = self._releasing is None and self.lost is None and not self._grant.is_bound
+        if is_still_held:
             # A bind that has been sent may still succeed, so its reservation does not count as released.
             is_released = self.reservations and not self._grant.has_tried_bind
             self._lose(_closed(cause="Released" if is_released else ""))
@@ -233,7 +235,7 @@ class Held(Generic[Bound]):
         self.lost = error
         for scope, task in self._scopes.items():
             if task is not asyncio.current_task():  # a block that closes its own client must finish closing it
-                scope.reschedule(0)
+                scope.reschedule(0)  # the timeout expires now, which cancels its block
 
     async def _watch(self, term: Term) -> None:
         """Step in when the renewer's batches do not renew this reservation. Runs until the renewals stop.
@@ -256,7 +258,10 @@ class Held(Generic[Bound]):
         """Renew outside the renewer's batch, and stop renewing if the reservation turns out to be bound or lost."""
         async with self._call_lock:
             try:
-                await self._grant.renew(term.ends.pop(self.reservation.id, None))
+                known_end = term.ends.pop(
+                    self.reservation.id, None
+                )  # set if a batch has reported that this ID has ended
+                await self._grant.renew(known_end)
             except BerthError as error:
                 term.error = error
                 if error.cause == "Bound":  # after a bind that outlasted its deadline
@@ -327,6 +332,7 @@ def _not_renewed(term: Term) -> BerthError:
     """Build the final error of a hold that has given up, from the error of its last renewal."""
     last_error = term.error or BerthError(grpc.StatusCode.DEADLINE_EXCEEDED, "the server does not answer")
     message = f"the reservation could not be renewed for {time.monotonic() - term.renewed_at:.0f} s: {last_error}"
+    # The last error may have been marked as transient ("passing"), but this one is final.
     metadata = {key: value for key, value in last_error.metadata.items() if key != "passing"} | {"cause": "Expired"}
     return BerthError(last_error.code, message, reason=last_error.reason, metadata=metadata, passing=False)
 

@@ -98,7 +98,7 @@ class InspectionCalls(Transport):
         request = simulation_pb.SimulateRequest(
             steps=flat_steps,
             changes=changes,
-            copies=0 if copies == "max" else copies or 0,
+            copies=0 if copies == "max" else (copies or 0),  # 0 leaves the field unset
             fill_copies=copies == "max",
             preempt=preempt,
             remedies=remedies,
@@ -125,6 +125,7 @@ class InspectionCalls(Transport):
         `berth.inline_group`. A member of a group selects its whole tree. `victims` omits the namespaces in which
         the caller may not list items, but `victim_count` counts every victim.
         """
+        # A step has the same fields for an item or a group as this request, so copy the one that is set.
         step = whatif.step(what)
         field = step.WhichOneof("what") or "item"
         request = preemption_pb.PreviewPreemptionRequest(
@@ -288,6 +289,7 @@ def _flattened(
             converted = of_manifests(entry)
             steps += converted.steps()
             objects += converted.objects
+            # Each part of a workload becomes one step.
             caveats += [
                 [*workload.caveats, *converted.warnings] for workload in converted.workloads for _ in workload.parts
             ]

@@ -292,9 +292,10 @@ class PlacementCalls(Transport):
             return candidate.candidate
         if not isinstance(candidate, str):
             return candidate
+        # Scoring the one named candidate returns its uid. `_repeat` retries after a passing error.
         scores = await self._repeat(lambda: self.score(item, candidates=[candidate]))
-        for row in scores.rows:
-            return row.candidate
+        if scores.rows:
+            return scores.rows[0].candidate
         if scores.missing_right:
             message = f"naming a Node or Runtime Pod needs the right to {scores.missing_right}. `plan` does not."
             metadata = {"verb": "list", "resource": "candidates", "namespace": scores.pool.namespace}

@@ -24,7 +24,9 @@ class QueueCalls(Transport):
         request = queue_pb.PopRequest(max_items=max_items)
         set_duration(request, "wait", wait)
         set_duration(request, "lease", lease)
-        return (await self._call(lambda stubs: stubs.queue.Pop, request, to_seconds(wait, "wait"))).items
+        # The time of the wait is added to the call's deadline.
+        response = await self._call(lambda stubs: stubs.queue.Pop, request, wait=to_seconds(wait, "wait"))
+        return response.items
 
     async def done(self, attempt_id: str) -> None:
         """End an attempt. Raises BerthError with the reason ATTEMPT_OVER if its lease has expired."""

@@ -85,7 +85,7 @@ class Renewer:
         would expire meanwhile.
         """
         last_round: asyncio.Task[None] | None = None
-        began = 0.0
+        began = 0.0  # when `last_round` began
         async with asyncio.TaskGroup() as rounds:
             while self._terms:
                 await self._pause()
@@ -118,7 +118,7 @@ class Renewer:
         except BerthError as error:
             for term in terms:
                 term.error = error
-                if error.code is grpc.StatusCode.UNIMPLEMENTED:
+                if error.code is grpc.StatusCode.UNIMPLEMENTED:  # an older server has no batches
                     term.in_doubt.set()
             return
         for term, reservation_id in ids.items():

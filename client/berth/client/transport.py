@@ -93,6 +93,7 @@ class Transport:
         self._closing: set[asyncio.Task[None]] = set()
         """The tasks that close the channels to former leaders."""
         self._pid = os.getpid()
+        """The process that has opened the client. A forked child must not use its connection."""
         self._has_reached_server = False
         """False until a server has answered or accepted a connection. Until then, a failure to connect is final."""
         self._leader_tls_name = ""
@@ -170,7 +171,7 @@ class Transport:
     def _is_worth_repeating(self, error: BerthError) -> bool:
         """Return True if a call that has failed with `error` should be sent again."""
         if not self.waits_for_leader:
-            return KEPT in error.metadata
+            return KEPT in error.metadata  # even so, repeat a failed bind whose reservation stays
         # If no server has ever been reached, the address or the credentials are more likely wrong.
         return error.passing and self._has_reached_server
 
@@ -212,7 +213,8 @@ class Transport:
             try:
                 with self._as_berth_errors():
                     async for message in call:
-                        has_begun = self._has_reached_server = True
+                        has_begun = True
+                        self._has_reached_server = True
                         yield message
                     return
             except BerthError as error:
@@ -233,7 +235,9 @@ class Transport:
             self._leader_tls_name = error.metadata.get("leader_tls_name", "")
             return self._connect_to_leader(leader)
         has_time = until - time.monotonic() > _RETRY_PAUSE_SECONDS + _ATTEMPT_SECONDS
-        if self._connection is None or not (self.waits_for_leader and has_time and self._is_failover(error)):
+        is_closed = self._connection is None
+        waits_for_next_leader = self.waits_for_leader and has_time and self._is_failover(error)
+        if is_closed or not waits_for_next_leader:
             raise error
         await asyncio.sleep(_RETRY_PAUSE_SECONDS)
         if self._connection is None:
@@ -264,7 +268,8 @@ class Transport:
         except asyncio.CancelledError:
             # gRPC raises CancelledError both when the caller is cancelled and when the channel is closed.
             task = asyncio.current_task()
-            if self._connection is not None or (task is not None and task.cancelling()):
+            is_caller_cancelled = task is not None and task.cancelling()
+            if self._connection is not None or is_caller_cancelled:
                 raise
             raise client_closed() from None
 

@@ -52,7 +52,7 @@ async def _complete(client: Transport, key: pb.ObjectKey, dry_run: Callable[[], 
     while True:
         try:
             await client._repeat(dry_run)  # noqa: SLF001 - this read is a part of a call that reserves
-        except AbortedError as error:
+        except AbortedError as error:  # the expected refusal
             key.uid = error.metadata["uid"]
         except NotFoundError:
             if time.monotonic() > until:

@@ -94,8 +94,9 @@ class PlacementService(Service):
         # no such claim.
         self._post_filter = ClaimReleaser(self.reader, binding.claim_writer, given.log, self.preemption.post_filter)
         self._planner = Planner(context, cycle, self._post_filter)
-        keys = self.queueing.keys
+        keys = self.queueing.keys  # maintains the queue keys of trees
         self.standing = StandingKeeper(context, binding.health)
+        # A gang's PostFilter also notes where some of its members already fit, for the standing reservations.
         for_groups = Gatherer(self.standing, self._post_filter)
         self.groups = GroupParts(
             context, cycle, for_groups, decided=status.group_reporter.decided, report=keys.report_later
@@ -106,11 +107,12 @@ class PlacementService(Service):
         )
         self.recovery = RecoveryParts(context, writes, cycle, self.groups, keys)
 
-    # --- the five calls from a package to one that is built after it ------------------------------------------------
+    # --- callbacks, with which a package reaches one that is built after it -----------------------------------------
 
     def _signature(self, uid: str) -> Signature:
         """Return what two queue keys must have in common to wait as one class, or None if the key waits alone."""
         signature = self.queueing.signature(uid)
+        # The keys of a class share PostFilter's result too, so they must also agree in what PostFilter reads.
         return None if signature is None else (*signature, self._post_filter.class_key(uid))
 
     def _reservation_ended(self, reservation: Reservation, end: End) -> None:
@@ -138,6 +140,7 @@ class PlacementService(Service):
     async def start(self, *, needs_all: bool = True) -> None:
         """List the cluster's objects and start watching them."""
         await self.ingest.start(needs_all=needs_all)
+        # If this replica already leads, restore the reservations that the previous leader has stored.
         self.callers.take_over()
 
     async def derive_standing_reservations(self) -> None:
@@ -147,6 +150,7 @@ class PlacementService(Service):
         """
         self.reader.replica.is_taking_over = True
         try:
+            # Bring the trees' keys in the queue up to date first.
             self.queueing.keys.flush()
             await self.standing.take_over()
         finally:
@@ -178,10 +182,12 @@ class PlacementService(Service):
     @override
     async def plan(self, request: PlanRequest) -> results.PlanResult:
         with self._as_leader(writes=not request.dry_run):
-            if not (request.dry_run or request.attempt_id):
+            reserves_for_caller = not (request.dry_run or request.attempt_id)
+            if reserves_for_caller:
+                # The Pod may be so new that Kubernetes has yet to create its claims.
                 await self.callers.new_claims.wait_for_item(request.item, request.read)
             plan = await self._planner.plan(request)
-            self.callers.answers.planned(request, plan)
+            self.callers.answers.report_plan(request, plan)
             return plan
 
     @override
@@ -192,7 +198,7 @@ class PlacementService(Service):
             plans = await self._planner.plan_batch(batch, independent=independent)
             for request, plan in zip(batch, plans, strict=True):
                 if isinstance(request, PlanRequest) and not isinstance(plan, results.Failure):
-                    self.callers.answers.planned(request, plan)
+                    self.callers.answers.report_plan(request, plan)
             return plans
 
     @override
@@ -208,28 +214,32 @@ class PlacementService(Service):
                 await self.callers.new_claims.wait_for_tree(request.what, request.read)
         with self._as_leader():
             result = await self.groups.placer.reserve(request)
-            self.callers.answers.planned_group(request, result.plan)
+            self.callers.answers.report_group_plan(request, result.plan)
             return result
 
     @override
     async def bind_group(self, request: BindGroupRequest) -> BindGroupResult:
         self._begin()
         try:
-            result = self.callers.answers.unless_lost(request, await self.binding.group_binder.bind(request))
+            result = await self.binding.group_binder.bind(request)
+            self.callers.answers.raise_if_hold_was_lost(request, result)
         except PlacementError as error:
-            self.reader.require_leader()
+            self.reader.require_leader()  # if the Lease is lost, that error replaces this one
             raise self.callers.answers.explained(error, request) from None
-        return result if self.reader.replica.leader else self.callers.answers.only_written(result)
+        if not self.reader.replica.leader:
+            return self.callers.answers.after_lost_lease(result)
+        return result
 
     @override
     async def release_group(self, request: ReleaseGroupRequest) -> int:
         with self._as_leader():
+            # This ends the caller's turn in the queue as well as its reservations.
             return await self.callers.line.release_group(request)
 
     @override
     async def reserve(self, request: ReserveRequest) -> results.ReserveResult:
         new_claims = self.callers.new_claims
-        with self._as_leader(), new_claims.passing_without_claims(request.item):
+        with self._as_leader(), new_claims.transient_while_claims_are_missing(request.item):
             await new_claims.wait_for_item(request.item, ReadOptions(request.profile, deadline=request.deadline))
             return await self.cycle.reserver.reserve(request)
 
@@ -257,6 +267,7 @@ class PlacementService(Service):
     async def release(self, request: ReleaseRequest) -> bool:
         with self._as_leader():
             if request.item is not None:
+                # The request names an item in place of an ID. End the item's turn in line, and look up the ID.
                 request = replace(request, reservation_id=await self.callers.line.give_up_item(request, request.item))
             return await self.cycle.reserver.release(request)
 
@@ -267,6 +278,7 @@ class PlacementService(Service):
             return await self.binding.binder.bind(request)
         except PlacementError as error:
             self.reader.require_leader()
+            # `what` is a reservation's ID, or an item with a candidate. If the ID has ended, the error gets the cause.
             reservation_id = request.what if isinstance(request.what, str) else ""
             raise self.callers.losses.explained(error, reservation_id, request.owner) from None
 
@@ -300,7 +312,7 @@ class PlacementService(Service):
         try:
             yield
         except PlacementError:
-            self.reader.require_leader()
+            self.reader.require_leader()  # if the Lease is lost, that error replaces this one
             raise
         self.reader.require_leader()
 

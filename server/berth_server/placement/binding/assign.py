@@ -35,7 +35,7 @@ async def assign(
     definitely not assigned to the candidate.
     """
     write = kind.writes.assignment(reservation.candidate)
-    resends = _RESENDS if reservation.is_callers else 0
+    resends_left = _RESENDS if reservation.is_callers else 0
     while True:
         try:
             return await dispatcher.send(change_item(item, write), Lane.BIND, stalled)
@@ -46,15 +46,15 @@ async def assign(
                 message = f"{conflict}; reading it failed: {error}"
                 raise OutcomeUnknownError(message, version=conflict.version) from error
             if stored is None:
-                raise
+                raise  # the item was deleted, so the conflict stands
             # A proxy may have sent the write twice. Then the first copy succeeded, and only the second one conflicted.
             if kind.decoding.is_assigned(stored, reservation.candidate):
                 return version_of(stored)
-            newer = _if_placed_alike(kind, item, stored) if resends else None
+            newer = _newer_with_same_inputs(kind, item, stored) if resends_left else None
             if newer is None:
                 raise
             item = newer
-            resends = resends - 1
+            resends_left = resends_left - 1
 
 
 async def assigned_at(dispatcher: Dispatcher, kind: Kind, reservation: Reservation) -> int:
@@ -75,8 +75,9 @@ async def _read(dispatcher: Dispatcher, item: Item) -> Resource | None:
     return stored if stored.metadata.uid == item.uid else None
 
 
-def _if_placed_alike(kind: Kind, item: Item, stored: Resource) -> Item | None:
+def _newer_with_same_inputs(kind: Kind, item: Item, stored: Resource) -> Item | None:
     """Return the stored item if it is newer, and differs in nothing that the filters have read."""
+    # `monotonic` only dates a Run's retry delay, which is neither compared nor written here.
     newer = kind.decoding.translate(stored, monotonic=0.0, before=item)
     if not isinstance(newer, Item) or newer.version <= item.version or not is_waiting(newer):
         return None

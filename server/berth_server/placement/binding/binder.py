@@ -32,7 +32,7 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
 from berth_server.placement.binding.assign import assign
-from berth_server.placement.binding.failures import UNREACHABLE, BindFailure, passes, refused, status_of
+from berth_server.placement.binding.failures import UNREACHABLE, BindFailure, is_transient, refused, status_of
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.binding.pre_bind import PreBinder, waiting_for_claims
 from berth_server.placement.context.attempts import Attempts
@@ -75,16 +75,18 @@ class Binder:
         self._attempts.of(request.attempt_id)  # raises if the attempt is over
         target = await self._target(request)
         if isinstance(target, results.BindResult):
-            return target
+            return target  # the item is already on the named candidate
         check_owner(target, request.owner)
         if not with_group:
-            check_single(target)
+            check_single(target)  # raises for the reservation of a group's member
         attempt = self._attempts.of(request.attempt_id, target.item.uid)
         if attempt is not None:
+            # From now on, the attempt learns the result of the write.
             self._reservations.adopt(target, attempt.id)
         # Start the bind, unless an earlier call has done so. Then wait for whichever step it is in.
         if target.state is State.HELD:
             self._check(target)
+            # BindGroup has already run PreBind for all members.
             if with_group or not self._pre_binder.is_needed(target):
                 self.send(target)
             else:
@@ -100,6 +102,7 @@ class Binder:
             outcome = results.BindOutcome.BOUND
             result = await asyncio.shield(self._writes[target.id])
         else:
+            # The write of an earlier call has ended: with success, or with an unknown outcome, which `unwrap` raises.
             result = CycleResult(Done.BOUND, target.version) if target.state is State.BOUND else _unconfirmed(target)
             outcome = results.BindOutcome.ALREADY_BOUND
             result = self._attempts.record(target.attempt_id, result)
@@ -129,15 +132,16 @@ class Binder:
             return held
         take = ReserveRequest(named, candidate, request.owner, hold=DEFAULT_HOLD_SECONDS, attempt_id=request.attempt_id)
         held = self._reserver.take(self._reader.new_cycle(item), take)
-        held.term = 0.0  # the caller never learns its ID, so it could not release it after a failure
+        # Without a term, a reservation ends when its bind fails. The caller never learns the ID, so it could not
+        # release this one.
+        held.term = 0.0
         return held
 
     def _start_pre_bind(self, reservation: Reservation) -> None:
         work = self._pre_bind(reservation)
         name = f"pre-bind {reservation.item.uid}"
-        task = self._pre_binds[reservation.id] = self._pre_binder.start(
-            [reservation], work, reservation.attempt_id, name
-        )
+        task = self._pre_binder.start([reservation], work, reservation.attempt_id, name)
+        self._pre_binds[reservation.id] = task
         task.add_done_callback(partial(_forget, self._pre_binds, reservation.id))
 
     async def _pre_bind(self, reservation: Reservation) -> CycleResult[int]:
@@ -212,8 +216,10 @@ class Binder:
                 return self._unknown(reservation, error)
             except KubeError as error:
                 tracer.failed(error)
-                if reservation.outlasts_bind and passes(error):
+                # A reservation that a caller renews stays, so that the caller can repeat the Bind.
+                if reservation.outlasts_bind and is_transient(error):
                     return self._hold_again(reservation, error)
+                # A caller is told why its reservation has ended, so name a deletion as such.
                 end = End.ITEM_GONE if isinstance(error, NotFoundError) and reservation.is_callers else End.REFUSED
                 return self._abort(reservation, end, self._refused(reservation, error))
             except Exception as bug:
@@ -237,18 +243,21 @@ class Binder:
             return CycleResult(Done.BOUND, item.version)
         result = self._refused(reservation, error)
         self._reservations.not_written(reservation, End.REFUSED)
-        if self._reservations.get(reservation.id) and isinstance(result.answer, PlacementError):
-            result.answer.metadata[KEPT] = "true"
+        is_held_again = self._reservations.get(reservation.id) is not None
+        if is_held_again and isinstance(result.answer, PlacementError):
+            result.answer.metadata[KEPT] = "true"  # tells the caller that it may repeat the Bind
         return result
 
     def _stalled(self, reservation: Reservation) -> None:
         """Note that a write is slow, or has an unknown outcome."""
         item = reservation.item
         is_open = self._reservations.get(reservation.id) is not None
+        # `stalled` counts this write, and returns True if that pauses the item's workload.
         if is_open and self._health.stalled(item):
             self._telemetry.log.warning("binds have stalled", reason=self._health.reason_for(item))
         if reservation.group:
-            # If the lease ended now, the members that wait for their turn would be released, and the gang split.
+            # Extend the attempt's lease until the write must have ended. Otherwise the members whose writes are still
+            # to be sent would be released, and the gang split.
             answered_by = self._reader.clock.monotonic() + LONGEST_WRITE_SECONDS + 1
             self._attempts.extend(reservation.attempt_id, answered_by)
 
@@ -277,8 +286,9 @@ class Binder:
         result = _unconfirmed(reservation)
         if status := status_of(error):
             # A webhook that fails closed gives a 500 each time. So from the second one on, back off as after a refusal.
-            if self._health.failures(reservation.item.uid).refused_as:
-                result = CycleResult(refused(status), result.answer, status, str(error))
+            has_failed_before = self._health.failures(reservation.item.uid).refused_as
+            if has_failed_before:
+                result = CycleResult(refused(status), result.answer, cause=status, detail=str(error))
             self._count_failure(reservation, BindFailure(status, "the admission webhooks and the API server"), error)
         self._attempts.record(reservation.attempt_id, result)
         self._stalled(reservation)
@@ -299,16 +309,19 @@ class Binder:
             remedy = f"the rights on {self._reader.kind(item).messages.rights} and the admission policies and webhooks"
             cause = UNREACHABLE if error.is_unreachable else BindFailure(status_of(error), remedy)
             self._count_failure(reservation, cause, error)
-            return CycleResult(refused(cause.status), answer, cause.status, str(error))
+            return CycleResult(refused(cause.status), answer, cause=cause.status, detail=str(error))
         until = self._reader.clock.monotonic() + error.retry_after if isinstance(error, ThrottledError) else None
         return CycleResult(Wait(WaitReason.ERROR, str(error), until), answer)
 
     def _count_failure(self, reservation: Reservation, cause: BindFailure, error: KubeError) -> None:
         """Count a driver's bind that is likely to fail again. Conflicts and throttling are not."""
         item = self._reader.state.items.get(reservation.item.uid)
-        if not reservation.attempt_id or item is None or not self._reader.kind(item).eligibility.is_queued(item):
-            return
-        if self._health.refused(reservation, cause):
+        if not reservation.attempt_id:
+            return  # a caller retries by itself
+        if item is None or not self._reader.kind(item).eligibility.is_queued(item):
+            return  # the queue will not try the item again
+        engages_brake = self._health.refused(reservation, cause)
+        if engages_brake:
             self._telemetry.log.warning("scheduling is paused", reason=self._health.reason_for(item), error=str(error))
 
 
@@ -328,6 +341,7 @@ def _unconfirmed(reservation: Reservation) -> CycleResult[int]:
     error = PlacementError(Reason.BIND_IN_PROGRESS, message, metadata={"state": State.UNCONFIRMED.value})
     if reservation.outlasts_bind:
         error.metadata[KEPT] = "true"
+    # The key waits until the reservation ends, just as if another owner had reserved the item.
     return CycleResult(RESERVED_FOR_OTHER, error)
 
 

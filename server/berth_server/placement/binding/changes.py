@@ -28,12 +28,12 @@ class Changes:
             self.notify(item.uid)
         for event in update.events:
             if event.change is ChangeKind.RELATED_CHANGED:
-                self.notify(event.subject)
+                self.notify(event.subject)  # the UID of the related object
 
     def notify(self, key: str) -> None:
         """Wake the tasks that wait for `key`."""
         for waiter in self._waiting.get(key, ()):
-            ring(waiter)
+            ring(waiter)  # resolves the future, unless it is done
 
     async def wait(self, keys: Iterable[str], seconds: float) -> None:
         """Wait until one of `keys` is notified, or for `seconds`."""

@@ -73,7 +73,8 @@ class ClaimWriter:
         self._rewinds = 0
         """How often the store was restored from a backup. A wait for a version ends when this changes."""
         self._undoing: dict[Batch, ObjectWrite] = {}
-        self._statuses: dict[_Target, str] = {}
+        """The open batches of `undo`, each with its first write."""
+        self._refusals: dict[_Target, str] = {}
         """How the API server has last refused each write that is being repeated."""
         self.unsettled: set[_Target] = set()
         """The objects with a write that is in flight or has an unknown outcome. `stop` does not clear it."""
@@ -85,8 +86,10 @@ class ClaimWriter:
         when the batch is done.
         """
         targets = list(dict.fromkeys(map(_target, writes)))
-        if earlier := next(filter(None, map(self._open.get, targets)), None):
-            return earlier
+        for target in targets:
+            if earlier := self._open.get(target):
+                return earlier
+        # The state keeps the assumed volumes and devices under this name, until `_run` releases them.
         holder = f"write:{secrets.token_hex(8)}"
         self._ingest.state.assume(holder, assumed)
         batch = asyncio.create_task(self._run(writes, targets, holder), name=f"write {writes[0].title}")
@@ -102,13 +105,15 @@ class ClaimWriter:
 
     def undoing(self, assumed: Assumptions) -> ObjectWrite | None:
         """Return an open write of `undo` to one of these claims. Until it ends, the claim may only look ready."""
-        claims = {assumption.claim for assumption in assumed} if self._undoing else ()
+        if not self._undoing:
+            return None
+        claims = {assumption.claim for assumption in assumed}
         return next((write for write in self._undoing.values() if (write.namespace, write.name) in claims), None)
 
     def describe(self, writes: Sequence[ObjectWrite]) -> str:
         """Return what an item with these writes waits for. If one keeps failing, name the cause, such as a webhook."""
         for write in writes:
-            if status := self._statuses.get(_target(write)):
+            if status := self._refusals.get(_target(write)):
                 return f"the write of {write.title} ({status})"
         return f"the write of {writes[0].title}"
 
@@ -124,6 +129,7 @@ class ClaimWriter:
         await asyncio.gather(*batches, return_exceptions=True)
 
     async def _run(self, writes: Sequence[ObjectWrite], targets: Sequence[_Target], holder: str) -> WriteRefusal | None:
+        """Send a batch, wait until the view shows what was written, and then release the batch's assumptions."""
         written: dict[_Target, ObjectWrite] = {}
         rewinds = self._rewinds
         refusal = await self._send_all(writes, written)
@@ -141,6 +147,7 @@ class ClaimWriter:
     ) -> WriteRefusal | None:
         """Send the writes, and put the resulting UID and version of each object into `written`."""
         for write in writes:
+            # A second write to the same object must require the version that the first one has produced.
             earlier = written.get(_target(write), write)
             chained = replace(write, uid=earlier.uid, version=earlier.version)
             self.unsettled.add(_target(write))
@@ -150,11 +157,12 @@ class ClaimWriter:
                 self.unsettled.remove(_target(write))
                 if not isinstance(error, ConflictError | NotFoundError):
                     return WriteRefusal(write, error)
-                if not self._has_moved(chained):
+                # The view is outdated. Let the watch catch up, or the plugins would ask for the same write again.
+                if not self._is_outdated(chained):
                     await self._changes.wait([chained.uid], POLL_SECONDS)
                 return None
             finally:
-                self._statuses.pop(_target(write), None)
+                self._refusals.pop(_target(write), None)
             self.unsettled.remove(_target(write))
         return None
 
@@ -166,12 +174,12 @@ class ClaimWriter:
             self._log.warning("outcome of a write is unknown; retrying", object=write.title, reason=str(error))
         failures = 0
         rewinds = self._rewinds
-        while rewinds == self._rewinds and not self._has_moved(write):
+        while rewinds == self._rewinds and not self._is_outdated(write):
             # A failure of this copy does not show whether the first one was applied.
             with contextlib.suppress(KubeError):
                 return await self._once(write)
             failures += 1
-            if not self._has_moved(write):
+            if not self._is_outdated(write):
                 await self._changes.wait([write.uid], backoff(failures, self._jitter))
         raise ConflictError(f"{write.title} has changed")
 
@@ -182,7 +190,7 @@ class ClaimWriter:
             result = await self._request(change_object(write))
             return replace(write, uid=result.uid, version=result.version)
         except KubeError as error:
-            self._statuses[_target(write)] = status_of(error)
+            self._refusals[_target(write)] = status_of(error)
             raise
         except Exception as bug:  # the write may have been sent
             raise OutcomeUnknownError(repr(bug)) from bug
@@ -194,10 +202,13 @@ class ClaimWriter:
     def _shows(self, result: ObjectWrite) -> bool:
         """Whether the view has reached the result of a write. A deletion has no resulting version."""
         view = self._ingest.views[result.kind]
+        if view.absent is not None:
+            return True  # Berth cannot list the kind now, so no watch will show the write
+        # `held` has the UID and the version of each object in the view. `view.version` is how far the watch has got.
         _, version = view.held.get((result.namespace, result.name), ("", 0))
-        return max(version, view.version) >= result.version or view.absent is not None
+        return max(version, view.version) >= result.version
 
-    def _has_moved(self, write: ObjectWrite) -> bool:
+    def _is_outdated(self, write: ObjectWrite) -> bool:
         """Whether the view shows that the object no longer meets the write's precondition."""
         view = self._ingest.views[write.kind]
         held = view.held.get((write.namespace, write.name))
@@ -205,6 +216,7 @@ class ClaimWriter:
             return held is not None  # the write creates the object, so it requires that none exists
         uid, version = held or ("", 0)
         if uid != write.uid:
+            # The view lacks this object. That means a deletion only if the view has reached the object's version.
             return self._shows(write)
         return version > write.version
 

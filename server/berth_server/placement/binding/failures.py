@@ -43,9 +43,9 @@ def status_of(error: KubeError) -> str:
 
     Return "" if it has not answered, or if another try may succeed.
     """
-    if isinstance(error, RefusedError) and error.code:
+    if isinstance(error, RefusedError) and error.code:  # code 0 means that there was no answer
         status = f"{error.code} {error.reason}"
-    elif isinstance(error, OutcomeUnknownError) and error.status:
+    elif isinstance(error, OutcomeUnknownError) and error.status:  # an answer such as 500
         status = error.status
     else:
         return ""
@@ -54,10 +54,11 @@ def status_of(error: KubeError) -> str:
         return status
     # The API server's own words come first. A webhook's message follows them, and may quote anything.
     first = min(matches, key=re.Match.start)
-    return f"{status}, {_CULPRITS[first.re.pattern].format(*first.groups())}"
+    culprit = _CULPRITS[first.re.pattern].format(*first.groups())
+    return f"{status}, {culprit}"
 
 
-def passes(error: KubeError) -> bool:
+def is_transient(error: KubeError) -> bool:
     """Whether the failure is temporary, so that the same write may succeed later.
 
     Of the refusals, that is true for 401, because an expired token is replaced, and for code 0, which is no answer.
@@ -68,7 +69,7 @@ def passes(error: KubeError) -> bool:
 
 
 def refused(status: str, what: str = "the assignment") -> Wait:
-    """Return the wait after a refused bind."""
+    """Return how the queue key waits after a refused bind. `status` is the result of `status_of`."""
     if status == UNREACHABLE.status:
         return Wait(WaitReason.BIND_REFUSED, "the API server could not be reached")
     return Wait(WaitReason.BIND_REFUSED, f"the API server refuses {what}: {status}")
@@ -91,7 +92,7 @@ def stalling(count: int, where: str) -> str:
 
 
 def of_workload(workload: Workload) -> str:
-    """Name a workload, for `where`."""
+    """Name a workload in a brake's message. Its `revision` is the direct owner of its items, or "" without one."""
     namespace = f"namespace {workload.tenant.namespace}"
     return f"{workload.revision} in {namespace}" if workload.revision else namespace
 

@@ -45,6 +45,7 @@ class _Binding(Frozen):
     """
 
     held: Sequence[Reservation]
+    """The members' reservations. All have the same `owner` and `attempt_id`, and the root's UID as their `group`."""
     task: asyncio.Task[BindGroupResult | PlacementError]
     in_background: bool = False
     """Whether it waits for claims, which can take minutes."""
@@ -70,22 +71,26 @@ class GroupBinder:
     async def bind(self, request: BindGroupRequest) -> BindGroupResult:
         """Recheck the owner's hold on a tree, then bind each member."""
         root = self._trees.root(await self._trees.find(request.what, request.read))
-        self._attempts.of(request.attempt_id, None if root is None else root.uid)
+        self._attempts.of(request.attempt_id, None if root is None else root.uid)  # raises if the attempt is over
         if root is None:
             raise nothing_held(request)
         held = self._reservations.of_group(root.uid)
         binding = next((ongoing for ongoing in reversed(self._bindings) if ongoing.held[0].group == root.uid), None)
+        # A request may name the tree by a member. If gang runs overlap in one PodGroup, that also selects the run.
         member = self._trees.member(request.what)
         if self._holds.is_of_other_run(held or (binding.held if binding else ()), member):
             raise taken_by_other_run(root)
-        # This is a hold that no task is binding yet. Otherwise the call is a repeat, and joins the task.
-        if held and (binding is None or held[0] not in binding.held):
-            binding = self._begin(root, self._holds.own(root, request.owner), request.attempt_id)
+        # Only a hold that no task is binding needs a task. Otherwise the call is a repeat, and joins the earlier task.
+        needs_task = held and (binding is None or held[0] not in binding.held)
+        if needs_task:
+            own_hold = self._holds.own(root, request.owner)  # raises if the hold is another owner's
+            binding = self._begin(root, own_hold, request.attempt_id)
         if binding is None:
             return await self._already_bound(root, request)
         if binding.held[0].owner != request.owner:
             raise reserved_by_other(root)
         if binding.in_background and request.attempt_id:
+            # A driver must go on with other keys. The task continues without it.
             raise waiting_for_claims(root.title)
         result = await asyncio.shield(binding.task)
         if isinstance(result, PlacementError):
@@ -96,6 +101,7 @@ class GroupBinder:
         """Add the members whose write an earlier call left unsettled. Without them, the gang would look complete."""
         listed = {member.item.uid for member in result.members}
         others = [held for held in self._holds.unbound(root) if held.owner == owner and held.item.uid not in listed]
+        # KEPT in the metadata says that the member's reservation stays.
         failure = Failure(Reason.BIND_IN_PROGRESS, "it is not bound yet: call BindGroup again.", {KEPT: "true"})
         return BindGroupResult([*result.members, *(_member(held.item, failure) for held in others)])
 
@@ -124,7 +130,9 @@ class GroupBinder:
         """
         if not held[0].is_callers:
             return False
-        return caller_wait(self._reader, [*self._trees.below(root), *(member.item for member in held)]) is not None
+        groups_and_members: list[Group | Item] = [*self._trees.below(root), *(member.item for member in held)]
+        # `caller_wait` returns a Wait if the label `berth.dev/placed-by` keeps the driver from trying the tree.
+        return caller_wait(self._reader, groups_and_members) is not None
 
     def _commit(self, root: Group) -> list[Reservation]:
         """Return the tree's reservations for binding. From here on, the end of one no longer ends the others."""
@@ -140,7 +148,8 @@ class GroupBinder:
                 self._leave_out(root, member)
 
         try:
-            await self._holds.confirm(root, held, "bind")
+            # Run the filters again before any claim is written. "bind" is the label under which a conflict is counted.
+            await self._holds.confirm(root, held, stage="bind")
         except PlacementError as error:
             return error
         # Repeat, because a claim that was ready may have changed while others were still waiting.
@@ -149,7 +158,9 @@ class GroupBinder:
         ]:
             await asyncio.gather(*map(pre_bind, waiting))
         ready = [reservation for reservation in held if reservation not in failed]
-        if failed and not (ready and self._reservations.get(ready[0].id)):
+        # The reservations of a hold end together, so one shows whether `_leave_out` has dropped the hold.
+        has_hold = ready and self._reservations.get(ready[0].id)
+        if failed and not has_hold:
             return next(iter(failed.values()))
         # From here on a shutdown must wait, or it would leave the gang half bound.
         result = await self._dispatcher.tasks.run(self._checked(root, ready))
@@ -164,18 +175,21 @@ class GroupBinder:
             return
         self._reservations.exclude(member, End.PRE_BIND_FAILED)
         state = self._reader.state
-        for group in (root, state.groups.named(POD_GROUP, member.item.namespace, member.item.group or "")):
+        own_group = state.groups.named(POD_GROUP, member.item.namespace, member.item.group or "")
+        for group in (root, own_group):
+            # `may_bind` says that the assigned and the reserved members reach the minimum.
             if group is None or not headcount(state, group).may_bind:
                 self._reservations.drop_group(root.uid, End.PRE_BIND_FAILED)
 
     async def _checked(self, root: Group, held: Sequence[Reservation]) -> BindGroupResult | PlacementError:
         """Store the hold if necessary, run the filters again, and bind all members."""
         if self._must_store(root, held):
+            # Storing takes a write for each member, and the hold must not expire meanwhile.
             for member in self._reservations.of_group(root.uid):
                 self._reservations.renew(member, self._reader.clock.monotonic() + TURN_SECONDS)
             await self.store(held)
         try:
-            await self._holds.confirm(root, held, "bind")
+            await self._holds.confirm(root, held, stage="bind")
         except PlacementError as error:
             return error
         return await self._bind_all(self._commit(root))
@@ -184,7 +198,7 @@ class GroupBinder:
         """Bind the members, up to AT_ONCE at a time, and return their results in the order of `held`."""
         results: dict[str, MemberBound] = {}
         left = iter(held)
-        pause = self._attempts.steps(held[0].attempt_id)
+        pause = self._attempts.steps(held[0].attempt_id)  # lets other tasks run, and renews the attempt's lease
         await asyncio.gather(*(self._bind_remaining(left, results, pause) for _ in range(min(AT_ONCE, len(held)))))
         return BindGroupResult([results[reservation.id] for reservation in held])
 
@@ -208,8 +222,11 @@ class GroupBinder:
         """Answer a repeated call after the hold was bound. Raises PlacementError if the tree is below its minimum."""
         state = self._reader.state
         self._holds.own(root, request.owner)  # only for its errors
-        if fault_of(state, root) or not headcount(state, root).may_bind:
-            raise nothing_held(request)
+        if fault_of(state, root):
+            raise nothing_held(request)  # the tree is invalid
+        if not headcount(state, root).may_bind:
+            raise nothing_held(request)  # the assigned and the reserved members do not reach the minimum
+        # The UIDs of the members that share the PodGroup with the named member, but belong to another gang run.
         other_runs = self._trees.other_runs(self._trees.member(request.what))
         of_run = [item for item in self._holds.members(root) if item.uid not in other_runs]
         members = []

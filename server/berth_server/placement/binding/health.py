@@ -50,7 +50,7 @@ MOST_FAILURES: Final = 20
 DIFFERENT_ITEMS: Final = 5
 """A brake engages when this many items were refused since the last success, and have MOST_FAILURES together."""
 PROBE_SECONDS: Final = 5.0
-"""The time between the probes of one tenant. All tenants together get one in each round."""
+"""The time between the probes of one tenant. All tenants together get one probe in each round of STALL_SECONDS."""
 MOST_STALLED: Final = (32, 128, 256)
 """How many stalled binds close the window: of (a workload, a tenant, a kind).
 
@@ -119,8 +119,10 @@ class BindHealth:
         self._clock = reader.clock
         self._queue = queue
         self.places = RefusedCandidates(reader, ingest, timers)
+        """The candidates on which binds have failed, so that similar items try others first."""
         self._records: dict[_Scope, _Record] = {}
         self._failures: dict[str, Failures] = {}
+        """By the UID of the item."""
         self._lines: dict[Workload, _Line] = {}
         """The keys that are held back, by workload. The workloads are in the order in which they get probes."""
         self._probes: dict[Workload, str] = {}
@@ -130,6 +132,7 @@ class BindHealth:
         self._cured: BindFailure | None = None
         """The cause of a brake that has just opened. Other tenants with that cause then ignore `_probe_at`."""
         self._rounds: Deadlines[str] = timers.deadlines(lambda _: self._round())
+        """The time of the next round. It is the only deadline here, so its key is empty."""
 
     # --- outcomes -------------------------------------------------------------------------------------------------
 
@@ -144,6 +147,7 @@ class BindHealth:
         was_failing = self._record(workload).refused or self._was_refused(item.uid)
         if was_failing:
             self._cured = self._cause(workload) or self._cured
+        # Any success shows that the kind as a whole is not refused.
         for scope in _scopes(workload) if was_failing else [item.kind]:
             self._record(scope).refused.clear()
             self._tidy(scope)
@@ -183,11 +187,13 @@ class BindHealth:
         engages = tenant.cause is None and (self._has_too_many(tenant) or kind.cause == cause)
         if engages:
             tenant.probe_at = self._clock.monotonic() + PROBE_SECONDS
+        # A brake that is already engaged reports the latest cause.
         if engages or tenant.cause:
             tenant.cause = cause
         return engages
 
     def _has_too_many(self, record: _Record) -> bool:
+        # Each refused item has at least one failure, so counting more than MOST_FAILURES items would change nothing.
         failures = sum(self._failures[uid].count for uid in islice(record.refused, MOST_FAILURES))
         return failures >= MOST_FAILURES and len(record.refused) >= DIFFERENT_ITEMS
 
@@ -252,8 +258,8 @@ class BindHealth:
         In a tenant whose brake is engaged, a workload that was never refused still gets its try.
         """
         workload = workload_of(item)
-        is_suspect = self._record(workload).refused or self._was_refused(item.uid)
-        return self._cause(workload) if is_suspect else None
+        was_failing = self._record(workload).refused or self._was_refused(item.uid)
+        return self._cause(workload) if was_failing else None
 
     def reason_for(self, item: Item) -> str:
         """Return why the item is held back, with the remedy, or "" if it is not."""
@@ -300,7 +306,8 @@ class BindHealth:
             return None
         line = self._lines.setdefault(workload, _Line())
         line.has_stalled = self._is_closed(workload)
-        (line.refused if self._was_refused(item.uid) else line.untried)[uid] = None
+        part_of_line = line.refused if self._was_refused(item.uid) else line.untried
+        part_of_line[uid] = None
         self._round_in(STALL_SECONDS)
         # A round activates the key. This deadline only serves to refresh its status message.
         until = self._clock.monotonic() + NOTE_PAUSE_SECONDS
@@ -340,8 +347,10 @@ class BindHealth:
         tenant = self._record(workload.tenant)
         now = self._clock.monotonic()
         limit = max(most, 0) if line.has_stalled else None
+        # A probe must be due for this tenant, and for all tenants together. If the same cause has just ended for
+        # another tenant, the second limit does not apply.
         is_due = tenant.probe_at <= now and (self._probe_at <= now or tenant.cause == self._cured)
-        if tenant.cause is None:
+        if tenant.cause is None:  # the brake is open
             keys = list(islice(chain(line.refused, line.untried), limit))
         elif line.untried and not self._record(workload).refused:
             # The tenant's brake is engaged, but this workload has had no refusal since its last success.
@@ -365,6 +374,7 @@ class BindHealth:
         line.untried = dict.fromkeys(filter(self._queue.__contains__, line.untried))
         line.refused = dict.fromkeys(filter(self._queue.__contains__, line.refused))
         keys = chain(reversed(line.untried), line.refused)
+        # "" means that no key of the line waits for the brake right now.
         return next((uid for uid in keys if self._queue.waits_for(uid, WaitReason.BRAKE)), "")
 
 

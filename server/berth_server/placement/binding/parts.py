@@ -42,14 +42,16 @@ class BindingParts:
         jitter = context.given.jitter
         self.health = BindHealth(reader, ingest, context.queue, context.timers)
 
+        # PreBind, which writes an item's claims and waits until they are ready.
         changes = Changes(reader.clock)
         ingest.subscribe(changes.updated)
         self.claim_writer = ClaimWriter(ingest, dispatcher, changes, telemetry.log, jitter)
-        ingest.subscribe_rewound(self.claim_writer.rewound)
+        ingest.subscribe_rewound(self.claim_writer.rewound)  # called after etcd was restored from a backup
         self.pre_binder = PreBinder(
             reader, reservations, attempts, self.claim_writer, changes, reporter, telemetry, self.health.places, done
         )
 
+        # The binder writes the assignment. It gives each write of unknown outcome to the settler.
         self.settler = Settler(
             reader,
             reservations,
@@ -82,8 +84,9 @@ class BindingParts:
         # The watch has shown that a write with an unknown outcome was applied.
         if end is End.HANDED_OVER and reservation.state is State.UNCONFIRMED:
             self._landed(reservation)
-        self.health.answered(reservation.item)
+        self.health.answered(reservation.item)  # its write no longer counts as stalled
         self.pre_binder.ended(reservation, end)
+        # If the write has failed, keep the candidate for the item's retry.
         keep_place(self._context.reader, self._context.ingest, self.health, reservation, end)
 
     def _landed(self, reservation: Reservation) -> None:

@@ -27,7 +27,7 @@ from berth_server.objects.tasks import Tasks
 from berth_server.objects.writes import ObjectWrite, PatchObject
 from berth_server.placement.binding.changes import Changes
 from berth_server.placement.binding.claim_writer import POLL_SECONDS, ClaimWriter, ItemStatusWrite, WriteRefusal
-from berth_server.placement.binding.failures import passes
+from berth_server.placement.binding.failures import is_transient
 from berth_server.placement.binding.refused_candidates import RefusedCandidates
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.cycle_result import CycleResult
@@ -57,6 +57,7 @@ class PreBinder:
     _reporter: Reporter
     _telemetry: Telemetry
     _refused_on: RefusedCandidates
+    """Remembers where claims have failed, so that the next attempt tries other candidates first."""
     _done: Callable[[str], Awaitable[None]]
     """Ends an attempt, as Done does."""
     _tasks: Tasks = field(default_factory=Tasks)
@@ -87,11 +88,12 @@ class PreBinder:
                 result = await work
             finally:
                 timer.cancel()
-            if self._attempts.release(attempt_id):
+            driver_has_finished = self._attempts.release(attempt_id)
+            if driver_has_finished:
                 await self._done(attempt_id)
             return result
 
-        self._attempts.retain(attempt_id)
+        self._attempts.retain(attempt_id)  # suspends the attempt's lease until `release` in `run`
         task = loop.create_task(run(), name=name)
         self._tasks.add(task)
         task.add_done_callback(lambda _: work.close())  # in case the task was cancelled before it started
@@ -117,7 +119,7 @@ class PreBinder:
             return PlacementError(Reason.UNKNOWN_RESERVATION, message, metadata={"reservation_id": reservation.id})
         if failed is None:
             return None
-        if failed.is_refusal:
+        if failed.is_refusal:  # the candidate or its devices are at fault
             self._refused_on.unusable(self._item(reservation), reservation.candidate.uid, failed.devices)
         failure = failed.message
         self._telemetry.log.warning(
@@ -130,16 +132,18 @@ class PreBinder:
 
     def ended(self, reservation: Reservation, end: End) -> None:
         """Wake the task of a reservation that has ended. If PreBind ran in vain, let the plugins clean up."""
+        # `pre_bound` has the assumptions for which PreBind was started.
         if not reservation.pre_bound:
             return
         self._changes.notify(reservation.id)
         if end is End.HANDED_OVER:
-            return
+            return  # the item is bound, and needs its claims
         item = self._reader.state.items.get(reservation.item.uid, reservation.item)
         if item.assigned:
             return  # another scheduler has bound it, and it may be using the claims
         try:
             for plugin, own in self._plugins(reservation, reservation.pre_bound):
+                # `guarded` calls the plugin's method, and turns an exception into a PluginError.
                 writes = guarded(plugin.NAME, plugin.roll_back, item, own, self._reader.state.view(item))
                 for _, of_one_object in groupby(writes, key=lambda write: write.title):
                     self._writer.undo(list(of_one_object))
@@ -160,7 +164,7 @@ class PreBinder:
     async def _until_ready(self, reservation: Reservation) -> Fail | None:
         """Return None when all plugins are done or the reservation has ended, otherwise the failure."""
         clock = self._reader.clock
-        began = reservation.held_until - TIMEOUT_SECONDS
+        began = reservation.held_until - TIMEOUT_SECONDS  # `start` has set `held_until` to the time-out
         last_writes = None
         while self._is_open(reservation):
             steps = [step for step in self._steps(reservation, reservation.pre_bound) if step is not None]
@@ -176,13 +180,14 @@ class PreBinder:
             # A profile may give devices longer than TIMEOUT_SECONDS, for example to attach them through a fabric.
             reservation.held_until = max([reservation.held_until, *(began + step.timeout for step in waits)])
             if clock.monotonic() >= reservation.held_until:
+                # If a write is still open, the fault is not the candidate's.
                 return _timed_out(reservation, reservation.held_until - began, waits, is_refusal=not writes)
             # If the same writes come twice in a row, they had no effect on the view, so pause before the next try.
             if writes and writes != last_writes:
                 last_writes = writes
                 refusal = await self._send(reservation, writes)
                 # A caller's reservation survives a temporary failure, so the loop then tries again.
-                if refusal and not (reservation.outlasts_bind and passes(refusal.error)):
+                if refusal and not (reservation.outlasts_bind and is_transient(refusal.error)):
                     return Fail(self._refused(refusal))
             else:
                 last_writes = None
@@ -211,6 +216,7 @@ class PreBinder:
         view = self._reader.state.view(item)
         wall = self._reader.clock.wall()
         if write := self._writer.undoing(assumed):
+            # A claim whose allocation is being removed may only look ready.
             yield Await(f"{write.title} to be freed", [write.uid])
         for plugin, own in self._plugins(reservation, assumed):
             try:
@@ -226,6 +232,7 @@ class PreBinder:
                 yield plugin, own
 
     def _writes(self, reservation: Reservation, sends: list[Send]) -> list[ObjectWrite]:
+        """Return the plugins' writes. A write that names no object is a patch of the item's own status."""
         return [
             write if isinstance(write, ObjectWrite) else ItemStatusWrite.of(self._item(reservation), write)
             for send in sends

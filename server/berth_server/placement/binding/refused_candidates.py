@@ -31,6 +31,7 @@ from berth_server.state.refusals import REFUSAL, DeviceName, RefusedPlace
 
 K = TypeVar("K")
 IN_A_ROW: Final = 3
+"""After this many refused binds on a candidate, its record is published."""
 MEMORY_SECONDS: Final = 600.0
 """Longer than any backoff, so that an item's next attempt still knows of its last."""
 MOST_TENANTS: Final = 256
@@ -42,6 +43,7 @@ class _Record(Mutable):
     """The failures on one candidate: all refused binds of a tenant, or else the `unusable` ones of one revision."""
 
     place: RefusedPlace
+    """What is published: the candidate, and who avoids it. Its `subjects` name controllers and claims."""
     binds: int = 0
     """The refused binds since the last successful one."""
     is_retested: bool = False
@@ -69,20 +71,21 @@ class RefusedCandidates:
         if item.owners:
             record.place = replace(record.place, subjects=_latest(record.place.subjects, [revision_name(item)]))
         else:
+            # Items without a controller count as similar if they have the same labels.
             record.place = replace(record.place, labels=_latest(record.place.labels, [item.labels]))
         if record.binds >= IN_A_ROW:
             self._publish(tenant_of(item), candidate_uid, record)
 
     def bound(self, item: Item, candidate_uid: str) -> None:
         """Record a successful bind. It ends the tenant's refusals there, and gives other candidates a second chance."""
-        records = self._tenants.get(tenant_of(item)) if self._tenants else None
-        if not records:
+        if not self._tenants:
             return
         tenant = tenant_of(item)
+        records = self._tenants.get(tenant, OrderedDict())
         for name, record in list(records.items()):
             if name == candidate_uid:
                 self._forget((tenant, name))
-            elif record.binds and not record.is_retested and record.place.concerns(item, {revision_name(item)}):
+            elif _deserves_retest(record, item):
                 # The refusals there may have had a general cause that is now fixed. So withdraw the record, but let one
                 # more refusal publish it again.
                 record.binds = min(record.binds, IN_A_ROW - 1)
@@ -133,12 +136,19 @@ class RefusedCandidates:
         self._withdraw(tenant, name)
 
     def _publish(self, tenant: Tenant, name: str, record: _Record) -> None:
-        near = PoolKey(tenant.kind, "", "")
+        """Store the record in the state, as a related object of the kind REFUSAL."""
+        near = PoolKey(tenant.kind, namespace="", name="")
         version = next(self._serial)
-        self._reader.state.put_related(Related(near, REFUSAL, tenant.namespace, name, "", version, record.place))
+        refusal = Related(near, REFUSAL, tenant.namespace, name, uid="", version=version, value=record.place)
+        self._reader.state.put_related(refusal)
 
     def _withdraw(self, tenant: Tenant, name: str) -> None:
         self._reader.state.remove_related((tenant.kind, REFUSAL, tenant.namespace, name))
+
+
+def _deserves_retest(record: _Record, bound: Item) -> bool:
+    """Whether the record counts refused binds of items like `bound`, and has not had its second chance yet."""
+    return record.binds > 0 and not record.is_retested and record.place.concerns(bound, {revision_name(bound)})
 
 
 def _latest(known: tuple[K, ...], new: Sequence[K]) -> tuple[K, ...]:

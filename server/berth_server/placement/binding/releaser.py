@@ -36,8 +36,8 @@ class ClaimReleaser(PostFilter):
     @override
     async def run(self, request: PostFilterRequest) -> PostFilterResult:
         """Free at most one claim for each waiting item. The writes are not awaited: their watch events wake the key."""
-        subject = request.preemptor
-        suffix = ""
+        subject = request.preemptor  # the item or tree that has found no place
+        suffix = ""  # the text to append to its status message; not empty once a claim is being freed
         items: Iterable[Item] = (
             [subject] if isinstance(subject, Item) else (item for leaf in leaves(subject.tree) for item in leaf.pending)
         )
@@ -49,6 +49,7 @@ class ClaimReleaser(PostFilter):
                     self._log.exception("internal error while freeing claims", item=item.title, run_uid=item.uid)
                 await request.pause()
         if suffix or self._next is None:
+            # A freed claim concerns this key alone, so the other keys of its class must not share that result.
             return PostFilterResult(suffix, shared=not suffix)
         return await self._next.run(request)
 
@@ -60,11 +61,14 @@ class ClaimReleaser(PostFilter):
         """Start to free one claim of an item. Return the text to add to its message, or "" if there is none to free."""
         state = self._reader.state
         if item.uid not in state.items or state.occupancy.where(item.uid):
-            return ""
+            return ""  # it was deleted, reserved or assigned during a pause
         cycle = self._reader.new_cycle(state.items[item.uid], profile)
+        # Each filter comes with the last rejection code of the filters before it, and its result of PreFilter.
         for plugin, offset, prepared in cycle.cycle_state.filters:
+            # Only a plugin that allocates in this profile may free an allocation.
             if plugin in cycle.profile.reservers and isinstance(plugin, Releaser):
                 reached = partial(_reached, cycle, offset)
+                # `guarded` calls the plugin's method, and turns an exception into a PluginError.
                 if writes := guarded(plugin.NAME, plugin.release, prepared, cycle.view, reached):
                     self._writer.undo(writes)
                     return f"; freeing {writes[0].title}"
@@ -73,5 +77,5 @@ class ClaimReleaser(PostFilter):
 
 def _reached(cycle: Cycle, offset: int) -> Rows:
     """Return the rows that pass all filters before a plugin. Those filters have the rejection codes up to `offset`."""
-    codes = cycle.filter()
+    codes = cycle.filter()  # for each row, the code of its first rejection, or 0 if it is feasible
     return np.flatnonzero((codes == 0) | (codes > offset))

@@ -66,12 +66,13 @@ class Settler:
 
     async def _settle(self, reservation: Reservation, sent: int) -> None:
         failures = 0
-        while self._open(reservation, sent):
+        while self._is_unsettled(reservation, sent):
             pause = 0.0
             try:
                 await self._try(reservation, sent)
             except KubeError as error:
                 failures += 1
+                # After a 429, wait at least as long as the API server asks.
                 pause = error.retry_after if isinstance(error, ThrottledError) else 0.0
                 if failures == 1:
                     self._log_unsettled(reservation, str(error))
@@ -91,16 +92,18 @@ class Settler:
         """Try once to settle the reservation. Raises KubeError if the outcome is still unknown."""
         item = self._reader.state.items[reservation.item.uid]
         # The message of a caller's item stores its reservation for the next leader, so keep it.
-        kept_message = item.message if reservation.outlasts_bind else ""
+        is_renewed_by_caller = reservation.outlasts_bind
+        kept_message = item.message if is_renewed_by_caller else ""
         # This write replaces the item's message at each retry, so it must name the cause too.
         write = self._reader.kind(item).writes.invalidate(sent, kept_message, self._status_of(item.uid))
         try:
             await self._dispatcher.send(invalidate_bind(reservation.item, sent, write), Lane.BIND)
         except (ConflictError, NotFoundError):
+            # `version` is the one at which the item is assigned to the reserved candidate, or 0 if it is not.
             version = await assigned_at(self._dispatcher, self._reader.kind(reservation.item), reservation)
         else:
             version = 0  # the invalidation has succeeded, so the bind was not applied
-        if not self._open(reservation, sent):
+        if not self._is_unsettled(reservation, sent):
             # A watch event has settled it meanwhile.
             return
         if version:
@@ -109,7 +112,7 @@ class Settler:
         else:
             self._reservations.not_written(reservation, End.INVALIDATED)
 
-    def _open(self, reservation: Reservation, sent: int) -> bool:
+    def _is_unsettled(self, reservation: Reservation, sent: int) -> bool:
         """Whether the write at version `sent` is unsettled. A caller may have sent another since."""
         is_unconfirmed = self._reservations.get(reservation.id) is not None and reservation.state is State.UNCONFIRMED
         return is_unconfirmed and reservation.version == sent

@@ -39,24 +39,26 @@ class CallerAnswers:
         self._losses = losses
         self._trees = Trees(context.reader)
 
-    def unless_lost(self, request: BindGroupRequest, result: BindGroupResult) -> BindGroupResult:
-        """Return the result of a BindGroup, or raise UNKNOWN_RESERVATION if it would hide the loss of the hold.
+    def raise_if_hold_was_lost(self, request: BindGroupRequest, result: BindGroupResult) -> None:
+        """Raise UNKNOWN_RESERVATION if the result of a BindGroup would hide the loss of the hold.
 
         For example, a gang runs at its minimum of 4, and the hold for 2 more members has expired. BindGroup then finds
         only members that are already bound, which looks like a success.
         """
-        root = "" if request.attempt_id else self._root_of(request.what)
+        # Losses are recorded only for callers, so a driver's attempt has no root to look up.
+        root_uid = "" if request.attempt_id else self._root_of(request.what)
+        if not self._losses.was_lost(root_uid, request.owner):
+            return
+        # A member whose bind has failed has no `outcome`.
+        outcomes = {getattr(member.result, "outcome", None) for member in result.members}
+        if outcomes != {results.BindOutcome.ALREADY_BOUND}:
+            return
         state = self._reader.state
-        outcomes = (getattr(member.result, "outcome", None) for member in result.members)
-        if self._losses.was_lost(root, request.owner) and set(outcomes) == {results.BindOutcome.ALREADY_BOUND}:
-            group = state.groups.get(root)
-            if group and any(
-                is_waiting(item) and item.uid not in state.reserved for item in self._holds.members(group)
-            ):
-                raise nothing_held(request)
-        return result
+        root = state.groups.get(root_uid)
+        if root and any(is_waiting(item) and item.uid not in state.reserved for item in self._holds.members(root)):
+            raise nothing_held(request)
 
-    def only_written(self, result: BindGroupResult) -> BindGroupResult:
+    def after_lost_lease(self, result: BindGroupResult) -> BindGroupResult:
         """Return the result of a BindGroup during which this replica has lost its Lease.
 
         Only the successful binds are reported. The next leader may have the reservations of the other members, so their
@@ -65,6 +67,7 @@ class CallerAnswers:
         refusal = self._reader.replica.not_leader()
         if all(isinstance(member.result, results.Failure) for member in result.members):
             raise refusal
+        # KEPT in the metadata says that the member's reservation stays.
         ask_again = results.Failure(refusal.reason, refusal.message, {KEPT: "true"})
         return BindGroupResult(
             [
@@ -77,24 +80,26 @@ class CallerAnswers:
         """Return the error of a BindGroup, with the cause if the hold has ended."""
         return self._losses.explained(error, self._root_of(request.what), request.owner)
 
-    def planned(self, request: PlanRequest, plan: results.PlanResult) -> None:
+    def report_plan(self, request: PlanRequest, plan: results.PlanResult) -> None:
         """If a caller's Plan has found no place, write that to the item's status, where autoscalers see it."""
-        if request.attempt_id or request.dry_run or not isinstance(plan.result, results.Unschedulable):
+        reserves_for_caller = not (request.attempt_id or request.dry_run)
+        if not reserves_for_caller or not isinstance(plan.result, results.Unschedulable):
             return
         if item := self._reader.state.items.get(existing(request.item).uid):
             self._reporter.waits(item, plan.diagnosis.message)
 
-    def planned_group(self, request: ReserveGroupRequest, plan: PlanGroupResult) -> None:
-        """Like `planned`, for ReserveGroup. If it has reserved, remember the member that it has named."""
+    def report_group_plan(self, request: ReserveGroupRequest, plan: PlanGroupResult) -> None:
+        """Like `report_plan`, for ReserveGroup. If the call has reserved, remember the member that it has named."""
         if request.attempt_id:
             return
         root = self._root_of(request.what)
-        if plan.blocked_message:
+        if plan.blocked_message:  # the tree needs a member that no candidate could take
             self._reporter.group_waits(root, plan.blocked_message, reason=MEMBER_BLOCKED)
         elif plan.outcome is GroupOutcome.UNSCHEDULABLE:
             self._reporter.group_waits(root, plan.message)
         else:
-            self._turns.named(root, self._trees.member(request.what))
+            # A Job may replace that Pod, and the caller must still be able to bind the tree by the Pod's name.
+            self._turns.remember_member(root, self._trees.member(request.what))
 
     def _root_of(self, what: GroupRef | ExistingItem) -> str:
         """Return the UID of the tree's root, or that of `what` if the tree is gone."""
@@ -103,4 +108,5 @@ class CallerAnswers:
         if member is not None:
             return (self._trees.root_of_member(member) or what).uid
         group = state.groups.get(what.uid) or state.groups.named(what.kind, what.namespace, what.name)
-        return ((group and self._trees.root(group)) or what).uid
+        root = self._trees.root(group) if group else None
+        return (root or what).uid

@@ -33,6 +33,7 @@ from berth_server.state.reservations import EXTENDER, End, Reservation
 RETURN_SECONDS: Final = 10.0
 """How long a caller may take to find a new leader, or to repeat its wait."""
 _MOST_CLOCK_SKEW: Final = 3600 * SECOND
+"""By how much the clock of the previous leader may have been ahead."""
 _Members = Sequence[tuple[Item, StoredReservation]]
 """The Pods of one hold, each with its record."""
 
@@ -53,11 +54,11 @@ class Inheritance:
         reader = self._reader
         reservations = self._reservations
         holds = [held for root, members in self._recorded() if (held := self._inherit(root, members))]
-        # The strongest goes first, because it also chooses its devices first.
+        # The hold that would win a conflict, as by its priority, goes first, because it also chooses its devices first.
         holds.sort(key=lambda held: strength(reader, reservations, held), reverse=True)
         for held in holds:
             for reservation in held:
-                if reservations.get(reservation.id):
+                if reservations.get(reservation.id):  # an earlier check may have ended it
                     self._check(reservation)
         self._ingest.flush_events()
 
@@ -71,10 +72,12 @@ class Inheritance:
         trees = Trees(self._reader)
         # By (UID of the root, UID of the queue key, owner, creation time), which the records of one hold share.
         holds: defaultdict[tuple[str, str, str, int], list[tuple[Item, StoredReservation]]] = defaultdict(list)
+        # A record comes with a `nominatedNodeName`, so only the nominated items can have one.
         for item in [state.items[uid] for uid in sorted(state.holds.nominees())]:
             if record := self._record_of(item):
                 root = trees.root_of_member(item) if record.group_uid else None
                 root_uid = root.uid if root else ""
+                # A declared gang may have another UID on this replica. The caller still uses the old one.
                 self._ingest.declared.add_alias(item, record.group_uid, root_uid)
                 holds[root_uid, root_uid or item.uid, record.owner, record.created_at].append((item, record))
 
@@ -90,7 +93,8 @@ class Inheritance:
         if RECORD_PREFIX not in item.message or not self._reader.kind(item).eligibility.is_ours(item):
             return None
         try:
-            record = msgspec.json.decode(item.message.partition(RECORD_PREFIX)[2], type=StoredReservation)
+            _, _, text = item.message.partition(RECORD_PREFIX)
+            record = msgspec.json.decode(text, type=StoredReservation)
         except (msgspec.DecodeError, RecursionError) as error:
             fault = str(error)
         else:
@@ -98,7 +102,7 @@ class Inheritance:
             if not fault:
                 return record
         self._log.warning("refused a malformed record of a reservation", item=item.title, reason=fault)
-        self._records.withdraw(item, NEW_LEADER)
+        self._records.withdraw(item, NEW_LEADER)  # the status then says that it did not pass to the new leader
         return None
 
     def _inherit(self, root: str, members: _Members) -> list[Reservation]:
@@ -123,8 +127,10 @@ class Inheritance:
         it had stored only a part of a gang.
         """
         ids = {record.id for record in records}
-        if len(ids) < len(records) or any(map(self._reservations.get, ids)) or self._reservations.of_group(root):
+        repeats_id = len(ids) < len(records) or any(map(self._reservations.get, ids))
+        if repeats_id or self._reservations.of_group(root):
             return False
+        # Each record says how many reservations its hold had, and how many members were assigned or reserved in all.
         size = max(record.members for record in records)
         placed_then = max(size, *(record.placed for record in records))
         return len(records) == size or len(records) + placed_members(self._reader.state, root) >= placed_then
@@ -145,6 +151,7 @@ class Inheritance:
             profile=record.profile,
             group=root,
             term=record.term,
+            # A checksum of the item as it was when it last fitted. A record may lack it.
             fingerprint=fingerprint_of(item) if record.fingerprint is None else record.fingerprint,
             is_inherited=True,
             devices=record.devices,
@@ -172,7 +179,9 @@ class Inheritance:
         row = cycle.view.columns.row_of_uid[reservation.candidate.uid]
         assumed = reserve_preferring(cycle, row, reservation.devices)
         devices = devices_in(assumed)
-        if not {device.id for device in reservation.devices} <= {device.id for device in devices}:
+        has_recorded_devices = {device.id for device in reservation.devices} <= {device.id for device in devices}
+        if not has_recorded_devices:
+            # Either a device is gone or tainted, or another item has it now.
             return device_loss(cycle.view, reservation) or End.CROWDED
         reservation.devices = devices
         self._reader.state.assume(reservation.item.uid, assumed)

@@ -48,7 +48,10 @@ class Lending:
             raise _refusal(old, item, f"priority {priority} was waiting for it")
 
     def overrides_standing(self, old: Reservation, item: Item) -> bool:
-        """Whether `old` has taken capacity that was kept for a priority which `item` could not override."""
+        """Whether `old` has taken capacity that was kept for a priority which `item` could not override.
+
+        A standing reservation blocks equal and lower priorities. It must be older than `old`, on the same candidate.
+        """
         return any(
             item.priority <= standing.priority < old.item.priority
             and old.candidate.uid in standing.kept
@@ -71,9 +74,13 @@ class Lending:
         transferred.place(item, old.candidate.uid, assumed)
         for key in higher_keys:
             await pause()
-            tree = None if key.uid == old.item.uid else await self._to_place(key.uid, pause)
-            placed = 0 if tree is None else await self._count_placed(tree, released, pause)
-            if tree is not None and placed and await self._count_placed(tree, transferred, pause) < placed:
+            if key.uid == old.item.uid:
+                continue
+            tree = await self._to_place(key.uid, pause)
+            if tree is None:
+                continue
+            placed = await self._count_placed(tree, released, pause)
+            if placed and await self._count_placed(tree, transferred, pause) < placed:
                 return key.priority
         return None
 
@@ -83,18 +90,23 @@ class Lending:
         if root := reader.state.groups.get(uid):
             ready = await self._trees.assembled_in_steps(root, pause)
             if not isinstance(ready, ReadyTree):
-                return None
+                return None  # the tree is incomplete or invalid
             members = [member for leaf in leaves(ready.tree) for member in leaf.pending]
+            # `caller_wait` returns a Wait if the driver must leave the key to a caller that is not waiting in line.
             return None if caller_wait(reader, [*ready.objects.values(), *members]) else ready.tree
         item = reader.state.items.get(uid)
-        if item is None or uid in reader.state.reserved or reader.ineligibility(item) or caller_wait(reader, [item]):
-            return None
-        return Leaf(item.name, 1, (item,))
+        if item is None or uid in reader.state.reserved:
+            return None  # it needs no place
+        if reader.ineligibility(item) or caller_wait(reader, [item]):
+            return None  # the driver may not place it now
+        # A single item is evaluated as a group of one.
+        return Leaf(item.name, minimum=1, pending=(item,))
 
     async def _count_placed(self, tree: Tree, trial: Trial, pause: Pause) -> int:
         reader = self._reader
-        context = PlacementContext(reader.state, reader.engines_of(""), reader.kinds, trial, pause)
+        context = PlacementContext(reader.state, reader.engines_of(profile=""), reader.kinds, trial, pause)
         try:
+            # `skip` saves the work on topology domains that cannot win. The placements are the same.
             return len((await evaluate(context, tree, skip=True)).placed)
         except PluginError:
             return 0  # its own attempt fails too

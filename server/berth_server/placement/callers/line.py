@@ -39,7 +39,7 @@ from berth_server.placement.queueing.work_queue import WorkQueue
 from berth_server.queue.wait import WaitReason
 from berth_server.state.reservations import Reservation
 
-_PASSING: Final = frozenset({IneligibleReason.SCHEDULING_GATED, IneligibleReason.RETRY_DELAY})
+_TEMPORARY: Final = frozenset({IneligibleReason.SCHEDULING_GATED, IneligibleReason.RETRY_DELAY})
 """The reasons for which an item cannot be placed yet, but is worth waiting for."""
 
 
@@ -60,20 +60,21 @@ class Line:
     async def wait(self, request: WaitRequest) -> results.WaitResult:
         """Wait for the reservations of an item or a tree. A repeated call renews those that the owner has."""
         clock = self._reader.clock
+        # End shortly before the call's deadline, so that the answer still reaches the caller.
         until = min(clock.monotonic() + request.wait, (request.read.deadline or inf) - ANSWER_SECONDS)
         subject = await self._find(request)
         if isinstance(subject, IncompleteTree):
             return results.WaitResult(reason=subject.why.value, message=subject.message)
         member = self._trees.member(request.what) if isinstance(subject, Group) else None
         waiter = Waiter(request.owner, request.hold, member=member)
-        if held := self._own(subject, waiter):
+        if held := self._own(subject, waiter):  # an earlier call has been served
             return self._granted(held, request.hold)
         self._join(subject, waiter)
         timer = clock.call_at(until, waiter.time_out)
         try:
             held = await self._served(subject, waiter)
         except PlacementError as error:
-            waiter.error = error
+            waiter.error = error  # makes `_leave` end the turn
             raise
         finally:
             timer.cancel()
@@ -82,12 +83,13 @@ class Line:
 
     def updated(self, change: Update) -> None:
         """Wake the call whose item or tree has changed: it may be gone, or have grown. Subscribe this to `Ingest`."""
-        if not self._waiters.present:
+        if not self._waiters.present:  # `present` has the turns whose call is open, by the UID of the subject
             return
         item = change.after or change.before
         is_new_member = change.before is None and item is not None and bool(item.group)
         root = self._trees.root_of_member(item) if item is not None and is_new_member else None
         changed = root or item
+        # Without an item, `change.group` is the UID of a group that has changed, or "".
         if waiter := self._waiters.present.get(changed.uid if changed else change.group):
             waiter.news.set()
 
@@ -100,7 +102,8 @@ class Line:
             return ""
         waiter = self._waiters.get(item.uid)
         if waiter is not None and not waiter.owner and request.authorize:
-            await request.authorize(item.namespace)  # a new leader does not know whose turn this is
+            # A new leader does not know whose turn this is. So check the caller's rights in the namespace instead.
+            await request.authorize(item.namespace)
         self._give_up(item.uid, request.owner)
         held = self._reservations.of_item(item.uid)
         return held.id if held is not None and held.owner == request.owner else ""
@@ -114,7 +117,9 @@ class Line:
         waiter = self._waiters.get(root.uid)
         if waiter is not None and not self._is_for_other_run(waiter, member):
             self._give_up(root.uid, request.owner)
-        return self._holds.release(root, None if request.of_others else request.owner, member)
+        # `of_others` is the right to release another owner's hold. None then stands for any owner.
+        owner = None if request.of_others else request.owner
+        return self._holds.release(root, owner, member)
 
     def _give_up(self, uid: str, owner: str) -> None:
         """End the turn of a key, if it is this owner's or its owner is not known."""
@@ -164,7 +169,9 @@ class Line:
             raise taken_by_other_run(subject)
         earlier = self._waiters.get(subject.uid)
         waiter.items = self._waiting_items(subject, waiter.member)
-        self._quota.admit(waiter, subject.uid, continues_turn=bool(earlier and earlier.owner in {waiter.owner, ""}))
+        # A turn from the previous leader has no known owner.
+        continues_turn = earlier is not None and earlier.owner in {waiter.owner, ""}
+        self._quota.admit(waiter, subject.uid, continues_turn=continues_turn)
         if earlier is not None and self._is_for_other_run(earlier, waiter.member):
             self._turns.end(subject.uid)  # what is kept for that run is of no use to this one
         if open_call is not None:
@@ -205,7 +212,8 @@ class Line:
         if isinstance(current, Group):
             return self._own_of_tree(current, waiter)
         why = self._reader.ineligibility(current)
-        if why is not None and not (isinstance(why, Ineligible) and why.why in _PASSING):
+        is_temporary = isinstance(why, Ineligible) and why.why in _TEMPORARY
+        if why is not None and not is_temporary:
             raise not_eligible(current, why)
         if held := self._reservations.of_item(current.uid):
             check_owner(held, waiter.owner)
@@ -218,10 +226,12 @@ class Line:
         if not waiting and self._is_placed(root, waiter.member):
             message = f"{root.title} is already placed."
             raise PlacementError(Reason.NOT_ELIGIBLE, message, metadata={"why": "AlreadyAssigned"})
-        if error := foreign_member(self._reader, waiting):
+        if error := foreign_member(self._reader, waiting):  # a member belongs to another scheduler
             raise error
         if root.uid in self._waiters.present and not self._reservations.of_group(root.uid):
-            return ()  # an attempt may be halfway through the members, which would look like a bind
+            # An attempt may have reserved only some of the members so far. `own` would take them for a bind in
+            # progress, and raise.
+            return ()
         return self._holds.own(root, waiter.owner, waiter.member)
 
     def _is_placed(self, root: Group, member: Item | None) -> bool:
@@ -231,9 +241,13 @@ class Line:
             # The count of a PodGroup is that of its next run, which may be another one.
             return member.uid in state.items and state.items[member.uid].assigned
         if fault_of(state, root):
-            return False
+            return False  # the tree is invalid
         count = headcount(state, root)
-        return count.enough or (count.may_bind and not count.coming)
+        if count.enough:
+            return True  # its assigned members reach the minimum
+        # A gang that was scaled below its minimum needs only the members that are left (`may_bind`), but none of them
+        # may be only reserved (`coming`).
+        return count.may_bind and not count.coming
 
     def _granted(self, held: Sequence[Reservation], term: float) -> results.WaitResult:
         """Start the term of the reservations, and return them as the result of the call."""
@@ -257,11 +271,13 @@ class Line:
                 return results.WaitResult(reason=tree.why.value, message=tree.message)
         wait = self._queue.wait_of(subject.uid)
         if wait is not None and wait.message:
+            # The caller can end a wait for its quota by itself, so name that reason exactly.
             reason = TOO_MANY_HELD if TOO_MANY_HELD in wait.reasons else wait.reason.value
             return results.WaitResult(reason=reason, message=wait.message)
         # In a busy cluster, an event has often woken the key. Its status then has the result of the last attempt.
         for item in self._waiting_items(current, waiter.member):
             if shows_rejection(item):
+                # The status may still end with the words that say that no caller waits.
                 message = item.message.removesuffix(NO_CALLER)
                 return results.WaitResult(reason=WaitReason.UNSCHEDULABLE.value, message=message)
         return results.WaitResult(reason="Queued", message=f"{subject.title} still waits for its next attempt")

@@ -97,9 +97,11 @@ class Losses:
         ending = _Ending(LOSSES[end], root)
         earlier = self._ends.get((root, owner))
         if earlier and earlier.loss is not _BOUND and end is End.ITEM_CHANGED:
-            ending = earlier  # that loss has left the group below its minimum
+            # The earlier loss has left the group below its minimum, so it is the real cause of this end too.
+            ending = earlier
         self._ends[reservation_id, owner] = ending
-        if root and not (earlier and end is End.HANDED_OVER):
+        is_bound = end is End.HANDED_OVER
+        if root and not (earlier and is_bound):
             self._ends[root, owner] = ending
         while len(self._ends) > _REMEMBERED:
             self._ends.popitem(last=False)
@@ -133,6 +135,7 @@ class Losses:
         if ending := self._ends.get((root, owner)):
             return _with_cause(error, ending.loss)
         group = self._reader.state.groups.get(root)
+        # A tree has another rank than FRESH if it has scheduled members, but fewer than its minimum.
         if group and rank_of(self._reader.state, self._reader.kinds, group) is not Rank.FRESH:
             return _with_cause(error, NEW_LEADER)  # the previous leader has bound only a part
         return self.explained(error, reservation_id, owner)
@@ -147,9 +150,13 @@ class Losses:
         is_of_other_leader = ID_PATTERN.match(key) and not key.startswith(self._reservations.id_prefix)
         if (key, owner) in self._ends or not is_of_other_leader:
             return self._ends.get((key, owner))
+        # An ID contains digits that stand for its item, and others that stand for its candidate and owner.
         item = self._reader.state.items.get(self._item_uids.get(key[ITEM_DIGITS], ""))
-        if item is None or not is_id_of(key, item.uid, item.assigned_name, owner):
-            return _Ending((item and _shown_by(item, key)) or NEW_LEADER)
+        if item is None:
+            return _Ending(NEW_LEADER)
+        is_bound_as_reserved = is_id_of(key, item.uid, item.assigned_name, owner)
+        if not is_bound_as_reserved:
+            return _Ending(_shown_by(item, key) or NEW_LEADER)
         root = Trees(self._reader).root_of_member(item)
         return _Ending(_BOUND, root.uid if root else "")
 

@@ -19,6 +19,7 @@ from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.trees import Trees
 
 PATIENCE_SECONDS: Final = 2.0
+"""The longest wait. `Reader.patience` shortens it to half of the time that the call has left."""
 
 
 class NewClaims:
@@ -36,6 +37,7 @@ class NewClaims:
 
     async def wait_for_item(self, ref: ItemRef, read: ReadOptions) -> None:
         """Wait for the claims of one item. Raises the PlacementErrors of `Reader.locate`."""
+        # Nothing is reserved for a manifest, or for an item that is named without its UID.
         if isinstance(ref, ExistingItem) and ref.uid:
             await self._wait([await self._reader.locate(ref, read)], read)
 
@@ -45,11 +47,12 @@ class NewClaims:
             await self._wait(self._holds.members(root), read)
 
     @contextmanager
-    def passing_without_claims(self, ref: ExistingItem) -> Iterator[None]:
+    def transient_while_claims_are_missing(self, ref: ExistingItem) -> Iterator[None]:
         """Mark a filter's rejection as temporary if the item still lacks a claim. The SDK then repeats the call."""
         try:
             yield
         except PlacementError as error:
+            # Only the error of a filter names a plugin.
             is_rejection = error.reason is Reason.RESERVATION_CONFLICT and "plugin" in error.metadata
             if is_rejection and self._lacks_claim(ref.uid):
                 error.mark_passing()

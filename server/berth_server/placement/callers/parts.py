@@ -48,7 +48,8 @@ class CallerParts:
         self.line = Line(context, quota, holds, work, self.turns)
         self.new_claims = NewClaims(context.reader, holds)
         self.transfers = Transfers(context, quota, losses, records, self.new_claims)
-        self._suspects = Suspects(context, records.store_soon)
+        self._suspects = Suspects(context, item_changed=records.store_soon)
+        """Marks the reservations that the next renewal must check."""
 
         context.ingest.subscribe(self._suspects.updated)
         context.ingest.subscribe(self.line.updated)
@@ -78,6 +79,7 @@ class CallerParts:
         if not reservation.is_callers:
             return
         if not reservation.is_inherited:
+            # A checksum of the item, which reveals later changes. An inherited reservation has these from its record.
             reservation.fingerprint = fingerprint_of(reservation.item)
             reservation.devices = devices_in(self._context.state.assumed.of_holder(reservation.item.uid))
             reservation.evicted_priority = self._evicted_for(reservation)
@@ -94,12 +96,12 @@ class CallerParts:
     def _held_again(self, reservation: Reservation) -> None:
         """Start a new term for a reservation that stays after its bind has failed for a temporary reason."""
         self._context.reservations.renew(reservation, self._context.reader.clock.monotonic() + reservation.term)
-        self._health.answered(reservation.item)
+        self._health.answered(reservation.item)  # its write no longer counts as stalled
         self.records.store_soon(reservation)
 
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
         """Follow the end of any reservation."""
-        # This comes before the test, because a caller's reservation is no longer one after an attempt has adopted it.
+        # Do this for every reservation. If a driver's attempt has taken over a caller's, `is_callers` has become False.
         self._suspects.ended(reservation)
         if reservation.is_callers:
             self.losses.ended(reservation.id, reservation.group, reservation.owner, end)

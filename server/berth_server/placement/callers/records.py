@@ -33,6 +33,7 @@ from berth_server.state.reservations import End, Reservation
 _HAND_OVER_SECONDS: Final = 3.0
 """How long a shutdown waits for the records that are not written yet."""
 _AGAIN_SECONDS: Final = 0.1
+"""The pause before a shutdown repeats the writes that have failed."""
 
 
 class StoredReservation(Struct, frozen=True, omit_defaults=True, rename="camel"):
@@ -53,8 +54,10 @@ class StoredReservation(Struct, frozen=True, omit_defaults=True, rename="camel")
     """The `placed_members` of its tree. Binds do not change that number, so it shows whether records are missing."""
     term: Annotated[int, Meta(ge=1, le=MAX_HOLD)] = MAX_HOLD
     fingerprint: int | None = None
+    """A checksum of the Pod as it was when it last fitted."""
     devices: tuple[ReservedDevice, ...] = ()
     evicted_priority: int | None = None
+    """The highest priority that a preemption has evicted for this place, if any."""
 
 
 class ReservationRecords:
@@ -66,7 +69,7 @@ class ReservationRecords:
         self._log = context.telemetry.log
         self._reporter = reporter
         self._due = context.timers.deadlines(self._record)
-        """When to record each hold, by `Reservation.key`."""
+        """When to record each hold, by `Reservation.key`: the UID of a tree's root, or a single reservation's ID."""
 
     def store_soon(self, reservation: Reservation) -> None:
         """Record a new or changed reservation in a second, unless it has been bound or has ended by then."""
@@ -79,12 +82,14 @@ class ReservationRecords:
             if key in self._due:
                 self._due.cancel(key)
                 self._record(key)
+        # `owed` has the UIDs of the Pods whose nomination is still to be written. `confirm` writes one at once.
         owed = set(self._reporter.owed())
         await for_each([member.item.uid for member in held if member.item.uid in owed], self._reporter.confirm)
 
     def ended(self, reservation: Reservation, end: End) -> None:
         """Remove the record, and with it the nomination, which would keep the capacity."""
         self._due.cancel(reservation.id)
+        # The nomination of a Pod that is preempting is the preemption's, and must stay.
         if not self._reader.state.holds.is_preempting(reservation.item.uid):
             self.withdraw(reservation.item, LOSSES[end], reservation.id)
 
@@ -109,7 +114,7 @@ class ReservationRecords:
                 group_uid=member.group,
                 members=len(held),
                 placed=placed,
-                term=ceil(member.term) or MAX_HOLD,
+                term=ceil(member.term) or MAX_HOLD,  # a reservation that was made for one bind has the term 0
                 fingerprint=member.fingerprint,
                 devices=member.devices,
                 evicted_priority=member.evicted_priority,
@@ -120,7 +125,7 @@ class ReservationRecords:
 
     async def hand_over(self) -> None:
         """Write all pending records and removals, because this process ends. Give up after a few seconds."""
-        self._due.pass_time(inf)
+        self._due.pass_time(inf)  # runs `_record` now for all holds that are scheduled
         try:
             async with asyncio.timeout(_HAND_OVER_SECONDS):
                 while self._reader.replica.leader and (owed := self._reporter.owed()):

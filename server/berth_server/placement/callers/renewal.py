@@ -25,9 +25,10 @@ from berth_server.placement.cycle.validity import invalidity
 from berth_server.placement.groups.holds import GroupHolds
 from berth_server.state.reservations import UNCHECKED, End, Reservation, State
 
-_TURN_SHARE: Final = 0.02
+_ROUTINE_SHARE: Final = 0.02
 """The share of the time for checking holds that are no suspects. One check costs more than a hundred renewals."""
 _LAST_CHECK: Final = attrgetter("checked_generation")
+"""Reads the state's generation at which the filters last accepted a reservation. A suspect has UNCHECKED, or -1."""
 
 
 class Renewer:
@@ -41,7 +42,7 @@ class Renewer:
         self._reservations = context.reservations
         self._holds = holds
         self._losses = losses
-        self._next_turn = -inf
+        self._next_routine_check = -inf
         """The monotonic time from which the next hold that is no suspect may be checked."""
 
     async def renew(self, request: RenewRequest) -> results.ReservationInfo:
@@ -49,7 +50,7 @@ class Renewer:
         held = self._own(request.reservation_id, request.owner)
         if request.authorize:
             await request.authorize(held.item.namespace)
-        if request.hold:
+        if request.hold:  # GetReservation passes 0, and only checks
             self._extend(held, request.hold)
         await self._check(held)
         return reservation_info(self._reader.clock, self._own(request.reservation_id, request.owner))
@@ -64,9 +65,11 @@ class Renewer:
         async for held in pause.each(suspects):
             await self._check_in_batch(held)
         began = self._reader.clock.monotonic()
-        if others and began >= self._next_turn:
+        if others and began >= self._next_routine_check:
             await self._check_in_batch(min(others, key=_LAST_CHECK))
-            self._next_turn = began + (self._reader.clock.monotonic() - began) / _TURN_SHARE
+            # For example, after a check of 1 ms, the next one may begin 50 ms after this one.
+            duration = self._reader.clock.monotonic() - began
+            self._next_routine_check = began + duration / _ROUTINE_SHARE
         errors = self._ended(request) | errors
         return {key: results.Failure.of(error) for key, error in errors.items()}
 
@@ -98,10 +101,11 @@ class Renewer:
                     if request.authorize and held.item.namespace not in allowed_namespaces:
                         await request.authorize(held.item.namespace)
                         allowed_namespaces.add(held.item.namespace)
-                        held = self._own(reservation_id, renewal.owner)  # it may have ended during the review
+                        held = self._own(reservation_id, renewal.owner)  # it may have ended during the await
                 except PlacementError as error:
                     errors[reservation_id] = error
                     continue
+                # A shortcut of `_extend` for the usual case of a single item.
                 if not held.group and held.state is State.HELD:
                     self._reservations.start_term(held, renewal.hold, clock.monotonic())
                     renewed.append(held)
@@ -151,8 +155,9 @@ class Renewer:
             member.checked_generation = max(member.checked_generation, state.generation - 1)
         if root := state.groups.get(held.group):
             with suppress(PlacementError):
-                await self._holds.confirm(root, members, "reserve")
-        elif held.group:
+                # If the hold is invalid, this drops it and raises. The renewal then finds that it has ended.
+                await self._holds.confirm(root, members, stage="reserve")
+        elif held.group:  # the root was deleted
             self._reservations.drop_all(members, End.ITEM_GONE)
         elif invalid := invalidity(self._reader, self._reservations, held):
             self._reservations.drop(held, invalid.end)

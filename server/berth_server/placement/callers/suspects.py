@@ -87,22 +87,25 @@ class Suspects:
         elif change.group:
             _mark(held for held in self._all if held.group)  # a deleted group no longer shows its tree
         if change.related is not None:
+            # For example, ("Pod", "ResourceClaim", "ml", "gpu-0"). The object matches all three sorts of selector.
             item_kind, kind, namespace, name = change.related
             _mark(self._reading(namespace, [item_kind, kind, f"{kind}/{name}"]))
         for event in change.events:
             if event.change in _OF_CANDIDATE:
-                _mark(self._on(event.subject))
+                _mark(self._on(event.subject))  # the subject is the candidate's UID
 
     def arrived(self, item: Item, end_if_blamed: End) -> None:
         """Mark the reservations that an item may be in the way of, now that it is placed, resized or relabelled.
 
         `end_if_blamed` is the end to report for a reservation that this item turns out to displace.
         """
+        # A conflict across candidates needs anti-affinity on one of the two sides.
         others = self._all if _repels(item) else self._repelling
         affected = {held for held in others if may_repel(item, self._state.items.get(held.item.uid, held.item))}
         for candidate_uid in self._state.occupancy.where(item.uid):
             affected |= self._on(candidate_uid)
         affected |= self._reading(item.namespace, item.claim_names)
+        # For each reservation, note the items that have arrived since its last check. They explain a later loss.
         newcomers = self._reader.newcomers
         for held in affected:
             if held.checked_generation != UNCHECKED:
@@ -112,16 +115,21 @@ class Suspects:
 
     def _item_updated(self, item: Item, change: Update) -> None:
         held = self._reservations.of_item(item.uid)
+        # `has_changed` compares the item with its *fingerprint*, a checksum from when it last fitted.
         if held is not None and held.state.is_unsent and has_changed(held, item):
             self._accept_if_harmless(held, item)
         elif held is None and item.group:
-            self._mark_tree(self._trees.root_of_member(item))
+            self._mark_tree(self._trees.root_of_member(item))  # an unreserved member also counts toward the minimum
         before = change.before
+        # TARGET_ADDED says that other items' rules now see this item, because it was placed or relabelled.
         has_new_presence = any(event.change is ChangeKind.TARGET_ADDED for event in change.events)
-        if before is not None and before.holds_capacity and before.requests != item.requests:
+        has_new_requests = before is not None and before.requests != item.requests
+        was_placed = before is not None and before.holds_capacity
+        if was_placed and has_new_requests:
             self.arrived(item, End.RESIZED)
-        elif has_new_presence or (before is not None and before.requests != item.requests):
-            is_newly_placed = item.holds_capacity and not (before and before.holds_capacity)
+        elif has_new_presence or has_new_requests:
+            # Another scheduler has taken the place, or else the item is in the way for another reason.
+            is_newly_placed = item.holds_capacity and not was_placed
             self.arrived(item, End.TAKEN if is_newly_placed else End.CROWDED)
 
     def _accept_if_harmless(self, held: Reservation, item: Item) -> None:
@@ -151,6 +159,7 @@ class Suspects:
 
 
 def _sources(reservation: Reservation, assumed: Assumptions) -> Iterator[_Source]:
+    """Yield the sources that the filters read for a reservation. The namespace "" is for cluster-scoped objects."""
     item = reservation.item
     if item.kind != POD:
         yield item.namespace, item.kind

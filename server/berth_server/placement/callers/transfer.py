@@ -58,17 +58,20 @@ class Transfers:
         """Transfer, and return the new reservation. First wait briefly until it is stored for the next leader."""
         reader = self._reader
         await self._new_claims.wait_for_item(request.item, request.read)
-        with self._new_claims.passing_without_claims(request.item):
+        with self._new_claims.transient_while_claims_are_missing(request.item):
             item = await reader.locate(request.item, request.read)
-            if (old := self._movable(request)) and not self._reservations.of_item(item.uid):
-                await self._lending.check(old, item, self._fit(old, item))
+            old = self._movable(request)
+            # An item that is reserved already wins no place here: see `_merge`.
+            if old and not self._reservations.of_item(item.uid):
+                assumed = self._fit(old, item)
+                await self._lending.check(old, item, assumed)
             # That check may have paused, so look at both again. From here on, nothing can get in between.
             item = reader.find(request.item)
             old = self._movable(request)
             if old is None:
                 return reservation_info(reader.clock, self._transferred_earlier(item, request))
             new = self._replace(old, item, request)
-        if new is not old:
+        if new is not old:  # they are the same if the request names the stand-in itself
             self._losses.transferred(old, new)
         # The caller cannot renew before it has the ID, so slow writes must use up neither its term nor its deadline.
         with suppress(TimeoutError):
@@ -81,7 +84,7 @@ class Transfers:
         old = self._reservations.get(request.reservation_id)
         if old is not None:
             check_owner(old, request.owner)
-            check_single(old)
+            check_single(old)  # raises for the reservation of a group's member
             if old.state is not State.HELD:
                 raise in_progress(old)
         return old
@@ -90,11 +93,12 @@ class Transfers:
         """Answer a call that is repeated because its answer was lost, with what has become of the new reservation."""
         error = self._losses.unknown(request.reservation_id, request.owner)
         held = self._reservations.of_item(item.uid)
+        # The heir is the reservation that the earlier call has made. Its ID has digits that stand for its item.
         if heir_id := self._losses.heir_of(request.reservation_id, request.owner):
             if heir_id[ITEM_DIGITS] != item_digits(item.uid):
                 raise error  # it has passed to another item
             if held is None or held.id != heir_id:
-                raise self._losses.unknown(heir_id, request.owner)
+                raise self._losses.unknown(heir_id, request.owner)  # the heir has ended too
         # A new leader cannot tell to which item the previous one has passed the place.
         may_have_passed = error.metadata.get("cause") in {LOSSES[End.TRANSFERRED].cause, NEW_LEADER.cause}
         if held is None or held.owner != request.owner or not may_have_passed:
@@ -153,12 +157,14 @@ class Transfers:
         profile = self._profile(old, item)
         trial = Trial(reader.state, without=[old.item.uid])
         cycle = reader.new_cycle(item, profile, trial)
+        # `unjudged` objects to an item with a constraint that Berth cannot evaluate.
         if why := reader.ineligibility(item) or unjudged(reader.kind(item), item, cycle.view, cycle.profile):
             raise not_eligible(item, why)
         row = row_of(cycle, old.candidate.ref, reader.kind(item))
-        code = cycle.filter_one(row)
+        code = cycle.filter_one(row)  # the reason of the rejection, or 0 if the item fits
         # The rejection may come from the hold of a waiting item. If the stand-in is in that item's way just as much,
-        # the transfer takes nothing more from it, so filter again without the holds.
+        # the transfer takes nothing more from it, so filter again without the holds. The exception is a stand-in that
+        # needed its higher priority to get past a standing reservation.
         if code and self._takes_no_more(old, cycle, row, trial) and not self._lending.overrides_standing(old, item):
             cycle = Cycle(cycle.profile, item, trial.view(above_holds(item)))
             code = cycle.filter_one(row)

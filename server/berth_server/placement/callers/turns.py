@@ -53,6 +53,7 @@ class Turns:
         self._waiters = context.reader.waiters
         self._trees = Trees(context.reader)
         self._returns = context.timers.deadlines(self.end)
+        """For each expected caller: when its turn ends, unless it has come back."""
 
     def begin(self, uid: str, waiter: Waiter) -> None:
         """Start a turn, or continue the one that the key has."""
@@ -60,7 +61,7 @@ class Turns:
         self._waiters.present[uid] = waiter
         self._waiters.expected.pop(uid, None)
         self._returns.cancel(uid)
-        self.named(uid, waiter.member)
+        self.remember_member(uid, waiter.member)
         if is_new:
             self._show_turn(uid)
         self._activate(uid)
@@ -81,22 +82,23 @@ class Turns:
             return
         waiter = self._waiters.present.pop(uid)
         self._expect(uid, waiter)
-        unclaimed = self._unclaimed(waiter)
-        places = [Placed(held.item, held.candidate.uid) for held in unclaimed]
+        undelivered = self._undelivered(waiter)
+        places = [Placed(held.item, held.candidate.uid) for held in undelivered]
         ongoing = self._preemption.ongoing(uid)
-        if ongoing is not None and ongoing.is_writing:
+        if ongoing is not None and ongoing.is_writing:  # a preemption for this key is still sending its writes
             # Call off the evictions that are still to come. What the earlier ones free stays the caller's.
             places = places or list(ongoing.plan.placed)
             self._preemption.end(uid, "its caller has no call open", "cancelled")
             self._activate(uid)
+        # Replace the reservations by holds, which keep equal and lower priorities out until the caller is due back.
         keep_places(self._context, places, waiter.back_by)
-        self._reservations.drop_all(unclaimed, End.RELEASED)
+        self._reservations.drop_all(undelivered, End.RELEASED)
 
     def end(self, uid: str) -> None:
         """End a turn unserved. Unless the driver may place the key, nothing more is evicted or kept for it."""
         waiter = self._waiters.present.pop(uid, None) or self._waiters.expected.pop(uid)
         self._returns.cancel(uid)
-        self._reservations.drop_all(self._unclaimed(waiter), End.RELEASED)
+        self._reservations.drop_all(self._undelivered(waiter), End.RELEASED)
         if self._is_left_to_caller(uid):
             self._free_capacity(uid, "its caller no longer waits", "cancelled")
         self._show_turn(uid)
@@ -113,7 +115,7 @@ class Turns:
         rejected = filter(shows_rejection, waiting)
         for uid in filter(self._is_left_to_caller, dict.fromkeys(map(self._keys.key_of, rejected))):
             if uid not in self._waiters and not self._shows_no_caller(uid):
-                self._expect(uid, Waiter())
+                self._expect(uid, Waiter())  # its owner is not known
                 self._show_turn(uid)
 
     def _shows_no_caller(self, uid: str) -> bool:
@@ -130,7 +132,7 @@ class Turns:
         for item in self._waiting_items(uid):
             self._reporter.correct_turn(item)
 
-    def named(self, uid: str, member: Item | None) -> None:
+    def remember_member(self, uid: str, member: Item | None) -> None:
         """Remember the member by which a caller has named the tree that it waits for or holds."""
         if member is not None and (uid in self._waiters or self._reservations.of_group(uid)):
             self._waiters.named_by[uid] = member
@@ -154,9 +156,10 @@ class Turns:
         self._waiters.expected[uid] = waiter
         self._returns.set(uid, waiter.back_by)
 
-    def _unclaimed(self, waiter: Waiter) -> list[Reservation]:
+    def _undelivered(self, waiter: Waiter) -> list[Reservation]:
         """Return what an attempt has reserved just before the call ended. The caller has never learnt of it."""
         existing = (held for held in waiter.reserved if self._reservations.get(held.id))
+        # A reservation can be taken back only if no bind has been sent for it or its tree.
         return list(filter(self._reservations.is_revocable, existing))
 
     def _free_capacity(self, uid: str, why: str, result: str) -> None:
@@ -169,6 +172,7 @@ class Turns:
         if standing := state.holds.standing(uid):
             state.remove_related(standing.related.key)
         for item in self._waiting_items(uid):
+            # The key of a hold does not depend on its candidate, so any name will do.
             state.remove_related(Hold("").related(item).key)
         self._context.ingest.flush_events()
 
@@ -180,11 +184,13 @@ class Turns:
         state = self._reader.state
         root = state.groups.get(uid)
         # A BindGroup that has failed for some members is repeated under the same name.
-        is_still_needed = member.uid not in state.items and root is not None and self._holds.unbound(root)
+        is_deleted = member.uid not in state.items  # otherwise the state can still resolve the name
+        is_still_needed = is_deleted and root is not None and self._holds.unbound(root)
         if not is_still_needed:
             del self._waiters.named_by[uid]
 
     def _activate(self, uid: str) -> None:
+        """Have the queue try the key at once, whatever backoff it had."""
         self._context.queue.activate(uid, self._reader.clock.monotonic(), reset=True)
 
     def _waiting_items(self, uid: str) -> Sequence[Item]:
@@ -201,4 +207,5 @@ class Turns:
         """
         root = self._reader.state.groups.get(uid)
         groups = list(self._trees.below(root)) if root else []
-        return bool(placers_of([*groups, *self._waiting_items(uid)]))
+        label_values = placers_of([*groups, *self._waiting_items(uid)])
+        return bool(label_values)

@@ -28,7 +28,7 @@ class Arrivals:
         """Follow a change of the state. Subscribe this to `Ingest`, before whatever builds the keys of the queue."""
         if item := change.after or change.before:
             self._follow(item.uid, item.arrival if is_waiting(change.after) else None)
-        if change.group:
+        if change.group:  # the UID of a group that was added, updated or deleted
             group = self._state.groups.get(change.group)
             self._follow(change.group, None if group is None else group.arrival)
 
@@ -45,4 +45,5 @@ class Arrivals:
         if arrival is not None:
             self._arrival_of[uid] = arrival
             same_second = self._ordinals.setdefault(arrival, {})
-            same_second[uid] = next(reversed(same_second.values()), -1) + 1
+            last_ordinal = next(reversed(same_second.values()), -1)
+            same_second[uid] = last_ordinal + 1

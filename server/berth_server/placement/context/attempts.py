@@ -63,6 +63,7 @@ class Attempts:
         self._clock = clock
         self._attempts: dict[str, Attempt] = {}
         self._parts: dict[str, Attempt] = {}
+        """The child attempts. The id of each is `parent's id/member's UID`."""
         self._leases: Deadlines[str] = timers.deadlines(lambda attempt_id: lose(self.end(attempt_id)))
 
     def planning(self, attempt_id: str, uid: str | None, trace: object = None) -> Attempt | None:
@@ -91,6 +92,7 @@ class Attempts:
                 # Other keys with the same scheduling inputs may fit too.
                 self._queue.reserved(attempt.number, self._clock.monotonic())
             elif isinstance(result.outcome, Wait) and attempt_id in self._attempts:
+                # The queue waits for whole keys, so the result of a child attempt is not reported to it.
                 self._queue.decided(attempt.number, result.outcome)
         return result
 
@@ -104,20 +106,31 @@ class Attempts:
     def part(self, whole: Attempt, uid: str) -> Attempt:
         """Start the child attempt of a member that is being reserved. It ends with its parent, `whole`."""
         attempt = Attempt(
-            f"{whole.id}/{uid}", whole.number, uid, whole.started, whole.lease_until, _RESERVED, whole.trace
+            f"{whole.id}/{uid}",
+            whole.number,
+            uid,
+            whole.started,
+            whole.lease_until,
+            result=_RESERVED,
+            trace=whole.trace,
         )
-        whole.parts[uid] = self._parts[attempt.id] = attempt
+        whole.parts[uid] = attempt
+        self._parts[attempt.id] = attempt
         return attempt
 
     def extend(self, attempt_id: str, now: float) -> None:
         """Renew the lease because the attempt made progress. The id of a child attempt renews its parent."""
-        attempt = self._attempts.get(attempt_id.partition("/")[0])
+        parent_id, _, _ = attempt_id.partition("/")
+        attempt = self._attempts.get(parent_id)
         if attempt is not None and not attempt.is_retained:
             attempt.lease_until = max(attempt.lease_until, now + attempt.lease)
             self._leases.set(attempt.id, attempt.lease_until)
 
     def steps(self, attempt_id: str) -> Pause:
-        """Return a Pause that also renews the attempt's lease, so that a long evaluation does not let it expire."""
+        """Return a function that lets other tasks run from time to time during a long evaluation.
+
+        Whenever it does, it also renews the attempt's lease, which could otherwise expire.
+        """
         steps = ShortSteps(self._clock)
 
         async def pause() -> bool:

@@ -28,7 +28,9 @@ class Done(Enum):
     SETTLED = auto()
     """The item needs no scheduling: it is assigned, deleted, terminal, terminating, gated or uses another scheduler."""
     INVALID = auto()
+    """The item's spec can never be scheduled."""
     CANCELLED = auto()
+    """The item is a Run whose cancellation was requested."""
 
 
 FAILED_BINDS: Final = (WaitReason.PRE_BIND_FAILED, WaitReason.BIND_REFUSED, WaitReason.ERROR, WaitReason.CONFLICT)
@@ -51,6 +53,7 @@ class CycleResult(Struct, Generic[T_co], frozen=True):
     stale_version: int = 0
     """The item's version that a write conflict proved to be outdated."""
     decision_id: str = ""
+    """The id under which the cycle has recorded its decision, if it has."""
     by_member: dict[str, Wait] | None = None
     """Set if several gang runs of one PodGroup were tried: a member's UID -> why its run waits."""
 

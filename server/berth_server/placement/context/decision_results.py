@@ -28,4 +28,5 @@ def of_group(state: ClusterState, outcome: Outcome) -> Result:
         )
         for member in outcome.placed
     )
-    return Result(placements, Diagnosis(0, 0, (), outcome.message))
+    # A tree has no counts of rejected candidates, only a message.
+    return Result(placements, Diagnosis(considered=0, feasible=0, reasons=(), message=outcome.message))

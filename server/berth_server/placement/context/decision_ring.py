@@ -34,8 +34,10 @@ class DecisionRing:
         self._clock = clock
         self._tracer = tracer
         self._kept: deque[Decision] = deque()
-        self._newest = self._placements = 0
-        """The sequence number of the newest decision. `_placements` is the total size of the stored ones."""
+        self._newest = 0
+        """The sequence number of the newest decision."""
+        self._placements = 0
+        """How many placements the stored decisions have together."""
         self._news = Notifier(clock)
 
     def __iter__(self) -> Iterator[Decision]:
@@ -84,7 +86,7 @@ class DecisionRing:
     def restore(self, decisions: Iterable[Decision]) -> None:
         """Fill an empty ring with the decisions from a dump of the same instance."""
         for decision in decisions:
-            self._newest = _parse(decision.id)[1]
+            _, self._newest = _parse(decision.id)
             self._keep(decision)
 
     async def read(self, request: DecisionsRequest) -> DecisionsResult:
@@ -94,12 +96,13 @@ class DecisionRing:
         """
         if request.wait > 0 and request.since_id == self._id(self._newest):
             await self._news.until(self._clock.monotonic() + request.wait)
+        # The ring has the decisions after the number `dropped`. The watcher has seen those up to the number `seen`.
         dropped = self._newest - len(self._kept)
         prefix, seen = _parse(request.since_id) if request.since_id else (self._prefix, dropped)
         gap = None
         # The cursor is not from this process, as after a failover. So the number of missed decisions is unknown.
         if prefix != self._prefix or seen > self._newest:
-            gap = Gap(0, self._id(dropped))
+            gap = Gap(0, self._id(dropped))  # the count 0 means "unknown"
             seen = dropped
         elif seen < dropped:
             gap = Gap(dropped - seen, self._id(dropped))
@@ -107,7 +110,7 @@ class DecisionRing:
         decisions = [
             decision
             for decision in islice(self._kept, seen - dropped, None)
-            if request.namespace in ("", decision.namespace)
+            if not request.namespace or request.namespace == decision.namespace
         ]
         return DecisionsResult(decisions, self._id(self._newest), gap, request.namespace)
 

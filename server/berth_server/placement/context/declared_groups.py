@@ -49,6 +49,11 @@ from berth_server.state.cluster import ClusterState
 
 
 class _Publish(Protocol):
+    """Tells the subscribers of `Ingest` about a change of an item, or of the group with the UID `group`.
+
+    `by_job` says that a controller of the group has changed, and not the group itself.
+    """
+
     def __call__(self, before: Item | None, after: Item | None, group: str = "", *, by_job: bool = False) -> None: ...
 
 
@@ -64,11 +69,13 @@ class _Members:
         self.arrivals: dict[Membership, list[int]] = {}
         """A sort (a Membership with arrival 0) -> the sorted arrivals of its members."""
         self._samples: dict[Membership, list[Membership]] = {}
+        """A sort -> its oldest and its newest member."""
         self.has_new_sample = False
         """Whether the runs may differ from those of the last `sample`."""
         self.uids: dict[GangOwner, set[str]] = {}
         """A controller -> the UIDs of its members."""
         self.live_pods: Counter[GangOwner] = Counter()
+        """A controller -> the number of its live members."""
         self.placed: dict[GangOwner, set[str]] = {}
         """A controller -> the UIDs of its live members that have a Node."""
         self.group_names: dict[GangOwner, str] = {}
@@ -162,35 +169,35 @@ class DeclaredGroups:
 
     def member_changed(self, before: Item | None, after: Item | None) -> None:
         """Handle an added, updated or deleted item."""
-        self._count(after, 1)
-        self._count(before, -1)
+        self._count(after, change=1)
+        self._count(before, change=-1)
         old_membership = membership_of(before)
         new_membership = membership_of(after)
         if old_membership == new_membership:
             return
         changed: dict[Named, None] = {}
-        for item, membership, change in (
-            (before, old_membership, _Members.remove),
-            (after, new_membership, _Members.add),
-        ):
-            if item is not None and membership is not None:
-                name = (item.namespace, membership.declaration.name)
-                change(self._members.setdefault(name, _Members()), membership, item.uid)
-                changed[name] = None
+        if before is not None and old_membership is not None:
+            name = (before.namespace, old_membership.declaration.name)
+            self._members.setdefault(name, _Members()).remove(old_membership, before.uid)
+            changed[name] = None
+        if after is not None and new_membership is not None:
+            name = (after.namespace, new_membership.declaration.name)
+            self._members.setdefault(name, _Members()).add(new_membership, after.uid)
+            changed[name] = None
         for name in changed:
             if self._members[name].has_new_sample:
                 self._derive(name, only_changed=True)
 
     def object_changed(self, resource: str, name: Named) -> None:
         """Handle an added, updated or deleted object of any resource."""
-        if resource in FOREIGN_KINDS or resource == POD_GROUP:
+        if resource in FOREIGN_KINDS or resource == POD_GROUP:  # a PodGroup of another project, or of Kubernetes
             self._derive(name)
         elif resource == BaseNode.kind:
             # After a restart, the Pods may be listed before their Nodes.
             _, node = name
             for gang_name in [gang_name for gang_name, nodes in self._nodes.items() if node in nodes]:
                 self._derive(gang_name, only_changed=True)
-        elif resource in WATCHED_KINDS:
+        elif resource in WATCHED_KINDS:  # a Job, a ReplicaSet or a StatefulSet
             namespace, controller = name
             gangs = set(self._named_by.get((namespace, f"{resource}/{controller}"), ()))
             if resource == JOB:
@@ -214,6 +221,7 @@ class DeclaredGroups:
 
     def current_uid(self, namespace: str, name: str, uid: str) -> str:
         """Return the UID of the run that has had this name and UID on any replica, or ""."""
+        # The name of an earlier run is the gang's name, followed by RUN_INFIX and a suffix.
         gang = name if (namespace, name) in self._members else name.rpartition(RUN_INFIX)[0]
         members = self._members.get((namespace, gang), _Members())
         if self._state.groups.get(members.aliases.get(uid, "")):
@@ -222,6 +230,7 @@ class DeclaredGroups:
             # Another replica may have seen the workloads of a run in another order.
             if any(uid == run_uid(namespace, gang, start) for start in (founder, *run.starts)):
                 return run_uid(namespace, gang, founder)
+        # Callers may also have a UID from an earlier release of Berth, which was derived from the name alone.
         named = self._state.groups.named(POD_GROUP, namespace, name)
         return named.uid if named and named.source and uid == uid_of(namespace, name) else ""
 
@@ -245,6 +254,7 @@ class DeclaredGroups:
         With the feature gate WorkloadWithJob, a Job that asks for no such PodGroup gets one with the basic policy.
         """
         job = progress_of(owner_of(item).stored(self._state.related, item.namespace)) if item.owner_uid else None
+        # `target` is the group that the Job's template names, or "".
         return job.declaration if job and job.target and self._kinds.of(item).eligibility.is_ours(item) else None
 
     def _reveal_gang(self, namespace: str, groups: set[str]) -> None:
@@ -262,7 +272,8 @@ class DeclaredGroups:
             return
         controller = item.namespace, revision_name(item)
         gangs = self._named_by.setdefault(controller, Counter())
-        gangs += Counter({item.declaration.name if item.declaration else item.group: change})
+        gang = item.declaration.name if item.declaration else item.group
+        gangs += Counter({gang: change})  # changes the stored Counter, and drops a count of 0
         if not gangs:
             del self._named_by[controller]
 
@@ -281,9 +292,12 @@ class DeclaredGroups:
         namespace, job_name = name
         if before is None:
             self._reveal_gang(namespace, gangs)
-        for gang in sorted(gangs | {job.target.partition("/")[2] for job in (before, after) if job and job.target}):
+        # Without any Pod yet, only the Job's template names the group. `target` has it as `namespace/name`.
+        targets = {job.target.partition("/")[2] for job in (before, after) if job and job.target}
+        for gang in sorted(gangs | targets):
             self._derive((namespace, gang), only_changed=True)
             for group in self._groups_of(namespace, gang):
+                # Of the derived groups, wake only the run that this Job belongs to.
                 if not group.source or job_name in group.jobs:
                     self._publish(None, None, group.uid, by_job=True)
 
@@ -292,6 +306,7 @@ class DeclaredGroups:
 
         Such a change decides whether the controller's Pods count as members, and how many more are to come.
         """
+        # The state stores a controller as a related object of Pods.
         key = (BasePod.kind, resource, *name)
         (namespace, _) = name
         before = self._controllers.pop(key, None)
@@ -338,7 +353,9 @@ class DeclaredGroups:
         # 4. Store the group of each run, unless a PodGroup of the Workload API has its name.
         for founder, run in members.runs.items():
             known = self._state.groups.named(POD_GROUP, namespace, names[founder])
-            if known is not None and (not known.source or (only_changed and run == before.get(founder))):
+            if known is not None and not known.source:
+                continue
+            if known is not None and only_changed and run == before.get(founder):
                 continue
             group = declared_group(self._state.related, namespace, names[founder], run)
             group = replace(group, uid=run_uid(namespace, gang, founder))

@@ -45,7 +45,7 @@ class Freshness:
         A healthy watch without events looks like one that lags, so this asks the API server. Unlike `Ingest.catch_up`
         it never relists, which no caller may cause.
         """
-        # Include the kinds that would become too old meanwhile.
+        # Include the kinds that would become too old during the wait. For a small `max_age`, take half of it.
         wanted_age = max(max_age - CONFIRM_SECONDS, max_age / 2)
 
         async def refresh(kind: str) -> bool:
@@ -56,6 +56,7 @@ class Freshness:
 
     async def shows_namespace(self, kinds: Iterable[str], namespace: str, seconds: float) -> bool:
         """Wait until the views have all objects that the namespace has now. Return False if `seconds` pass first."""
+        # A kind that Berth cannot list has no version to reach, and a view of age 0 is known to be up to date.
         unsure = [kind for kind in kinds if not self._views[kind].absent and self._age(kind) > 0]
         return await _all_within(seconds, (self._confirm(kind, namespace) for kind in unsure))
 
@@ -70,7 +71,7 @@ class Freshness:
             return False
         is_reached = await self._wait_for(kind, version, began + CONFIRM_SECONDS)
         if is_reached and not namespace:
-            view.confirmed_at = began
+            view.confirmed_at = began  # the view's age now counts from here
         return is_reached
 
 

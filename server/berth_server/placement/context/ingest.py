@@ -100,6 +100,7 @@ class Ingest(Timed):
         self._listing: set[str] = set()
         """The required kinds whose list has begun and not ended."""
         self._publishing = False
+        """Whether subscribers are being called. `_publish` then passes on the events that they cause."""
         self.freshness = Freshness(store, clock, self.views, self.age, self.wait_for)
 
     # --- following the store --------------------------------------------------------------------------------------
@@ -124,9 +125,11 @@ class Ingest(Timed):
         """
         self._tasks += updates.values()
         views = [self.views[kind] for kind in updates]
+        # A kind is *overdue* while a task runs that the server has stopped waiting for. Do not wait for it again.
         awaited = [task for kind, task in updates.items() if not self.views[kind].overdue]
         finished = asyncio.gather(*awaited, return_exceptions=True)
         while not finished.done():
+            # Progress means that a first list gets to a page that no earlier try has reached.
             pages = sum(view.most_pages for view in views if not view.listed)
             patience = asyncio.create_task(sleep(self._clock, OPTIONAL_SECONDS))
             try:
@@ -182,13 +185,13 @@ class Ingest(Timed):
         Waiting alone might never end, because a healthy watch with no events looks the same as a watch that lags.
         """
         view = self.views[kind]
-        absent_lists = self.views[kind].absent_lists
+        absent_lists = view.absent_lists  # how many lists have found the API missing or forbidden so far
         while not await self.wait_for(kind, version, self._clock.monotonic() + patience):
             if view.absent_lists > absent_lists:
                 return  # the API has gone since, so the view will never reach that version
             watch = self._watches.pop(kind, None)  # None while the kind is being listed
             if watch is not None:
-                watch.reschedule(0.0)
+                watch.reschedule(0.0)  # aborts the watch, so that `_follow` relists
 
     @property
     def synced(self) -> bool:
@@ -319,8 +322,10 @@ class Ingest(Timed):
             # The list of an optional kind may never end, and overcommits must be counted all the same.
             if not self._kinds.followed[page.kind].optional:
                 self._listing.add(page.kind)
+            # `held` has the UID and version of each known object. Each page crosses its objects off this copy.
             view.unlisted = view.held.copy()
-            view.nameless = view.pages = 0
+            view.nameless = 0  # counts the objects whose metadata is unreadable
+            view.pages = 0
         view.pages += 1
         view.most_pages = max(view.most_pages, view.pages)
         return True
@@ -332,7 +337,8 @@ class Ingest(Timed):
         for resource in resources:
             if view.unlisted and resource.metadata is not None:
                 view.unlisted.pop(key_of(resource.metadata), None)
-            if not view.shows(resource):
+            if not view.shows(resource):  # skip a version that the state already has
+                # During a first list, derive the groups of declared gangs once for each page, not for each object.
                 self.declared.is_deferring = not view.listed
                 try:
                     self._take(page.kind, resource)
@@ -340,7 +346,7 @@ class Ingest(Timed):
                     self.declared.is_deferring = False
                 yield
         yield from self.declared.derive_deferred()
-        self._publish(None, None)  # the events of quiet items
+        self._publish(None, None)  # the events of the items that `_show` has not published
         if page.last:
             yield from self._conclude(page)
 
@@ -370,6 +376,7 @@ class Ingest(Timed):
     def _mark_absence(self, resource: str) -> None:
         """Tell the state, and so the plugins, whether the objects of a resource are known."""
         view = self.views[resource]
+        # `hiding_keys` has the undecodable objects that may use any capacity.
         absent = Absence.UNDECODABLE if view.hiding_keys else view.absent
         for kind, _ in self._kinds.followers(resource):
             mark_absence(self.state, kind.name, resource, absent, view.older)
@@ -410,7 +417,7 @@ class Ingest(Timed):
             self._warn(kind, fault, "its name is unreadable, so a list that contains it removes no objects")
             return
         key = key_of(metadata)
-        uid, version = view.held.get(key, ("", 0))
+        uid, version = view.held.get(key, ("", 0))  # of the stored object with this name, if there is one
         newest = metadata.version
         if newest < version:
             # All objects of a kind share one version sequence, so this update is outdated even if its UID differs. It
@@ -424,6 +431,7 @@ class Ingest(Timed):
             self._put(resource, key, is_new=uid != metadata.uid)
             self._forget_fault(kind, key)
             return
+        # `remains` is the object without the fields that cannot be decoded.
         outcome = self._put_stand_in(resource.remains, key) if resource.remains else ""
         if key not in view.undecodable_keys:
             # Warn once, not on every heartbeat.
@@ -436,7 +444,7 @@ class Ingest(Timed):
         resource = remains.resource
         for kind, role in self._kinds.followers(resource.kind):
             stand_in = kind.decoding.stand_in(remains, self._translated(kind, role, resource))
-            if stand_in is Hides.OBJECTS:
+            if stand_in is Hides.OBJECTS:  # nothing can stand in, because the object may use any capacity
                 self._set_hiding(resource.kind, key, is_hiding=True)
                 return "what depends on its kind waits until it is fixed or deleted"
             if self._show(stand_in, resource.kind):
@@ -454,18 +462,19 @@ class Ingest(Timed):
         """Note whether an undecodable object may use any capacity. While one does, its kind counts as absent."""
         hiding_keys = self.views[kind].hiding_keys
         if is_hiding != (key in hiding_keys):
-            hiding_keys ^= {key}
+            hiding_keys ^= {key}  # adds or removes the key
             self._mark_absence(kind)
 
     def _put(self, resource: Resource, key: Named, *, is_new: bool) -> None:
         """Store a decoded object. If it now translates to nothing, remove what its earlier version has left."""
         if isinstance(resource, GroupResource):
             if resource.kind == POD_GROUP:
-                self.declared.give_way(key)
+                self.declared.give_way(key)  # removes a group of this name that Berth has derived from Pod labels
             self.state.put_group(group_of(resource))
             self._publish(None, None, resource.metadata.uid)
         for kind, role in self._kinds.followers(resource.kind):
-            if not self._show(self._translated(kind, role, resource), resource.kind) and not is_new:
+            is_shown = self._show(self._translated(kind, role, resource), resource.kind)
+            if not is_shown and not is_new:
                 self._hide(kind, role, resource.kind, key, resource.metadata.uid)
         self.declared.object_changed(resource.kind, key)
 
@@ -480,6 +489,7 @@ class Ingest(Timed):
                 return False
             case Item() as observed:
                 before = self.state.items.get(observed.uid)
+                # A member of a declared gang is stored with the group of its own gang run.
                 self.state.put_item(self.declared.in_its_run(observed))
                 item = self.state.items[observed.uid]
                 is_first_list = resource in self._listing and not self.views[resource].listed

@@ -91,15 +91,19 @@ def mark_absence(
     Each fact is a *marker*: a related object that exists while the fact holds. For example, the marker FORBIDDEN for
     ResourceSlices tells the plugins that devices may exist although the state has none.
     """
+    # For each marker, whether it applies. FOREIGN_KINDS are the PodGroups of other projects, such as Volcano.
     markers = {
         FORBIDDEN: absent is not None and absent.hides_objects,
         OLDER_API: older is not None,
         NOT_SERVED: absent is Absence.NOT_SERVED and resource in FOREIGN_KINDS,
     }
+    # The marker FORBIDDEN stands for any reason why existing objects are unknown, and its value tells the reasons
+    # apart: None if Berth lacks the right, True if the list fails or hangs, and UNDECODABLE for a broken object.
     causes: dict[Absence | None, object] = {Absence.UNAVAILABLE: True, Absence.UNDECODABLE: UNDECODABLE}
     values = {OLDER_API: older, FORBIDDEN: causes.get(absent)}
     for name, applies in markers.items():
-        marker = Related(PoolKey(kind, "", ""), name, "", resource, uid="", version=0, value=values.get(name))
+        near = PoolKey(kind, namespace="", name="")
+        marker = Related(near, kind=name, namespace="", name=resource, uid="", version=0, value=values.get(name))
         if applies:
             state.put_related(marker)
         else:
@@ -115,12 +119,17 @@ async def assigned_first(pages: AsyncIterator[Listing], kind: Kind) -> AsyncIter
     pending: list[Listing] = []
     async for page in pages:
         if page.first:
-            pending.clear()
-        by_is_pending: dict[bool, list[Resource]] = {False: [], True: []}
+            pending.clear()  # the list has started again
+        waiting: list[Resource] = []
+        others: list[Resource] = []
         for resource in page.resources:
             item = kind.decoding.translate(resource, monotonic=0.0, before=None)
-            by_is_pending[isinstance(item, Item) and not item.holds_capacity].append(resource)
-        pending.append(replace(page, resources=by_is_pending[True], undecodable=(), first=False))
-        yield replace(page, resources=by_is_pending[False], last=False)
+            if isinstance(item, Item) and not item.holds_capacity:
+                waiting.append(resource)
+            else:
+                others.append(resource)
+        # Each page becomes two. Only the earlier half may begin the list, and only the later half may end it.
+        pending.append(replace(page, resources=waiting, undecodable=(), first=False))
+        yield replace(page, resources=others, last=False)
     for page in pending:
         yield page

@@ -20,7 +20,7 @@ class Notifier:
     def notify(self) -> None:
         """Wake every task that is waiting in `until`."""
         while self._waiting:
-            ring(self._waiting.pop())
+            ring(self._waiting.pop())  # resolves the future, unless it is done
 
     async def until(self, deadline: float) -> None:
         """Wait for `notify`, or until `deadline` in monotonic seconds.

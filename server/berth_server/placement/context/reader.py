@@ -61,9 +61,11 @@ class Reader:
         self.state = ingest.state
         self.kinds = kinds
         self.engines = engines
+        """The name of a profile -> a kind of item -> the engine that runs the plugins. All have the same kinds."""
+        first_profile = next(iter(engines.values()))
         self.default_engines: Mapping[str, Engine] = {
-            kind: routed([of_kinds[kind] for of_kinds in engines.values()])
-            for kind in next(iter(engines.values()))
+            kind: routed([of_profile[kind] for of_profile in engines.values()])
+            for kind in first_profile
             if kind in kinds
         }
         """Kind of item -> the engine for calls that name no profile. It gives each item its own profile."""
@@ -94,7 +96,7 @@ class Reader:
 
         Raises PlacementError: NOT_SYNCED, VIEW_TOO_OLD, VIEW_BEHIND, UNKNOWN_ITEM, STALE_ITEM, INVALID_FIELD.
         """
-        self.engines_of(read.profile)
+        self.engines_of(read.profile)  # raises for an unknown profile
         self.check_kind(ref.kind, "item")
         await self.require_view(read)
         if isinstance(ref, HypotheticalItem):
@@ -133,7 +135,8 @@ class Reader:
         now = self.clock.monotonic()
         seconds_left = DEFAULT_WAIT_SECONDS if read.deadline is None else read.deadline - now
         # Stop shortly before the deadline, so that the caller receives this error instead of a timeout.
-        if not await self._ingest.wait_for(kind, version, now + seconds_left - min(ANSWER_SECONDS, seconds_left / 4)):
+        until = now + seconds_left - min(ANSWER_SECONDS, seconds_left / 4)
+        if not await self._ingest.wait_for(kind, version, until):
             raise PlacementError(
                 Reason.VIEW_BEHIND,
                 f"the view of {kind}s has not reached version {version} within the deadline: try again.",
@@ -143,7 +146,7 @@ class Reader:
     def find(self, ref: ExistingItem) -> Item:
         """Return the item from the current view. Raises PlacementError: UNKNOWN_ITEM, STALE_ITEM."""
         uid = self.state.item_uids.get((ref.kind, ref.namespace, ref.name))
-        if uid is not None and ref.uid in (uid, ""):
+        if uid is not None and ref.uid in (uid, ""):  # without a UID, `ref` means whichever item has the name now
             return self.state.items[uid]
         metadata = {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
         if uid is None:
@@ -167,6 +170,7 @@ class Reader:
         """
         self.decode(ref, field)  # admission relies on the shape that decoding checks
         kind = self.kinds[ref.kind]
+        # `created` has the claims that a simulation has made for this manifest. They count against quotas too.
         admitted = self.admit(kind, ref, field).with_parts(ref.created)
         if self.manifest_caveats:
             admitted = replace(admitted, caveats=(*admitted.caveats, *self.manifest_caveats))
@@ -184,12 +188,12 @@ class Reader:
         if isinstance(kind.eligibility.settled(item), AlreadyAssigned) and not (stored and stored.assigned):
             # The manifest has a `nodeName`, but nothing runs there yet. So evaluate it as a waiting item that may only
             # go to that candidate.
-            is_valid = item.fault is None
-            pinned = replace(
-                ref, manifest=pinned_manifest(admitted.manifest) if item.kind == POD else admitted.manifest
-            )
+            pinned = pinned_manifest(admitted.manifest) if item.kind == POD else admitted.manifest
             admitted = replace(admitted, pinned_to=item.assigned_name)
-            item = replace(self.translate(pinned, field), uid=item.uid) if is_valid else kind.simulation.recreated(item)
+            if item.fault is None:
+                item = replace(self.translate(replace(ref, manifest=pinned), field), uid=item.uid)
+            else:
+                item = kind.simulation.recreated(item)  # the spec is invalid, so only make the item a waiting one
         if stored is not None:
             admitted = replace(admitted, refusal="", charges=())  # it was admitted, and its quotas count it already
         # The manifest's resourceVersion did not come from this view, so ignore it.
@@ -250,16 +254,16 @@ class Reader:
     @property
     def sorts_queue(self) -> bool:
         """Whether a QueueSort plugin orders the queue."""
-        return any(engine.profile.queue_order is not None for engine in self.engines_of("").values())
+        return any(engine.profile.queue_order is not None for engine in self.default_engines.values())
 
     def queue_key(self, item: Item) -> QueueKey:
         """Return the key under which an item without a group waits."""
-        ordinal = self.arrivals.ordinal(item.uid)
+        ordinal = self.arrivals.ordinal(item.uid)  # orders the items that were created in the same second
         return QueueKey(item.uid, item.pool, item.priority, item.arrival, sort_key=self.sort_key(item), ordinal=ordinal)
 
     def sort_key(self, item: Item) -> int:
         """Return the item's place in the queue among those of its priority. Smaller goes first."""
-        return self.engine("", item.kind).profile.sort_key(item)
+        return self.default_engines[item.kind].profile.sort_key(item)
 
     def signature(self, item: Item, profile: str = "") -> tuple[Hashable, ...]:
         """Return the values of the item that the profile's filters read now. Raises PluginError."""
@@ -299,6 +303,7 @@ class Reader:
         """Like `ineligibility`, for an item that is placed with its group. Being a member is then no obstacle."""
         why = self.ineligibility(item)
         if isinstance(why, Member):
+            # That reason hides the one check that follows it: whether the item is in its retry delay.
             return self.kinds.of(item).eligibility.delayed(
                 item, wall=self.clock.wall(), monotonic=self.clock.monotonic()
             )
@@ -312,7 +317,7 @@ class Reader:
 
     def snapshot_of_all(self) -> results.SnapshotInfo:
         """Describe the current snapshot, without reference to a pool."""
-        return self._snapshot("")
+        return self._snapshot(pool_epoch="")
 
     def _snapshot(self, pool_epoch: str) -> results.SnapshotInfo:
         return results.SnapshotInfo(
@@ -341,6 +346,7 @@ class Reader:
 
     async def wait_for_members(self, namespace: str, read: ReadOptions) -> None:
         """Wait until the view has the groups and items that a namespace has now. Raises PlacementError VIEW_BEHIND."""
+        # The kinds of items, Kubernetes' own groups, and the PodGroups of other projects.
         kinds = [
             kind
             for kind, followed in self.kinds.followed.items()

@@ -29,8 +29,9 @@ class RelatedObjects:
         """Add or update an object."""
         before = self._forget(related.key)
         if (lapse := no_longer_new(related)) is not None:
-            wall, lapsed = lapse
-            seconds = (wall - self._clock.wall()) / SECOND
+            # This is a new volume. At the wall time `lapses_at`, the copy `lapsed` replaces it.
+            lapses_at, lapsed = lapse
+            seconds = (lapses_at - self._clock.wall()) / SECOND
             if seconds > 0:
                 self._lapsed[related.key] = lapsed
                 self.deadlines.set(related.key, self._clock.monotonic() + seconds)

@@ -46,7 +46,8 @@ class Replica:
 
     def not_leader(self) -> PlacementError:
         """Return the error for a call that needs the leader: NOT_LEADER, or NO_LEADER if none is known."""
-        if self.is_taking_over or (self.elects and not self.other):
+        is_leader_unknown = self.elects and not self.other
+        if self.is_taking_over or is_leader_unknown:
             return PlacementError(
                 Reason.NO_LEADER, "there is no leader at the moment: try again shortly. Filter and Score still work."
             )

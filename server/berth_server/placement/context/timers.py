@@ -116,12 +116,17 @@ class Deadlines(Timed, Generic[KeyT]):
     @override
     def next_due(self) -> float:
         head = self._heap.head()
-        return inf if head is None else head[0]
+        if head is None:
+            return inf
+        due, _ = head
+        return due
 
     @override
     def pass_time(self, now: float) -> None:
-        while (head := self._heap.head()) is not None and head[0] <= now:
-            key = head[1]
+        while (head := self._heap.head()) is not None:
+            due, key = head
+            if due > now:
+                break
             self._heap.discard(key)
             self._action(key)
 

@@ -50,6 +50,7 @@ class Admission:
 
     def refusal(self, items: Iterable[Item], others: Sequence[Admitted] = ()) -> Verdict | None:
         """Return why the API server would refuse one of the objects if all were created, or None if it would not."""
+        # Only an item from a manifest has an admission. The others exist already.
         new = [item for item in items if item.admitted is not None]
         for admitted in (*others, *(item.admitted for item in new)):
             if admitted is not None and admitted.refusal:
@@ -62,6 +63,7 @@ class Admission:
         for charge in charges.values():
             total = self._usage(charge) + asked[_limit(charge)]
             estimated = self._estimated.get(_limit(charge))
+            # If `release` has freed too much, the real total is higher by up to `estimated`.
             self.is_in_doubt |= estimated is not None and total + estimated > charge.hard
             if total > charge.hard:
                 return self._exceeded(charge, asked[_limit(charge)])
@@ -78,6 +80,7 @@ class Admission:
         The successors are the manifests that replace `old`. The state has only the requests of an item, so its limits
         and devices are estimated from those of a successor. Set `is_exact` if the successor has the same template.
         """
+        # For each limit: a successor, and that successor's charge against the limit.
         covering = {_limit(charge): (new, charge) for new in successors for charge in _charges([new], ())}
         for limit, (new, charge) in covering.items():
             amount = _share(old, new, charge)
@@ -89,7 +92,7 @@ class Admission:
     def of_copy(self, old: Item, successor: Item) -> Admitted:
         """Return the admission of a copy of the cluster's item `old`. Its charges equal what `release` frees."""
         charges = (replace(charge, amount=_share(old, successor, charge)) for charge in _charges([successor], ()))
-        return Admitted(b"", charges=tuple(charge for charge in charges if charge.amount))
+        return Admitted(manifest=b"", charges=tuple(charge for charge in charges if charge.amount))
 
     def checkpoint(self) -> Callable[[], None]:
         """Return a function that resets the usage to what it is now."""
@@ -109,12 +112,13 @@ class Admission:
 
     def _usage(self, charge: Charge) -> int | Fraction:
         if _limit(charge) not in self._used:
+            # `used` is the usage in the quota's status, or None if it has none.
             self._used[_limit(charge)] = self._requested(charge) if charge.used is None else charge.used
         return self._used[_limit(charge)]
 
     def _requested(self, charge: Charge) -> int:
         """Sum the requests of the namespace's Pods, which are the items whose pool has no namespace."""
-        namespace = charge.quota.partition("/")[0]
+        namespace, _, _ = charge.quota.partition("/")  # the quota is given as `namespace/name`
         if namespace not in self._requests:
             total = self._requests[namespace] = Counter()
             for item in self._reader.state.items.values():
@@ -136,13 +140,15 @@ def _charges(items: Iterable[Item], others: Sequence[Admitted]) -> Iterator[Char
     copies: dict[tuple[int, int], list[Item]] = {}
     for item in items:
         copies.setdefault((id(item.admitted), id(item.draft_group)), []).append(item)
-    for item, *more in copies.values():
+    for alike in copies.values():
+        item = alike[0]
+        # `draft_group` is the PodGroup of a member that is given as a manifest, if that group has claims.
         shared = () if item.draft_group is None else [entry.name for entry in item.draft_group.claims]
         if item.admitted is None:
             continue
         for charge in item.admitted.charges:
-            if charge.entry not in shared:
-                yield replace(charge, amount=charge.amount * (1 + len(more))) if more else charge
+            if charge.entry not in shared:  # `entry` names the claim that is charged, or is ""
+                yield replace(charge, amount=charge.amount * len(alike)) if len(alike) > 1 else charge
 
 
 def _is_estimated(charge: Charge) -> bool:

@@ -18,12 +18,14 @@ from berth_server.placement.context.reader import Reader
 from berth_server.state.reservations import Reservation, State
 
 _STATES: Final = {state: results.ReservationState(state.value) for state in State}
+"""Each state of a reservation -> the same state in the API."""
 
 
 def reservation_info(clock: Clock, reservation: Reservation) -> results.ReservationInfo:
     """Return the reservation as callers see it."""
     held_until = None
     if reservation.state is State.HELD:
+        # Only a HELD reservation expires. Convert that time from the monotonic clock to the wall clock.
         left = reservation.held_until - clock.monotonic()
         held_until = instant(clock.wall() + round(left * SECOND))
     item = reservation.item

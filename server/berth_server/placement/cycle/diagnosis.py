@@ -21,7 +21,7 @@ from berth_server.kinds.pod.preemption import preemption_caveats
 from berth_server.placement.cycle.nearest_miss import with_nearest_miss
 from berth_server.state.view import Rows
 
-EMPTY_DIAGNOSIS = Diagnosis(0, 0, (), "")
+EMPTY_DIAGNOSIS = Diagnosis(considered=0, feasible=0, reasons=(), message="")
 _MAX_ERROR = 600
 """The most characters of a mistake in the item's own request that the message quotes."""
 
@@ -33,7 +33,7 @@ def diagnose(cycle: Cycle, codes: Codes, summary: Diagnosis, kind: Kind, now: in
     stale heartbeat is.
     """
     caveats = tuple(kind.eligibility.caveats(cycle.item, cycle.view, cycle.profile))
-    if cycle.item.admitted is not None:
+    if cycle.item.admitted is not None:  # the item comes from a manifest, whose admission was only predicted
         caveats += cycle.item.admitted.caveats
     if not summary.feasible and cycle.profile.preempts:
         reasons = [counted.reason for counted in summary.reasons]
@@ -50,10 +50,12 @@ def diagnose_rows(cycle: Cycle, rows: Rows, codes: Codes, kind: Kind) -> Diagnos
 
 def summarize(cycle: Cycle, counts: Sequence[int], kind: Kind) -> Diagnosis:
     """Return a diagnosis without nearest misses. `counts[code]` is the number of rows with that code."""
+    # `profile.reasons` has the (plugin, reason) of each code. It begins with code 1, because 0 means feasible.
     reasons = [ReasonCount(*cycle.profile.reasons[code - 1], counts[code]) for code in _ranked(counts)]
     diagnosis = _diagnosis(sum(counts), reasons, kind)
     if not diagnosis.message:
-        return diagnosis
+        return diagnosis  # a candidate is feasible
+    # Some reasons stand for a mistake in the item's own request. Quote the first such mistake.
     for counted in reasons:
         if counted.reason in kind.messages.errors and (error := _error(cycle, counted)):
             return replace(diagnosis, message=f"{diagnosis.message}; {error[:_MAX_ERROR]}")
@@ -62,22 +64,28 @@ def summarize(cycle: Cycle, counts: Sequence[int], kind: Kind) -> Diagnosis:
 
 def invalid_spec_diagnosis(reason: str, detail: str) -> Diagnosis:
     """Return the diagnosis of an item whose spec cannot be evaluated."""
-    return Diagnosis(0, 0, (ReasonCount("", reason, 0, nearest_miss=detail),), reason)
+    counted = ReasonCount(plugin="", reason=reason, count=0, nearest_miss=detail)
+    return Diagnosis(considered=0, feasible=0, reasons=(counted,), message=reason)
 
 
 def _nearest_misses(
     cycle: Cycle, rows: Rows, codes: Codes, summary: Diagnosis, kind: Kind, now: int | None
 ) -> tuple[ReasonCount, ...]:
-    ranked = (cycle.profile.reasons.index((counted.plugin, counted.reason)) + 1 for counted in summary.reasons)
+    ranked = (_code_of(cycle, counted) for counted in summary.reasons)
     return tuple(with_nearest_miss(kind, cycle, rows[codes == code], code, now) for code in ranked)
 
 
 def _error(cycle: Cycle, counted: ReasonCount) -> str:
     """Return the text of the mistake in the item's request that has caused these rejections, or ""."""
-    code = cycle.profile.reasons.index((counted.plugin, counted.reason)) + 1
+    code = _code_of(cycle, counted)
     rows = np.flatnonzero(cycle.filter() == code)
     nearest = cycle.nearest(rows, code) if len(rows) else None
     return "" if nearest is None else nearest.error
+
+
+def _code_of(cycle: Cycle, counted: ReasonCount) -> int:
+    """Return the code of a reason. Codes begin at 1."""
+    return cycle.profile.reasons.index((counted.plugin, counted.reason)) + 1
 
 
 def _ranked(counts: Sequence[int]) -> list[int]:
@@ -91,4 +99,5 @@ def _diagnosis(considered: int, reasons: Sequence[ReasonCount], kind: Kind) -> D
         return Diagnosis(considered, feasible, tuple(reasons), "")
     words = kind.messages
     listed = ", ".join(f"{reason.count} {words.phrases.get(reason.reason, reason.reason)}" for reason in reasons)
-    return Diagnosis(considered, 0, tuple(reasons), f"0/{considered} {words.candidates}: {listed or words.none}")
+    causes = listed or words.none  # an empty pool has no rejections, and the kind has a word for that
+    return Diagnosis(considered, 0, tuple(reasons), f"0/{considered} {words.candidates}: {causes}")

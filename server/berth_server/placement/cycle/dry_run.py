@@ -24,26 +24,32 @@ BEST_ROWS: Final = 3
 def dry_run(
     reader: Reader, reservations: Reservations, evaluation: Evaluation, *, now: int | None = None
 ) -> results.PlanResult:
-    """Return the result of Plan for an evaluated item. See `diagnose` for `now`."""
+    """Return the result of Plan for an evaluated item.
+
+    With `now`, in wall microseconds, the diagnosis of an item that does not fit has more details, such as the age of a
+    stale heartbeat.
+    """
     cycle = evaluation.cycle
     item = evaluation.item
     kind = evaluation.kind
     verdict = evaluation.verdict()
+    # `settled` objects to an item that needs no candidate or cannot get one, and `delayed` to one in its retry delay.
     ineligibility = kind.eligibility.settled(item) or kind.eligibility.delayed(
         item, wall=reader.clock.wall(), monotonic=reader.clock.monotonic()
     )
     if ineligibility is not None:
         return answered(reader, cycle, EMPTY_DIAGNOSIS, ineligibility, verdict)
     held = reservations.of_item(item.uid)
-    row = evaluation.row
+    row = evaluation.row  # the index of the chosen candidate, or -1
+    fits = row >= 0
     reservation = None if held is None else reservation_info(reader.clock, held)
     group = item.group or ""
     result: results.PlanOutcome = (
-        results.Unschedulable(reservation, group)
-        if row < 0
-        else results.Fits(candidate_at(cycle, row), reservation, group)
+        results.Fits(candidate_at(cycle, row), reservation, group)
+        if fits
+        else results.Unschedulable(reservation, group)
     )
-    diagnosis = evaluation.diagnosis(now if row < 0 else None)
+    diagnosis = evaluation.diagnosis(None if fits else now)
     return answered(reader, cycle, diagnosis, result, verdict, best_rows(cycle, evaluation.ranked, BEST_ROWS))
 
 

@@ -79,7 +79,7 @@ class Evaluation:
     @property
     def is_blind(self) -> bool:
         """Whether the candidates, or some of the items on them, are not known. Then no verdict says that it fits."""
-        return self.cycle.view.is_forbidden(CANDIDATES)
+        return self.cycle.view.is_forbidden(CANDIDATES)  # true whenever Berth cannot list them
 
     def verdict(self) -> Verdict:
         """Return whether the item would be placed. Raises PluginError."""
@@ -91,7 +91,7 @@ class Evaluation:
         reader = self._reader
         if (settled := self.kind.eligibility.settled(item)) is not None:
             return verdict_of_settled(item, settled)
-        if item.admitted is not None:
+        if item.admitted is not None:  # the item comes from a manifest, which the API server might refuse
             return (self._admission or Admission(reader)).refusal([item])
         if item.uid in reader.state.reserved:
             return Verdict(VerdictCode.PLACED, RESERVED, f"{item.title} has a reservation.")
@@ -100,8 +100,11 @@ class Evaluation:
     def as_member(self) -> Verdict | None:
         """Return WITH_GROUP if only its group's evaluation can tell, because other members may help or hinder it."""
         item = self.item
-        if not item.group or self.is_blind:
+        if not item.group:
             return None
+        if self.is_blind:
+            return None  # without the candidates, the group's evaluation could not tell either
+        # A declared gang needs no PodGroup, because Berth derives its group from the Pods.
         if POD_GROUP not in self._reader.kinds.followed and item.declaration is None:
             return None  # this server does not watch its PodGroup, so no evaluation of the group will follow
         return Verdict(VerdictCode.WITH_GROUP, MEMBER_OF_GROUP, f"{item.title} is placed with its group {item.group}.")
@@ -146,6 +149,7 @@ class Evaluation:
     def row(self) -> int:
         """The row of the candidate that the item would go to, or -1 if none is feasible."""
         best = self.ranked.best() if self._engine is None else self._decided(self._engine).row
+        # `chosen` may override the scores, for example for the item's nominated Node.
         return chosen(self.cycle, best)
 
     def summary(self) -> Diagnosis:
@@ -156,7 +160,10 @@ class Evaluation:
         return self._summary
 
     def diagnosis(self, now: int | None = None) -> Diagnosis:
-        """Return the summary with its nearest misses and caveats. See `diagnose` for `now`."""
+        """Return the summary with its caveats, and with how close the best candidate of each reason comes to fitting.
+
+        `now`, in wall microseconds, adds details such as the age of a stale heartbeat.
+        """
         return diagnose(self.cycle, self.codes, self.summary(), self.kind, now)
 
     def _decided(self, engine: Engine) -> Choice:
@@ -167,6 +174,7 @@ class Evaluation:
 
 def unschedulable(kind: Kind, diagnosis: Diagnosis) -> Verdict:
     """Return the verdict on an item that the filters reject. The reason is the most frequent one."""
+    # An empty pool has no rejections, and the kind has a word for that.
     reason = diagnosis.reasons[0].reason if diagnosis.reasons else kind.messages.none
     return Verdict(VerdictCode.UNSCHEDULABLE, reason, diagnosis.message)
 

@@ -48,8 +48,10 @@ def caller_wait(reader: Reader, subjects: Sequence[Item | Group], *, only_presen
     names = placers_of(subjects)
     if not names or any(subject.uid in waiters for subject in subjects):
         return None
+    # The members of a tree may have different values. Any will do, but prefer one that is not empty.
     message = f"waits for {max(names) or 'a controller'} to place it (label {PLACED_BY})"
     root = next((subject for subject in subjects if isinstance(subject, Group) and not subject.parent), None)
+    # A tree has another rank than FRESH if it has scheduled members, but fewer than its minimum.
     if root is None or rank_of(reader.state, reader.kinds, root) is Rank.FRESH:
         return Wait(WaitReason.NOT_ELIGIBLE, message, reasons=(WAITING_FOR_CALLER,))
     count = headcount(reader.state, root)
@@ -74,9 +76,10 @@ def handed_to(context: ContextParts, waiter: Waiter, attempt_id: str, subject: I
     of_item = context.reservations.of_item(subject.uid)
     waiter.serve([of_item] if of_item else context.reservations.of_group(subject.uid))
     context.attempts.record(attempt_id, CycleResult(Done.RESERVED, None))  # the next key of its class may fit too
+    # A tree may have members beyond those that were reserved, and no event would wake its key for them.
     until = context.reader.clock.monotonic() + RESERVED_RETRY_SECONDS if isinstance(subject, Group) else None
     reason = WaitReason.RESERVED_FOR_OTHER
-    return left_alone(subject.title, Wait(reason, "is reserved for its caller", until, (reason.value,)))
+    return left_alone(subject.title, Wait(reason, "is reserved for its caller", until, reasons=(reason.value,)))
 
 
 def over_quota(context: ContextParts, error: PlacementError, subject: Item | Group) -> CycleResult[Any]:
@@ -86,7 +89,7 @@ def over_quota(context: ContextParts, error: PlacementError, subject: Item | Gro
     """
     until = context.reader.clock.monotonic() + RESERVED_RETRY_SECONDS
     message = f"waits because {error.message.removesuffix('.')}"
-    return left_alone(subject.title, Wait(WaitReason.NOT_ELIGIBLE, message, until, (TOO_MANY_HELD,)))
+    return left_alone(subject.title, Wait(WaitReason.NOT_ELIGIBLE, message, until, reasons=(TOO_MANY_HELD,)))
 
 
 def kept_for_expected(
@@ -110,5 +113,6 @@ def keep_places(context: ContextParts, placed: Iterable[Placed], until: float) -
     seconds = until - context.reader.clock.monotonic()
     for member in placed:
         if candidate := context.state.candidates.get(member.candidate):
+            # The state stores a hold as a related object, which is removed after `seconds`.
             context.ingest.put_own(Hold(candidate.name).related(member.item), seconds)
     context.ingest.flush_events()

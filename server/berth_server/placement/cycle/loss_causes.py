@@ -33,6 +33,7 @@ def supply_loss(view: View, reservation: Reservation, candidate: Candidate, plug
     """Return the end for a place that has lost a device or capacity, or else None. `plugin` has rejected the place."""
     if plugin == DYNAMIC_RESOURCES:
         return device_loss(view, reservation)
+    # The reservation has the candidate as it was when it was reserved.
     before = reservation.candidate.capacity or {}
     now = candidate.capacity or {}
     has_shrunk = any(now.get(resource, 0) < before.get(resource, 0) for resource, _ in reservation.item.requests)

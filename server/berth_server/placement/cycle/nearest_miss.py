@@ -20,10 +20,15 @@ from berth_server.state.view import Rows, View
 
 
 def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int | None) -> ReasonCount:
-    """Describe the rows that were rejected with `code`, and their nearest miss. See `diagnose` for `now`."""
-    (plugin, reason) = cycle.profile.reasons[code - 1]
+    """Describe the rows that were rejected with `code`, and their nearest miss.
+
+    With `now`, in wall microseconds, the text also says how old a stale heartbeat is, or how many rows come as close.
+    """
+    plugin, reason = cycle.profile.reasons[code - 1]  # codes begin at 1
     view = cycle.view
-    if now is not None and reason in kind.messages.unavailable and (silent := _longest_silent(view, rows)):
+    is_unavailable = reason in kind.messages.unavailable  # these candidates accept no item at all
+    if now is not None and is_unavailable and (silent := _longest_silent(view, rows)):
+        # `stamp` is the time of the last heartbeat.
         text = "no heartbeat yet" if silent.stamp is None else f"oldest {max(now - silent.stamp, 0) // SECOND} s"
         return ReasonCount(plugin, reason, len(rows), text, silent.ref)
     # The kind may know what to blame for this reason. Otherwise the plugin names the row that comes closest.
@@ -35,9 +40,9 @@ def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int 
     )
     if now is not None and culprit.lacks and (ties := _ties(cycle, rows, culprit.lacks)) > 1:
         text += f" on {ties} {kind.messages.candidates}"
-    nearest = (
-        CandidateRef(view.columns.names[culprit.row], view.columns.uids[culprit.row]) if culprit.row >= 0 else None
-    )
+    nearest = None
+    if culprit.row >= 0:  # -1 means that no candidate comes closer than the others
+        nearest = CandidateRef(view.columns.names[culprit.row], view.columns.uids[culprit.row])
     return ReasonCount(plugin, reason, len(rows), text, nearest, culprit.lacks, culprit.missing_kind)
 
 
@@ -49,7 +54,7 @@ def group_miss_text(
     `members` is the number of members without a place, and an upper bound unless `exact`. `totals` pairs the group's
     shortage of each resource with one member's request. `others` are the rejections that are not about resources.
     """
-    words = [_free(kind, *total) for total in totals]
+    words = [_free(kind, total, request) for total, request in totals]
     for rejected in others:
         words.append(_ruled_out(kind, rejected, follows_others=bool(words)))
     causes = "; ".join(words) or f"there are no {kind.messages.candidates.title()}"
@@ -81,7 +86,10 @@ def _needs(kind: Kind, lack: Lack) -> str:
 def _held(kind: Kind, view: View, row: int, lack: Lack) -> str:
     """Return a remark on how much of the lacking resource is held there for nominated items, or "" if none is."""
     index = view.columns.resources.get(lack.resource)
-    if view.nominated is None or index is None or not (units := view.nominated.item(index, row)):
+    if view.nominated is None or index is None:
+        return ""
+    units = view.nominated.item(index, row)  # `nominated` is an array of the held amounts, by resource and row
+    if not units:
         return ""
     return f" ({needed(kind.name, lack.resource, units)} held for nominated {kind.messages.items})"
 
@@ -98,7 +106,9 @@ def _free(kind: Kind, total: Lack, request: int) -> str:
 def _ties(cycle: Cycle, rows: Rows, lacks: Sequence[Lack]) -> int:
     """Count the rows that would fit the item if they gained the amounts that the nearest row lacks."""
     free = cycle.view.free()
-    for resource, amount in (dict(cycle.item.requests) | {lack.resource: lack.free for lack in lacks}).items():
+    # Of a lacking resource, a row must have as much free as the nearest row. Of any other, the full request.
+    least_free = dict(cycle.item.requests) | {lack.resource: lack.free for lack in lacks}
+    for resource, amount in least_free.items():
         if (index := cycle.view.columns.resources.get(resource)) is not None:
             rows = rows[free[index, rows] >= amount]
     return len(rows)
@@ -108,7 +118,11 @@ def _longest_silent(view: View, rows: Rows) -> Candidate | None:
     """If the rows are unavailable because of stale heartbeats, return the candidate with the oldest heartbeat."""
     candidates = [candidate for row in rows if (candidate := view.candidate_named(view.columns.names[row]))]
     first = candidates[0]
+    if first.silent is None:
+        return None  # these candidates send no heartbeats
+    # All rows have the same code for why they are unavailable. It comes from the heartbeat, or from the object itself.
     code = view.columns.availability[rows[0]]
-    if first.silent is None or code != first.silent[0] or code == first.unavailable:
+    stale_code, _clock_skew_code = first.silent
+    if code != stale_code or code == first.unavailable:
         return None
     return min(candidates, key=lambda candidate: candidate.stamp or 0)

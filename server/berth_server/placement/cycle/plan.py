@@ -100,10 +100,12 @@ class Planner:
         if request.dry_run:
             return await self._dry_run(request, batch)
         existing(request.item)  # raises for a manifest, which can only have a dry run
-        # An attempt waits here only for the indexes that all items share. The warm-up of its own item would hold up the
-        # queue, so `WarmUps` limits that below.
+        # A *warm-up* is slow work ahead of the cycle, such as evaluating device selectors. An attempt waits here only
+        # for the indexes that all items share. The warm-up of its own item would hold up the queue, so `WarmUps` limits
+        # that below, and may put the key back.
         item = await reader.locate_for_cycle(request.item, request.read, indexes_only=bool(request.attempt_id))
         with self._telemetry.tracer.span("scheduling_cycle", run_uid=item.uid) as trace:
+            # This is None for a caller. It raises if the attempt is over, or must give way to a higher priority.
             attempt = self._attempts.planning(request.attempt_id, item.uid, trace)
             postponed = None if attempt is None else self._warm_ups.postponed(item.uid, item.namespace, [item])
             result: _Result = postponed or self._cycle(item, request)
@@ -121,9 +123,11 @@ class Planner:
         plan = dry_run(reader, self._reservations, Evaluation(reader, cycle, admission=admission))
         # A reserved item already uses capacity, so it is not placed again.
         fits = plan.result if isinstance(plan.result, results.Fits) and plan.result.reservation is None else None
+        # The filters may accept an item that the verdict still rules out, as when a ResourceQuota would refuse it.
         if batch is not None and fits is not None and not plan.verdict.is_negative:
             row = cycle.view.columns.row_of_uid[fits.candidate.uid]
-            batch.trial.place(item, fits.candidate.uid, cycle.reserve(row))
+            assumed = cycle.reserve(row)  # only chooses the volumes and devices
+            batch.trial.place(item, fits.candidate.uid, assumed)
             batch.admission.charge([item])
         return plan
 
@@ -192,6 +196,7 @@ class Planner:
             return self._already_reserved(cycle, held, request)
         if request.attempt_id and (wait := caller_wait(self._reader, [item])):
             return left_alone(item.title, wait)
+        # The item may have a constraint that Berth cannot evaluate.
         if why := unjudged(self._reader.kind(item), item, cycle.view, cycle.profile):
             return self._ineligible(cycle, why)
         return None
@@ -208,6 +213,7 @@ class Planner:
         # A caller waits in line for this item, so the reservation is the caller's.
         if waiter := self._reader.waiters.present.get(item.uid):
             return self._reserve_for(waiter, cycle, row, diagnosis, request)
+        # If such a caller is between two calls, the place is only kept until the caller is back.
         return kept_for_expected(self._context, self._quota, item, placed)
 
     def _snapshot(self, item: Item, profile: str) -> Cycle:
@@ -228,13 +234,13 @@ class Planner:
         if isinstance(why, Ineligible):
             code = _OF_INELIGIBLE[why.why]
             if isinstance(code, Done):
-                return CycleResult(code, answer, why.why.value, why.detail)
+                return CycleResult(code, answer, cause=why.why.value, detail=why.detail)
             if code is WaitReason.RETRY_DELAY:
                 return CycleResult(Wait(code, until=why.retry_at), answer)
             return CycleResult(Wait(code, why.detail, reasons=(why.why.value,)), answer)
         if isinstance(why, Invalid):
-            return CycleResult(Done.INVALID, answer, why.violations[0].reason, why.violations[0].message)
-        return CycleResult(Done.SETTLED, answer)
+            return CycleResult(Done.INVALID, answer, cause=why.violations[0].reason, detail=why.violations[0].message)
+        return CycleResult(Done.SETTLED, answer)  # the item is already assigned
 
     def _already_reserved(self, cycle: Cycle, held: Reservation, request: PlanRequest) -> _Result:
         """Return the reservation that the item has, so that a repeated Plan has the same result."""
@@ -243,7 +249,7 @@ class Planner:
         except PlacementError as error:
             return CycleResult(RESERVED_FOR_OTHER, error)
         if request.attempt_id:
-            self._reservations.adopt(held, request.attempt_id)
+            self._reservations.adopt(held, request.attempt_id)  # the attempt will learn how the reservation ends
         outcome = results.AlreadyReserved(reservation_info(self._reader.clock, held))
         return CycleResult(Done.RESERVED, answered(self._reader, cycle, EMPTY_DIAGNOSIS, outcome, PLACED))
 
@@ -262,8 +268,9 @@ class Planner:
 
     def _unschedulable(self, cycle: Cycle, diagnosis: results.Diagnosis, owner: str) -> _Result:
         item = cycle.item
-        recorded = decision_results.of_cycle(cycle, -1, diagnosis)
+        recorded = decision_results.of_cycle(cycle, row=-1, diagnosis=diagnosis)  # no candidate was chosen
         decision_id = self._decisions.record(item, recorded, owner, cycle.profile.name)
+        # An empty pool has no rejections, and the kind has a word for that.
         reasons = tuple(reason.reason for reason in diagnosis.reasons) or (self._reader.kind(item).messages.none,)
         verdict = unschedulable(self._reader.kind(item), diagnosis)
         answer = answered(self._reader, cycle, diagnosis, results.Unschedulable(), verdict)
@@ -276,7 +283,7 @@ class Planner:
         """Reserve in the name of a caller that waits in line, and wake its call."""
         try:
             result = self._reserve(cycle, row, diagnosis, PlanRequest(request.item, waiter.owner, hold=waiter.hold))
-        except PlacementError as error:
+        except PlacementError as error:  # the caller already holds too much
             return over_quota(self._context, error, cycle.item)
         if result.code is not Done.RESERVED:
             return result
@@ -285,8 +292,9 @@ class Planner:
     def _reserve(self, cycle: Cycle, row: int, diagnosis: results.Diagnosis, request: PlanRequest) -> _Result:
         with self._telemetry.tracer.span("reserve"):
             result = self._reserver.hold(cycle, row, request, diagnosis)
-        if isinstance(held := result.answer, Exception):
-            return CycleResult(result.outcome, held)
+        if isinstance(result.answer, Exception):
+            return CycleResult(result.outcome, result.answer)
+        held = result.answer
         self._telemetry.tracer.annotate("decision_id", held.decision_id)
         outcome = results.Reserved(reservation_info(self._reader.clock, held))
         return CycleResult(result.outcome, answered(self._reader, cycle, diagnosis, outcome, FITS))

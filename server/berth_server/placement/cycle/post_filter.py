@@ -20,10 +20,12 @@ class PostFilterRequest(Frozen):
     """An attempt whose filters found no place. `message` says why."""
 
     preemptor: Item | ReadyTree
+    """The item or tree that has found no place."""
     message: str
     owner: str
     profile: str
     pause: Pause
+    """Await this during long work. It lets other tasks run, and renews the attempt's lease."""
 
 
 class PostFilterResult(Frozen):

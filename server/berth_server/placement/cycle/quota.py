@@ -70,7 +70,7 @@ class Quota(Frozen):
     def refusal_in_line(self, key: str, items: Sequence[Item]) -> PlacementError | None:
         """Return TOO_MANY_HELD if a caller waits for this key, and may not be given places for `items` now."""
         waiter = self._reader.waiters.get(key)
-        if waiter is None or not waiter.owner:
+        if waiter is None or not waiter.owner:  # a new leader does not know the owner until the caller is back
             return None
         return self._refusal(items, waiter.owner, key, is_in_line=True)
 
@@ -83,7 +83,7 @@ class Quota(Frozen):
         if identity in TRUSTED:
             return None
         reserved, first_end = self._holds_of(identity)
-        holds = self._waits_of(identity, only_served=is_in_line) | reserved
+        holds = self._waits_of(identity, only_served=is_in_line) | reserved  # a wait counts like a hold
         holds.pop(replaced, None)
         excess = self._excess(list(holds.values()), items)
         if not excess:
@@ -92,6 +92,7 @@ class Quota(Frozen):
             Reason.TOO_MANY_HELD,
             f"{identity} {excess}: bind or release some reservations, or wait until one expires.",
             metadata={"subject": identity},
+            # The time until the first hold expires, or None if the caller has only waits.
             retry_after=first_end and max(first_end - self._reader.clock.monotonic(), _SOON),
         )
 
@@ -114,16 +115,20 @@ class Quota(Frozen):
         the limit together would block each other for ever.
         """
         waiters = self._reader.waiters
-        is_nominee = self._reader.state.holds.is_nominee
+        has_kept_place = self._reader.state.holds.is_nominee
         # A caller whose wait has run out may turn to something else at once, so its turn does not hinder a new call.
-        turns = waiters.present | waiters.expected if only_served else waiters.present
+        # The turns in `present` have an open call, and those in `expected` are between two calls.
+        turns = (waiters.present | waiters.expected) if only_served else waiters.present
         waits = {}
         for uid, waiter in turns.items():
             if identity_of(waiter.owner) != identity:
                 continue
             if waiter.is_counted and not only_served:
                 waits[uid] = list(waiter.items)
-            elif (served := [item for item in waiter.items if is_nominee(item.uid)]) or not only_served:
+                continue
+            served = [item for item in waiter.items if has_kept_place(item.uid)]
+            # Even with no items to count, a wait adds to the number of holds.
+            if served or not only_served:
                 waits[uid] = served
         return waits
 
@@ -141,7 +146,8 @@ class Quota(Frozen):
         # Only pools in which the caller holds something count. A first hold may have any size, so that one large item
         # can be placed.
         for (pool, resource), asked in _requested(item for item in items if item.pool in pools).items():
-            capacity = _capacity(self._reader.state.view(next(item for item in items if item.pool == pool)), resource)
+            example = next(item for item in items if item.pool == pool)  # a view of a pool is taken for an item
+            capacity = _capacity(self._reader.state.view(example), resource)
             together = asked + before[pool, resource]
             if asked and together * 100 > capacity * percent:
                 limit = f"{percent} % is the limit (reservations.maxPercentOfPool)"
@@ -151,11 +157,13 @@ class Quota(Frozen):
 
 def identity_of(owner: str) -> str:
     """Return the identity of an owner, without the token that the caller chose."""
-    return owner.partition("/")[0]
+    identity, _, _token = owner.partition("/")
+    return identity
 
 
 def _needs_new_candidates(reader: Reader, items: Sequence[Item]) -> bool:
     """Whether the items could not be placed even if all present candidates were empty."""
+    # One item for each pool and set of requests.
     examples = {(item.pool, item.requests): item for item in items}.values()
     views = {item.pool: reader.state.view(item) for item in examples}
     if any(asked > _capacity(views[pool], resource) for (pool, resource), asked in _requested(items).items()):
@@ -168,6 +176,7 @@ def _fits_no_candidate(reader: Reader, item: Item) -> bool:
     cycle = reader.new_cycle(item)
     columns = cycle.view.columns
     try:
+        # The filters give each candidate a code: 0 if it is feasible, and `resolvable` if an eviction can help.
         is_possible = np.isin(cycle.filter(), [0, *cycle.profile.resolvable])
     except PluginError:
         return False  # its attempt reports that

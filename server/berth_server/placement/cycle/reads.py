@@ -22,9 +22,12 @@ async def filter_candidates(reader: Reader, request: FilterRequest) -> results.F
     snapshot = reader.snapshot(cycle)
     verdict = evaluation.verdict()
     if fault := evaluation.kind.eligibility.unevaluable(item):
-        return results.FilterResult(snapshot, item.pool, invalid_spec_diagnosis(*fault), (), verdict=verdict)
+        # The filters cannot run on an invalid spec, so the result has no rows.
+        reason, detail = fault
+        return results.FilterResult(snapshot, item.pool, invalid_spec_diagnosis(reason, detail), (), verdict=verdict)
     codes = evaluation.codes
     columns = cycle.view.columns
+    # The epoch changes with the pool's set of candidates. The page token records it.
     page, token = paging.page(columns.names, request.page_size, request.page_token, str(columns.epoch))
     rows = [filter_row(cycle, codes, row, all_plugins=request.all_plugins) for row in page]
     return results.FilterResult(snapshot, item.pool, evaluation.diagnosis(), rows, token, verdict)
@@ -39,7 +42,11 @@ async def score_candidates(reader: Reader, request: ScoreRequest) -> results.Sco
     verdict = evaluation.verdict()
     names = list(dict.fromkeys(request.candidates))
     if fault := evaluation.kind.eligibility.unevaluable(item):
-        return results.ScoreResult(snapshot, item.pool, invalid_spec_diagnosis(*fault), None, (), names, verdict)
+        # The filters cannot run on an invalid spec. So nothing is chosen or scored, and all names are listed apart.
+        reason, detail = fault
+        return results.ScoreResult(
+            snapshot, item.pool, invalid_spec_diagnosis(reason, detail), None, (), names, verdict
+        )
     codes = evaluation.codes
     ranked = evaluation.ranked
     known = cycle.view.columns.row_of_name
@@ -47,7 +54,7 @@ async def score_candidates(reader: Reader, request: ScoreRequest) -> results.Sco
         rows = named_rows(cycle, codes, ranked, [name for name in names if name in known])
     else:
         rows = best_rows(cycle, ranked, request.limit)
-    best = evaluation.row
+    best = evaluation.row  # -1 if no candidate is feasible
     return results.ScoreResult(
         snapshot,
         item.pool,

@@ -61,9 +61,9 @@ class Reserver:
         reservation = self._reservations.get(request.reservation_id)
         if reservation is None:
             return False
-        if not request.of_others:
+        if not request.of_others:  # the right to release the reservations of any owner
             check_owner(reservation, request.owner)
-        check_single(reservation)
+        check_single(reservation)  # raises for the reservation of a group's member
         if reservation.state is not State.HELD:
             raise in_progress(reservation)
         self._reservations.drop(reservation, End.RELEASED)
@@ -73,6 +73,7 @@ class Reserver:
         """Create or renew a reservation, using a fresh cycle. On PlacementError, nothing new is reserved."""
         item = cycle.item
         self._attempts.of(request.attempt_id, item.uid)  # raises if the attempt is over
+        # `unjudged` objects to an item with a constraint that Berth cannot evaluate.
         why = self._reader.ineligibility(item) or unjudged(self._reader.kind(item), item, cycle.view, cycle.profile)
         if why is not None:
             raise not_eligible(item, why)
@@ -91,14 +92,16 @@ class Reserver:
         """
         item = cycle.item
         clock = self._reader.clock
-        if code := cycle.filter_one(row):
+        if code := cycle.filter_one(row):  # the reason of a rejection, or 0 if the item fits
             self._telemetry.metrics.reservation_conflicts["reserve"].inc()
             error = conflict(item, cycle.view.columns.names[row], rejection_at(cycle, row, code))
             return CycleResult(CONFLICT, error)
         if not request.attempt_id:
+            # Only callers have a quota. This reservation replaces the item's wait in line, if it has one.
             self._quota.check((item,), request.owner, replaced=item.uid)
-        assumed = cycle.reserve(row)
+        assumed = cycle.reserve(row)  # chooses the volumes and devices
         recorded = decision_results.of_cycle(cycle, row, diagnosis or EMPTY_DIAGNOSIS)
+        # The basis tells a replay whether the caller has chosen the candidate, or Berth from this snapshot.
         basis = Basis.CALLER if diagnosis is None else Basis.SNAPSHOT
         decision_id = self._decisions.record(item, recorded, request.owner, cycle.profile.name, basis)
         reservation = self._reservations.hold(
@@ -110,7 +113,7 @@ class Reserver:
             wall=clock.wall(),
             profile=cycle.profile.name,
             assumed=assumed,
-            term=0.0 if request.attempt_id else request.hold,
+            term=0.0 if request.attempt_id else request.hold,  # a driver binds at once, and never renews
         )
         reservation.decision_id = decision_id
         return CycleResult(Done.RESERVED, reservation)

@@ -36,6 +36,7 @@ from berth_server.state.trial import Trial
 HEAD_START_SECONDS: Final = 3.0
 """How long after capacity is freed a rival goes first. One that takes longer has seen Berth's bind by then."""
 LOOK_AGAIN_SECONDS: Final = 0.5
+"""How often a key that gives way is tried again."""
 MAX_YIELD_SECONDS: Final = 10.0
 """How long one key gives way in all. On a busy candidate, one head start follows another."""
 MAX_CYCLES: Final = 64
@@ -46,7 +47,8 @@ _SCORE_MARGIN: Final = 10
 
 def extender_marker(kind: str) -> Related:
     """Return the related object which records that the extender is on. Dumps and simulations then know it too."""
-    return Related(PoolKey(kind, "", ""), "Extender", "", "", uid="", version=0, value=None)
+    near = PoolKey(kind, namespace="", name="")
+    return Related(near, kind="Extender", namespace="", name="", uid="", version=0, value=None)
 
 
 def has_extender(state: ClusterState, kind: str) -> bool:
@@ -94,14 +96,15 @@ class Rivals:
         if after is not None and not after.assigned and is_rival(after, self._reader.kind(after)):
             # The Pods of a StatefulSet or an indexed Job differ in a label, which nearly never decides where they fit.
             shape = (after.owners, id(after.spec), after.requests, after.priority) if after.owners else after.template
-            template = self._template_of[after.uid] = after.namespace, shape
+            template = after.namespace, shape
+            self._template_of[after.uid] = template
             self._alike.setdefault(template, {})[after.uid] = after
 
     def pending(self, pool: PoolKey) -> list[Collection[Item]]:
         """Return the rivals in a pool, by template, the highest priority first. Valid until the next await."""
-        groups = [(next(iter(alike.values())), alike.values()) for alike in self._alike.values()]
-        groups.sort(key=lambda group: -group[0].priority)
-        return [alike for first, alike in groups if first.pool == pool]
+        templates = [alike.values() for alike in self._alike.values()]
+        in_pool = [alike for alike in templates if next(iter(alike)).pool == pool]
+        return sorted(in_pool, key=lambda alike: -next(iter(alike)).priority)
 
     def postponed(self, uid: str, placed: Sequence[Placed], profile: str) -> CycleResult[Any] | None:
         """Return the result that puts a key back because a rival may be taking its place right now, or else None."""
@@ -113,11 +116,9 @@ class Rivals:
         just_freed = [
             member for member in exposed if now < self._freed_at.get(member.candidate, -inf) + HEAD_START_SECONDS
         ]
-        if (
-            not just_freed
-            or now >= self._yielding_since.get(uid, now) + MAX_YIELD_SECONDS
-            or not self._race(just_freed, profile)
-        ):
+        has_yielded_enough = now >= self._yielding_since.get(uid, now) + MAX_YIELD_SECONDS
+        must_yield = just_freed and not has_yielded_enough and self._race(just_freed, profile)
+        if not must_yield:
             self._yielding_since.pop(uid, None)
             return None
         self._yielding_since.setdefault(uid, now)
@@ -125,7 +126,8 @@ class Rivals:
             del self._yielding_since[oldest]  # that key was deleted, or no longer fits
         # All keys that wait for this capacity return at the same moment, so that the queue's order decides among them.
         freed_at = max(self._freed_at[member.candidate] for member in just_freed)
-        again = freed_at + (floor((now - freed_at) / LOOK_AGAIN_SECONDS) + 1) * LOOK_AGAIN_SECONDS
+        intervals_passed = floor((now - freed_at) / LOOK_AGAIN_SECONDS)
+        again = freed_at + (intervals_passed + 1) * LOOK_AGAIN_SECONDS
         return put_back(WaitReason.HEAD_START, "another scheduler may be binding to the same capacity", again)
 
     def _is_exposed(self, item: Item) -> bool:
@@ -136,7 +138,8 @@ class Rivals:
         """
         if not has_extender(self._reader.state, item.kind):
             return True
-        return self._reader.profile_of(item).may_release(item) and not item.nominated
+        needs_devices = self._reader.profile_of(item).may_release(item)  # true if Berth allocates devices for the item
+        return needs_devices and not item.nominated
 
     def _race(self, placed: Sequence[Placed], profile: str) -> bool:
         """Whether the rivals that fit on the candidates of `placed` would leave too little for Berth's items.
@@ -156,7 +159,8 @@ class Rivals:
         for alike in templates:
             first = next(iter(alike))
             # Items that their scheduler has not rejected yet may be a burst, which it will spread over all candidates.
-            for rival in alike if first.message else [first]:
+            was_rejected = bool(first.message)
+            for rival in alike if was_rejected else [first]:
                 if next(cycles) > MAX_CYCLES:
                     return True
                 candidate = place_rival(reader, trial, rival, candidates)
@@ -179,11 +183,13 @@ class Sharing:
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
         self._own = set[tuple[str, str]]()
+        """(kind of item, name of a candidate) where Berth's items run. `_foreign` is the same for other schedulers."""
         self._foreign = set[tuple[str, str]]()
 
     def add(self, item: Item) -> None:
         """Note an item's candidate. It counts as Berth's if its replacement would be, as when routing was turned on."""
         eligibility = self._reader.kind(item).eligibility
+        # An exempt item is a system Pod, which is left to kube-scheduler on purpose.
         if _competes(item) and not eligibility.is_exempt(item):
             is_ours = eligibility.is_replacement_ours(item)
             (self._own if is_ours else self._foreign).add((item.kind, item.assigned_name))
@@ -211,15 +217,18 @@ def place_rival(
     `feared` has the UIDs of the candidates that Berth wants for its own items. Without `only_there`, the rival may go
     to any candidate, but prefers a feared one unless another scores clearly better.
     """
-    cycle = reader.new_cycle(above_holds(rival), "", trial)
+    # The other scheduler does not see Berth's holds, so use a copy of the rival against which none counts.
+    cycle = reader.new_cycle(above_holds(rival), trial=trial)
     columns = cycle.view.columns
     feared_rows = np.array(sorted(columns.row_of_uid[uid] for uid in feared if uid in columns.row_of_uid), np.intp)
     try:
         rows = feared_rows if only_there else np.arange(len(columns))
-        ranked = cycle.score(rows[cycle.filter(rows) == 0])
+        feasible = rows[cycle.filter(rows) == 0]
+        ranked = cycle.score(feasible)
         if not len(ranked.rows):
             return None
-        row = int(ranked.rows[np.argmax(ranked.total + _SCORE_MARGIN * np.isin(ranked.rows, feared_rows))])
+        bonus = _SCORE_MARGIN * np.isin(ranked.rows, feared_rows)
+        row = int(ranked.rows[np.argmax(ranked.total + bonus)])
         trial.place(rival, columns.uids[row], cycle.reserve(row))
     except PluginError:
         return None  # nothing is known about this rival, and it must not fail the attempt of another item
@@ -231,8 +240,9 @@ def displaced(reader: Reader, trial: Trial, placed: Iterable[Placed], profile: s
     for member in placed:
         cycle = reader.new_cycle(member.item, profile, trial)
         try:
-            # The trial may lack the other members, so a missing neighbour proves nothing.
-            is_displaced = refilter(cycle, member.candidate, cycle.profile.unresolvable) is not None
+            # Ignore the rejections that no item in the way can cause, such as a missing affinity target. The trial may
+            # lack the other members, so those prove nothing.
+            is_displaced = refilter(cycle, member.candidate, waived=cycle.profile.unresolvable) is not None
         except PluginError:
             is_displaced = False  # the check of the placement itself reports it
         trial.place(member.item, member.candidate, member.assumed)

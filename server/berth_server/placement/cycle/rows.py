@@ -25,7 +25,7 @@ def candidate_at(cycle: Cycle, row: int) -> CandidateRef:
 
 def rejection_at(cycle: Cycle, row: int, code: int) -> results.Rejection:
     """Return the readable form of rejection `code` for `row`."""
-    plugin, reason = cycle.profile.reasons[code - 1]
+    plugin, reason = cycle.profile.reasons[code - 1]  # codes begin at 1
     return results.Rejection(plugin, reason, cycle.detail(row, code)[:_MAX_DETAIL], cycle.lacks(row, code))
 
 
@@ -46,10 +46,12 @@ def filter_row(cycle: Cycle, codes: Codes, row: int, *, all_plugins: bool) -> re
 def named_rows(cycle: Cycle, codes: Codes, ranked: Ranked, names: list[str]) -> list[results.ScoredCandidate]:
     """Return the named rows: feasible ones best first, then the others in name order with their rejections."""
     wanted = {cycle.view.columns.row_of_name[name] for name in names}
-    order = ranked.order()
+    order = ranked.order()  # the positions in `ranked.rows`, best first
     is_wanted = np.zeros(len(codes), np.bool_)
     is_wanted[list(wanted)] = True
-    feasible = [_scored(cycle, ranked, position) for position in order[is_wanted[ranked.rows[order]]].tolist()]
+    rows_best_first = ranked.rows[order]
+    wanted_positions = order[is_wanted[rows_best_first]]
+    feasible = [_scored(cycle, ranked, position) for position in wanted_positions.tolist()]
     rejected = [
         results.ScoredCandidate(candidate_at(cycle, row), rejection=rejection_at(cycle, row, int(codes[row])))
         for row in sorted(wanted)
@@ -59,6 +61,7 @@ def named_rows(cycle: Cycle, codes: Codes, ranked: Ranked, names: list[str]) -> 
 
 
 def _scored(cycle: Cycle, ranked: Ranked, position: int) -> results.ScoredCandidate:
+    """Return a feasible row with its scores. `position` is its index in the arrays of `ranked`."""
     row = ranked.rows.item(position)
     scores = [
         results.PluginScore(plugin.NAME, raw, normalized.item(position), weight)
@@ -66,6 +69,7 @@ def _scored(cycle: Cycle, ranked: Ranked, position: int) -> results.ScoredCandid
             cycle.profile.scores, cycle.raw(row), ranked.normalized, strict=True
         )
     ]
+    # A row has a cost if a waiting gang wants its capacity. Steering then ranks it lower, and `steered` says why.
     has_cost = ranked.costs is not None and ranked.costs.item(position) > 0
     steering = steering_of(cycle) if has_cost else None
     steered = "" if steering is None else steering.detail(row)

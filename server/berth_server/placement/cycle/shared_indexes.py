@@ -23,7 +23,7 @@ async def build_shared_indexes(reader: Reader) -> None:
         sample = next((item for item in reader.state.items.values() if item.kind == kind.name), None)
         if sample is None or not kind.schedulers:
             continue
-        for plugin in reader.profile_of(sample).warming:
+        for plugin in reader.profile_of(sample).warming:  # the plugins that fill caches ahead of a cycle
             for _ in plugin.build_all_indexes(partial(reader.state.view, sample)):
                 await pause()
 

@@ -61,13 +61,18 @@ class Strength(NamedTuple):
 def invalidity(reader: Reader, reservations: Reservations, reservation: Reservation) -> Invalidity | None:
     """Return why a reservation must end, or None if it stays. This may end weaker reservations in its place."""
     invalid = misfit(reader, reservation)
-    if invalid is None or not (invalid.is_crowded and reservation.is_callers):
-        return invalid
+    if invalid is None:
+        return None
+    if not invalid.is_crowded:
+        return invalid  # ending other reservations would not help
+    if not reservation.is_callers:
+        return invalid  # a driver's item simply goes back to the queue
     # Both tables are by `Reservation.key`, because the reservations of a tree stay or end together.
     contenders = {reservation.key: [reservation], **_contenders(reader, reservations, reservation)}
     uids = {
         key: {held.item.uid for held in (*members, *reservations.of_key(key))} for key, members in contenders.items()
     }
+    # Leave out the contenders, and also the nominees: see `cycle_of`.
     trial = Trial(reader.state, without=set(reader.state.holds.nominees()).union(*uids.values()))
     for key in sorted(contenders, key=lambda key: strength(reader, reservations, contenders[key]), reverse=True):
         checkpoint = trial.mark()
@@ -88,8 +93,10 @@ def _contenders(reader: Reader, reservations: Reservations, own: Reservation) ->
     found: dict[str, list[Reservation]] = {}
     for other in reservations:
         is_lasting = other.is_callers or other.state is State.PRE_BINDING
-        if other.key == own.key or not is_lasting or not reservations.is_revocable(other):
+        if other.key == own.key or not is_lasting:
             continue
+        if not reservations.is_revocable(other):
+            continue  # a bind has been sent for it or its tree
         if other.candidate.uid == own.candidate.uid or may_repel(items[other.item.uid], items[own.item.uid]):
             with suppress(PluginError, PlacementError):  # its own check reports that
                 if misfit(reader, other):
@@ -103,8 +110,9 @@ def may_repel(item: Item, other: Item) -> bool:
         return False
     is_same_namespace = item.namespace == other.namespace
     if item.kind != POD:
-        return is_same_namespace and bool(item.terms or other.terms)
+        return is_same_namespace and bool(item.terms or other.terms)  # for Runs, assume that any term may conflict
     shares_claim = is_same_namespace and not set(item.claim_names).isdisjoint(other.claim_names)
+    # `blocking_keys` returns the topology keys of the anti-affinity terms and spread constraints between the two Pods.
     return shares_claim or bool(blocking_keys(item, other))
 
 
@@ -138,7 +146,7 @@ def misfit(reader: Reader, reservation: Reservation, trial: Trial | None = None)
     item = reader.state.items.get(reservation.item.uid)
     candidate = reservation.candidate
     if item is None or item.attempt != reservation.item.attempt:
-        return Invalidity(End.ITEM_CHANGED, stale_item(reservation.item))
+        return Invalidity(End.ITEM_CHANGED, stale_item(reservation.item))  # deleted, or a Run that was retried
     why = reader.member_ineligibility(item) if reservation.group else reader.ineligibility(item)
     if why is not None:
         return Invalidity(End.ITEM_CHANGED, not_eligible(item, why))
@@ -147,15 +155,16 @@ def misfit(reader: Reader, reservation: Reservation, trial: Trial | None = None)
     kind = reader.kind(item)
     cycle = cycle_of(reader, reservation) if trial is None else reader.new_cycle(item, reservation.profile, trial)
     match recheck(kind, cycle, candidate.uid, _waived(cycle, reservation)):
-        case Ineligible() as why:
+        case Ineligible() as why:  # the item has a constraint that Berth cannot evaluate
             return Invalidity(End.REJECTED, not_eligible(item, why))
         case CandidateGone():
             namesake = reader.state.candidate_named(item.pool, candidate.name)
+            # If the candidate was recreated under the same name, the error has its new UID.
             uid = namesake.uid if namesake is not None and namesake.uid != candidate.uid else ""
             return Invalidity(End.CANDIDATE_GONE, stale_target(item, candidate.ref, uid, kind))
         case Rejected(row, code):
             error = conflict(item, candidate.name, rejection_at(cycle, row, code))
-            is_crowded = code in cycle.profile.resolvable
+            is_crowded = code in cycle.profile.resolvable  # the rejections that an eviction can end
             return Invalidity(_end_of(reader, reservation, cycle, row, code), error, is_crowded)
     return None
 
@@ -165,8 +174,8 @@ def _end_of(reader: Reader, reservation: Reservation, cycle: Cycle, row: int, co
     state = reader.state
     item = cycle.item
     candidate = state.candidates[reservation.candidate.uid]
-    plugin, _ = cycle.profile.reasons[code - 1]
-    shortage = supply_loss(cycle.view, reservation, candidate, plugin)
+    plugin, _ = cycle.profile.reasons[code - 1]  # codes begin at 1
+    shortage = supply_loss(cycle.view, reservation, candidate, plugin)  # set if a device or capacity has gone
     # No other item can be to blame for a rejection that no eviction would lift, such as a taint.
     if code not in cycle.profile.resolvable:
         is_about_supply = plugin == DYNAMIC_RESOURCES or bool(cycle.lacks(row, code))
@@ -179,6 +188,7 @@ def _end_of(reader: Reader, reservation: Reservation, cycle: Cycle, row: int, co
         again = reader.new_cycle(item, reservation.profile, trial)
         return recheck(reader.kind(item), again, candidate.uid, _waived(again, reservation)) is None
 
+    # The items that have arrived since the last check are blamed only if the reservation fits without them.
     newcomers = reader.newcomers.get(reservation.id, {})
     return newcomer_loss(newcomers, fits_without) or shortage or End.CROWDED
 
@@ -192,6 +202,7 @@ def cycle_of(reader: Reader, reservation: Reservation) -> Cycle:
     """
     state = reader.state
     cycle = reader.new_cycle(state.items[reservation.item.uid], reservation.profile)
+    # `pre_bound` is set once the reservation waits for its claims. The new view leaves out all nominees.
     if cycle.view.nominees and (reservation.is_callers or reservation.pre_bound):
         return Cycle(cycle.profile, cycle.item, state.view(cycle.item, state.holds.nominees()))
     return cycle
@@ -200,6 +211,6 @@ def cycle_of(reader: Reader, reservation: Reservation) -> Cycle:
 def _waived(cycle: Cycle, reservation: Reservation) -> tuple[int, ...]:
     """Return the codes of the rejections that do not end this reservation."""
     if not reservation.is_callers:
-        return reservation.waived
+        return reservation.waived  # the rejections that later members of its own tree cause
     reasons = enumerate(cycle.profile.reasons, 1)
     return *reservation.waived, *(code for code, reason in reasons if reason in _ONLY_WHEN_PLACED)

@@ -55,11 +55,13 @@ class WarmUps:
     def try_now(self, namespace: str, items: Sequence[Item]) -> bool:
         """Warm the items up as far as the namespace's share allows. Return whether that was enough."""
         steps = self._steps(items)
-        if not list(islice(steps, 1)):
+        has_first_step = bool(list(islice(steps, 1)))  # this runs the first step
+        if not has_first_step:
             return True  # nearly every item has nothing to do
         # What comes before the first step, such as laying out the cluster's devices, is not the namespace's doing.
         began = self._reader.clock.monotonic()
         repaid_at = max(self._repaid_at.get(namespace, began), began)
+        # The time until `repaid_at`, multiplied by the share, is the part of the burst that is used up.
         seconds_left = _BURST_SECONDS - (repaid_at - began) * _SHARE
         is_done = seconds_left > 0 and self._run(steps, until=began + seconds_left)
         # Before the table grows, drop the namespaces that have their full burst again.
@@ -101,6 +103,7 @@ class WarmUps:
                     is_done = True
                 if is_done:
                     del deferred[uid]
+                    # Add this key, and drop those that have left the queue.
                     self._finished = {key for key in (*self._finished, uid) if key in self._queue}
                     self._queue.activate(uid, clock.monotonic())
         del self._deferred[namespace]

@@ -47,7 +47,7 @@ class ExtenderBinder:
         """Check, reserve and bind in one step. Repeating a call is safe."""
         clock = self._reader.clock
         deadline = clock.monotonic() + WAIT_SECONDS
-        stale_version = -1
+        stale_version = -1  # the item's version at which a bind has conflicted; none so far
         while True:
             self._begin()
             is_last_try = clock.monotonic() >= deadline
@@ -71,6 +71,7 @@ class ExtenderBinder:
 
     async def _bind(self, item: Item, node: str) -> BindOutcome:
         held = self._reservations.of_item(item.uid)
+        # Where the item is bound or being bound already, or else the requested Node.
         target = item.assigned_name or (node if held is None else held.candidate.name)
         if self._reader.kind(item).eligibility.is_ours(item):
             raise _not_eligible(item, "its schedulerName selects Berth: use Bind of the gRPC API")
@@ -81,6 +82,7 @@ class ExtenderBinder:
         if held is None:
             held = self._reserve(item, node)
             self._binder.send(held)
+        # The write has been sent, here or by an earlier call. This only waits for its outcome.
         return (await self._binder.bind(BindRequest(held.id, EXTENDER))).outcome
 
     def _reserve(self, item: Item, node: str) -> Reservation:
@@ -110,12 +112,13 @@ class ExtenderBinder:
         # A resource that the candidate does not advertise is skipped: devices or another extender may provide it.
         capacity = candidate.capacity or {}
         advertised = tuple((resource, amount) for resource, amount in item.requests if capacity.get(resource))
+        # `above_holds` returns a copy against which no hold counts. `Checks` has dealt with the holds.
         checked = replace(above_holds(item), requests=advertised)
         view = self._reader.state.view(checked)
         for filters in (self._filters.capacity, self._filters.conflicts):
             # What other items cannot have caused, such as a missing neighbour, is left to the other scheduler.
             cycle = Cycle(filters, checked, view)
-            misfit = refilter(cycle, candidate.uid, filters.unresolvable)
+            misfit = refilter(cycle, candidate.uid, waived=filters.unresolvable)
             if isinstance(misfit, Rejected):
                 short = ", ".join(lack.resource for lack in cycle.lacks(misfit.row, misfit.code))
                 return f"node(s) had insufficient {short}" if short else cycle.detail(misfit.row, misfit.code)

@@ -47,7 +47,7 @@ class Checks(Frozen):
         state = self._reader.state
         custom = self._custom
         if not (custom.filters or state.reserved or state.holds):
-            return {}
+            return {}  # nothing could reject a candidate
         view = Trial(state, without=gone).view(item) if gone else state.view(item)
         holds = self._guard.holds(view)
         if not (custom.filters or holds):
@@ -62,7 +62,8 @@ class Checks(Frozen):
                 # A plugin's reason replaces the guard's, because it will outlast the hold.
                 codes = Evaluation(self._reader, Cycle(custom, item, view)).codes_of(rows)
                 if len(failed := np.flatnonzero(codes)):
-                    reasons = ["", *(_rejected_by(*pair) for pair in custom.reasons)]
+                    # The text for each code. Code 0 has none.
+                    reasons = ["", *(_rejected_by(plugin, reason) for plugin, reason in custom.reasons)]
                     pairs = zip(rows[failed].tolist(), codes[failed].tolist(), strict=True)
                     rejected.update((name_of_row[row], reasons[code]) for row, code in pairs)
                 # The custom plugins cannot approve a Node that Berth's view does not have yet.
@@ -79,7 +80,8 @@ class Checks(Frozen):
         rows = _rows(view, names)
         scores = np.zeros(len(view.columns) + 1, np.int64)  # the last entry is for unknown candidates
         with _naming_plugin(item):
-            scores[rows] = (Cycle(self._custom, item, view).score(rows).total * MAX_PRIORITY + highest // 2) // highest
+            totals = Cycle(self._custom, item, view).score(rows).total
+            scores[rows] = (totals * MAX_PRIORITY + highest // 2) // highest  # rounds to the nearest integer
         row_of = view.columns.row_of_name.get
         offered: list[int] = scores[[row_of(name, -1) for name in names]].tolist()
         return offered

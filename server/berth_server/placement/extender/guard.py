@@ -51,8 +51,8 @@ class HoldGuard:
         self._reservations = reservations
         self._kind = kind
         self._filters = filters
-        self._without: tuple[set[str], Trial] | None = None
-        """A cache for `_only_by_holds`: (the UIDs left out, the trial without them). A large gang makes it slow."""
+        self._last_trial: tuple[set[str], Trial] | None = None
+        """(the UIDs left out, the trial without them). It is cached, because a large gang makes it slow to build."""
 
     def rejections(
         self, item: Item, view: View, rows: Rows, holds: list[HeldRow], gone: Collection[str]
@@ -68,12 +68,15 @@ class HoldGuard:
         # The other scheduler may see a victim go before Berth does. So on a held row, a shortage counts even if Berth
         # still blames the victim for it.
         held_rows = rows[is_held[rows]]
-        is_short = np.isin(self._codes(filters.claims, item, view, held_rows), list(filters.claims.resolvable))
+        shortage_codes = list(filters.claims.resolvable)  # the rejections that an eviction can end
+        is_short = np.isin(self._codes(filters.claims, item, view, held_rows), shortage_codes)
         yield CLAIMED, held_rows[is_short]
+        # A held device or volume can also be missing on other rows, if several candidates reach it.
         yield CLAIMED, self._only_by_holds(filters.claims, item, view, rows, holds, gone)
 
         # The other scheduler may be configured to ignore a resource. So compare only the resources that a hold needs.
-        resources = {name for requests in {owner.requests for _, owner in holds} for name, _ in requests}
+        held_requests = {owner.requests for _, owner in holds}
+        resources = {name for requests in held_requests for name, _ in requests}
         competing = replace(item, requests=tuple((name, amount) for name, amount in item.requests if name in resources))
         yield RESERVED, held_rows[self._codes(filters.capacity, competing, view, held_rows) != 0]
 
@@ -99,12 +102,21 @@ class HoldGuard:
         rejected: Rows = rows[self._codes(filters, item, view, rows) != 0]
         if not len(rejected):
             return rejected
-        victims = (uid for row in {row for row, _ in holds} for uid in view.leaving(row))
+        held_rows = {row for row, _ in holds}
+        victims = (uid for row in held_rows for uid in view.leaving(row))  # the terminating items
         absent = {*gone, *victims, *(owner.uid for _, owner in holds)}
-        if self._without is None or self._without[0] != absent:
-            self._without = absent, Trial(self._reader.state, without=absent)
-        accepted: Rows = rejected[self._codes(filters, item, self._without[1].view(item), rejected) == 0]
+        view_without = self._trial_without(absent).view(item)
+        accepted: Rows = rejected[self._codes(filters, item, view_without, rejected) == 0]
         return accepted
+
+    def _trial_without(self, absent: set[str]) -> Trial:
+        if self._last_trial is not None:
+            left_out, trial = self._last_trial
+            if left_out == absent:
+                return trial
+        trial = Trial(self._reader.state, without=absent)
+        self._last_trial = absent, trial
+        return trial
 
     def _codes(self, filters: Profile, item: Item, view: View, rows: Rows) -> Codes:
         return Evaluation(self._reader, Cycle(filters, item, view)).codes_of(rows)

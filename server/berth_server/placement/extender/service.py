@@ -42,18 +42,19 @@ class ExtenderService(Extender):
             reader, service.reservations, checks, filters, service.binding.binder, self._begin
         )
         self.waker = Waker(reader, checks, service.writes.reconciler, service.telemetry)
-        service.state.put_related(extender_marker(kind))
+        service.state.put_related(extender_marker(kind))  # tells the rest of the scheduler that the extender is on
         service.ingest.subscribe(self.waker.updated)
 
     @override
     def filter(self, manifest: bytes, names: Sequence[str]) -> Mapping[str, str]:
         item = self._item(manifest)
         rejected = self._checks.rejections(item, names)
-        self.waker.retried(item)
+        self.waker.retried(item)  # kube-scheduler is trying the Pod now, so it needs no wake-up
         if rejected:
             counts = Counter(rejected.values())
             for reason, count in counts.items():
                 self._service.metrics.extender_rejections[_CAUSES.get(reason, "plugin")].inc(count)
+            # A manifest without a UID is no Pod of the cluster, so it cannot be woken.
             if item.uid and all(name in rejected for name in names):
                 self.waker.rejected(item, names, set(counts))
         return rejected

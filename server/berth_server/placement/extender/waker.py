@@ -30,6 +30,7 @@ from berth_server.placement.writes.requests import WriteRequest, change_object
 
 ANNOTATION: Final = "berth.dev/woken-at"
 _WHAT: Final = "the wake-up of a Pod"
+"""With a Pod's UID, the key under which the reconciler repeats the write."""
 MAX_WAITING: Final = 50_000
 """The most rejected Pods to remember. Beyond that, the oldest is left to kube-scheduler's own retry."""
 MIN_SAMPLE: Final = 100
@@ -63,6 +64,7 @@ class Waker:
         That concerns the items with `is_held_afar`, on all their candidates.
         """
         self._has_changed_everywhere = False
+        """Whether capacity was freed since the last review by an event that names no candidate."""
         self._has_changes = asyncio.Event()
         telemetry.metrics.extender_waiting.set_function(lambda: len(self._waiting))
 
@@ -83,7 +85,8 @@ class Waker:
         self._waiting[item.uid] = _Waiting(item, known, is_held_afar)
         if len(self._waiting) > MAX_WAITING:
             del self._waiting[next(iter(self._waiting))]
-        if len(names) >= MIN_SAMPLE and len(known) > len(before.names):
+        has_new_names = len(known) > len(before.names)
+        if len(names) >= MIN_SAMPLE and has_new_names:
             # kube-scheduler may have offered only a sample. If another Node would pass, wake the Pod so that it gets
             # the next sample. This ends when a sample has no new candidate.
             others = [name for name in self._reader.state.view(item).columns.names if name not in known]
@@ -118,7 +121,8 @@ class Waker:
         """Wake items until cancelled. Start this when the replica becomes the leader."""
         # The previous leader's reservations ended with it.
         for item in self._reader.state.items.values():
-            if SIGNATURE in item.message and self._is_theirs(item):
+            was_rejected_by_berth = SIGNATURE in item.message  # kube-scheduler quotes the extender's reasons
+            if was_rejected_by_berth and self._is_theirs(item):
                 self._wake(item)
         while True:
             await self._has_changes.wait()
@@ -162,11 +166,12 @@ class Waker:
     def _annotation(self, item: Item) -> WriteRequest[Identity]:
         stamp = instant(self._reader.clock.wall()).isoformat(timespec="microseconds")
         body = {"metadata": {"annotations": {ANNOTATION: stamp}}}
-        patch = PatchObject(item.kind, item.namespace, item.name, item.uid, 0, body, "status")
+        # With version 0, the patch requires only the UID.
+        patch = PatchObject(item.kind, item.namespace, item.name, item.uid, version=0, body=body, subresource="status")
         counters = self._telemetry.metrics.extender_wakeups
 
         def failed(error: KubeError) -> None:
-            is_deleted = isinstance(error, (NotFoundError, ConflictError))
+            is_deleted = isinstance(error, (NotFoundError, ConflictError))  # a conflict means another UID
             if not is_deleted:
                 counters["failed"].inc()
             # The item comes from kube-scheduler's request, so the watch may never report its end.

@@ -62,11 +62,12 @@ class Dispatcher:
         self._writer = writer
         self._state = ingest.state
         self._log = log
+        # The lanes before URGENT are those of binds and evictions.
         self._slots = {lane: WriteSlots(2 * AT_ONCE if lane < Lane.URGENT else STATUS_SLOTS, clock) for lane in Lane}
         self.tasks = Tasks(self._log_bug)
         """The tasks that a shutdown waits for. None of them may sleep: work that must be retried later sets a timer."""
         ingest.subscribe(self._seen)
-        ingest.subscribe_rewound(writer.rewound)
+        ingest.subscribe_rewound(writer.rewound)  # called after etcd was restored from a backup
 
     async def send(self, request: WriteRequest[T], lane: Lane, stalled: Callable[[], None] = lambda: None) -> T:
         """Send a write once. Raises a KubeError. `stalled` is called if the API server takes long to answer."""
@@ -119,7 +120,7 @@ class Dispatcher:
             self._writer.seen(change.after.uid, change.after.version)
         elif change.before is not None:
             self._writer.seen(change.before.uid, _DELETED)
-        if change.group:
+        if change.group:  # the UID of a group that was added, updated or deleted
             group = self._state.groups.get(change.group)
             self._writer.seen(change.group, _DELETED if group is None else group.version)
 
@@ -149,4 +150,5 @@ async def for_each(values: Iterable[T], write: Callable[[T], Awaitable[bool]]) -
 
     if len(all_values) <= 1:
         return await worker()
-    return all(await asyncio.gather(*(worker() for _ in all_values[:AT_ONCE])))
+    workers = (worker() for _ in range(min(len(all_values), AT_ONCE)))
+    return all(await asyncio.gather(*workers))

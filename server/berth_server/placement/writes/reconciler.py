@@ -78,6 +78,7 @@ class Reconciler(Timed):
         """For each lane: its waiting keys, ordered by (due time, serial number)."""
         self._serials = count()
         self._second_ends = -inf
+        """When the current second of the rate limit ends."""
         self._messages = 0
         """How many status writes have started in the second that lasts until `_second_ends`."""
         self._rests_until = -inf
@@ -89,6 +90,7 @@ class Reconciler(Timed):
         work.desired = desired
         due = self._clock.monotonic() + max(delay, 0.0)
         if due < work.due or lane < work.lane:
+            # Without a scheduled try, the old lane no longer counts. A lower lane is more urgent.
             work.lane = lane if work.due == inf else min(lane, work.lane)
             work.due = min(due, work.due)
             self._line_up(key, work)
@@ -101,6 +103,7 @@ class Reconciler(Timed):
         # Do not wait for a try that is stuck behind other status writes. Replace it.
         if key in self._work and self._work[key].awaits_slot:
             self._work.pop(key).desired = _nothing  # its task will find nothing to do
+        # A key has at most one write in flight, so wait for the current one.
         while (work := self._work.setdefault(key, _Work(desired, Lane.EVICT))).sending is not None:
             await asyncio.wait([work.sending])
         work.desired = desired
@@ -123,7 +126,7 @@ class Reconciler(Timed):
     def stop(self) -> None:
         """Start no further write except for `confirm`, because the process ends. The next leader sends the rest."""
         self._rests_until = inf
-        for key in [key for key, work in self._work.items() if work.lane >= Lane.URGENT]:
+        for key in [key for key, work in self._work.items() if _is_for_status(work.lane)]:
             self.forget(key)
 
     @override
@@ -139,7 +142,7 @@ class Reconciler(Timed):
             work = self._work[key]
             work.due = inf
             if work.desired() is None:
-                self._line_up(key, work)
+                self._line_up(key, work)  # nothing is needed or due, so this forgets the key
             else:
                 self._count_message(lane)
                 work.sending = self._start(key, work, lane)
@@ -156,12 +159,12 @@ class Reconciler(Timed):
         head = self._lines[lane].head()
         if head is None:
             return inf
-        (due, _), _ = head
-        is_limited = lane >= Lane.URGENT and self._messages >= MESSAGES_A_SECOND
+        (due, _serial), _key = head
+        is_limited = self._messages >= MESSAGES_A_SECOND and _is_for_status(lane)
         return max(due, self._rests_until, self._second_ends if is_limited else -inf)
 
     def _count_message(self, lane: Lane) -> None:
-        if lane < Lane.URGENT:
+        if not _is_for_status(lane):
             return
         now = self._clock.monotonic()
         if now >= self._second_ends:
@@ -179,7 +182,7 @@ class Reconciler(Timed):
         if work.due == inf:
             del self._work[key]
             return
-        lane = Lane.STATUS if work.failures > _URGENT_RETRIES and work.lane >= Lane.URGENT else work.lane
+        lane = Lane.STATUS if work.failures > _URGENT_RETRIES and _is_for_status(work.lane) else work.lane
         self._lines[lane].push(key, (max(work.due, work.backoff_until), next(self._serials)))
         self._schedule_wakeup(self._due(lane))
 
@@ -188,7 +191,9 @@ class Reconciler(Timed):
             line.discard(key)
 
     def _start(self, key: Key, work: _Work, lane: Lane) -> asyncio.Task[bool]:
-        work.awaits_slot = lane >= Lane.URGENT
+        work.awaits_slot = _is_for_status(lane)
+        # With an empty Context, the task inherits nothing, such as a trace span, from the call that happens to start
+        # it.
         task = asyncio.create_task(self._send(key, work, lane), name=" of ".join(key), context=Context())
         self._dispatcher.tasks.add(task)
         return task
@@ -205,7 +210,8 @@ class Reconciler(Timed):
             await self._dispatcher.send_if_needed(work.needed, lane, starting)
         except KubeError as error:
             if not isinstance(error, NotFoundError):  # the watch will show the deletion
-                self._log.warning(f"failed to write {key[0]}; retrying", item=title, run_uid=key[1], reason=str(error))
+                what, uid = key
+                self._log.warning(f"failed to write {what}; retrying", item=title, run_uid=uid, reason=str(error))
             self._back_off(work, error)
             return False
         else:
@@ -219,14 +225,20 @@ class Reconciler(Timed):
 
     def _back_off(self, work: _Work, error: KubeError) -> None:
         work.failures += 1
-        seconds = backoff(work.failures, lambda: 0.0, RETRY_LIMIT)
+        seconds = backoff(work.failures, jitter=lambda: 0.0, limit=RETRY_LIMIT)
         if isinstance(error, ThrottledError):
             seconds = max(seconds, error.retry_after)
         elif isinstance(error, ConflictError) and work.lane is Lane.EVICT:
-            seconds = BASE  # a taint must go as soon as a lagging watch has caught up
+            # Use the shortest backoff: a preemption's taint must go as soon as a lagging watch has caught up.
+            seconds = BASE
         work.backoff_until = self._clock.monotonic() + seconds
         if work.desired is not _nothing:
             work.due = min(work.due, work.backoff_until)
+
+
+def _is_for_status(lane: Lane) -> bool:
+    """Whether this is one of the three lanes for status, which share the rate. The others bind and evict."""
+    return lane >= Lane.URGENT
 
 
 def _nothing() -> None:

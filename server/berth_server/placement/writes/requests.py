@@ -104,4 +104,5 @@ def ref_of(subject: Item | Group | ObjectWrite) -> ObjectRef:
 
 
 def _outgoing(item: Item) -> Outgoing:
+    """Return what the `Writer` needs to know about the item as it is now, such as the version to require."""
     return Outgoing(ref_of(item), item.version, item.conditions, item.generation)

@@ -47,9 +47,9 @@ class WriteSlots:
     @asynccontextmanager
     async def take(self, tenant: Hashable, stalled: Callable[[], None] = lambda: None) -> AsyncIterator[None]:
         """Hold a slot during one write. `stalled` is called if the write takes longer than STALL_SECONDS."""
-        of_tenant = self._tenants.get(tenant) or self._tenants.setdefault(
-            tenant, _Tenant(asyncio.Semaphore(self._max_per_tenant))
-        )
+        if tenant not in self._tenants:
+            self._tenants[tenant] = _Tenant(asyncio.Semaphore(self._max_per_tenant))
+        of_tenant = self._tenants[tenant]
         has_shared_slot = True
 
         def stall() -> None:

@@ -76,7 +76,7 @@ async def test_a_deposed_leader_names_the_bound_members_and_has_the_others_asked
     failed = MemberBound(named("b"), Failure(Reason.STALE_TARGET, "not known to the next leader.", {}))
     again = MemberBound(named("b"), Failure(refusal.reason, refusal.message, {"kept": "true"}))
     answers = h.service.callers.answers
-    assert answers.only_written(BindGroupResult([bound, failed])) == BindGroupResult([bound, again])
+    assert answers.after_lost_lease(BindGroupResult([bound, failed])) == BindGroupResult([bound, again])
     with pytest.raises(PlacementError) as raised:
-        answers.only_written(BindGroupResult([failed]))
+        answers.after_lost_lease(BindGroupResult([failed]))
     assert raised.value.reason is refusal.reason
