@@ -93,8 +93,8 @@ class ScriptedChannel:
     def get_state(self) -> grpc.ChannelConnectivity:
         return grpc.ChannelConnectivity.READY if self._server.is_connected else grpc.ChannelConnectivity.CONNECTING
 
-    async def close(self, **arguments: Any) -> None:
-        self.closed_with = arguments
+    async def close(self, grace: float | None = None) -> None:
+        self.closed_with = {} if grace is None else {"grace": grace}
 
     def unary_unary(self, path, response_deserializer, **_):
         async def call(request, *, timeout):  # noqa: ASYNC109 - gRPC's name
