@@ -8,6 +8,7 @@ from fractions import Fraction
 from math import ceil, floor
 from typing import Final
 
+# Each suffix with its value: ("Ki", 1024), ("Mi", 1024**2) and so on, then ("k", 1000), ("M", 1000**2) and so on.
 _UNITS: Final = (
     *((f"{prefix}i", 1024**power) for power, prefix in enumerate("KMGTPE", 1)),
     *((prefix, 1000**power) for power, prefix in enumerate("kMGTPE", 1)),
@@ -22,14 +23,15 @@ def amount(value: int) -> str:
     """Format an amount exactly, as the shortest quantity: 16Gi for 17179869184, 16G for 16000000000, 12 for 12."""
     if value < _SMALLEST_SCALED:
         return str(value)
-    exact = [f"{value // unit}{suffix}" for suffix, unit in _UNITS if not value % unit]
+    exact = [f"{value // unit}{suffix}" for suffix, unit in _UNITS if value % unit == 0]
+    # The "i" does not count towards the length, so that a binary unit wins a tie.
     return min(exact, key=lambda text: len(text.removesuffix("i")), default=str(value))
 
 
 def of_item(kind: str, resource: str, value: int) -> str:
     """Format an amount of a resource for an item of `kind` (Run or Pod). For a Pod's cpu, `value` is in millicores."""
     if kind == "Pod" and resource == "cpu":
-        return f"{value // 1000}" if not value % 1000 else f"{value}m"
+        return f"{value // 1000}" if value % 1000 == 0 else f"{value}m"
     return amount(value)
 
 
@@ -38,7 +40,7 @@ def rounded(kind: str, resource: str, value: int) -> str:
 
     It is rounded down, and `needed` rounds a request up, so that a shortage never looks like two equal amounts.
     """
-    if value < 0:
+    if value < 0:  # an overcommitted candidate; rounding a negative amount down rounds its size up
         return f"-{needed(kind, resource, -value)}"
     return _scaled(value, floor) if _is_large(kind, resource, value) else of_item(kind, resource, value)
 
@@ -57,7 +59,7 @@ def _is_large(kind: str, resource: str, value: int) -> bool:
 def _scaled(value: int, to_integer: Callable[[Fraction], int]) -> str:
     """Format an amount in its largest binary unit: `2Gi` if that is exact, or else with one decimal, as in `2.0Gi`."""
     unit, suffix = max((unit, suffix) for suffix, unit in _UNITS if suffix.endswith("i") and unit <= value)
-    if not value % unit:
+    if value % unit == 0:
         return f"{value // unit}{suffix}"
     whole, tenths = divmod(to_integer(Fraction(10 * value, unit)), 10)
     return f"{whole}.{tenths}{suffix}"

@@ -10,6 +10,7 @@ import grpc.aio
 DEFAULT_TARGET: Final = "127.0.0.1:50051"
 MAX_RESPONSE_BYTES: Final = 16 * 2**20
 NAME_OVERRIDE: Final = "grpc.ssl_target_name_override"
+"""The channel option that sets the name which the server's certificate must have."""
 
 # Every call is idempotent (an item is reserved or assigned only once), so any call may be retried. Only UNAVAILABLE is
 # retried, because the other codes are answers to the request.
@@ -32,7 +33,7 @@ KEEPALIVE: Final = (
     ("grpc.keepalive_time_ms", 11_000),
     ("grpc.keepalive_timeout_ms", 5000),
     ("grpc.http2.ping_timeout_ms", 5000),
-    ("grpc.http2.max_pings_without_data", 0),
+    ("grpc.http2.max_pings_without_data", 0),  # no limit
 )
 """Ends the calls to a frozen leader about when its Lease expires. A server allows one ping in 10 s."""
 
@@ -50,8 +51,9 @@ OPTIONS: Final = (
 
 def host_of(target: str) -> str:
     """Return the host in `host:port` or `dns:///host:port`, without the brackets of an IPv6 address."""
-    address = target.rpartition("/")[2]
-    return (address.rpartition(":")[0] or address).strip("[]")
+    _scheme, _, address = target.rpartition("/")
+    host, _, _port = address.rpartition(":")
+    return (host or address).strip("[]")  # `host` is empty if there is no port
 
 
 def open_channel(

@@ -21,6 +21,7 @@ _NANOSECONDS: Final = {
 }
 _UNIT: Final = "|".join(_NANOSECONDS)
 _PART: Final = re.compile(rf"(?P<whole>[0-9]*)(?:\.(?P<decimals>[0-9]*))?(?P<unit>{_UNIT})")
+# A whole duration: an optional sign, and then `0` or one or more parts such as `1h` and `1.5s`.
 _DURATION: Final = re.compile(rf"[+-]?(?:0|(?:(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:{_UNIT}))+)")
 _TYPED: Final = re.compile(r"(?:(?P<days>[0-9]{1,9})d)?(?P<rest>(?:[0-9.].*)?)")
 """Splits what a person typed into its days, which Go's format lacks, and the rest: `2d` and `3h`."""
@@ -47,6 +48,7 @@ def _parse(text: str) -> float | None:
 
 
 def _nanoseconds(part: re.Match[str]) -> int:
+    """Convert one part, such as `1.5s`, in exact integers: 15 times the nanoseconds of a second, divided by 10."""
     decimals = part["decimals"] or ""
     denominator: int = 10 ** len(decimals)
     return int(part["whole"] + decimals) * _NANOSECONDS[part["unit"]] // denominator
@@ -59,7 +61,9 @@ def seconds_of(text: str) -> float:
     """
     typed = _TYPED.fullmatch(text.strip())
     days, rest = (typed["days"], typed["rest"]) if typed else ("", "")
-    seconds = parse_duration(f"{rest}s" if rest[-1:].isdigit() else rest or "0")
+    lacks_unit = rest[-1:].isdigit()
+    in_go_format = f"{rest}s" if lacks_unit else rest
+    seconds = parse_duration(in_go_format or "0")  # `2d` has only days
     if seconds is None or not (days or rest):
         raise ValueError(f"{text!r} is not a duration such as 90s, 2m or 1h30m")
     return int(days or 0) * _DAY + seconds
@@ -84,6 +88,6 @@ def span(seconds: float) -> str:
     parts: list[str] = []
     for name, unit in (("d", _DAY), ("h", 3600), ("m", 60), ("s", 1)):
         count, left = divmod(left, unit)
-        if parts or count:
+        if parts or count:  # start at the largest unit that is not 0; a later 0 takes its place as ""
             parts.append(f"{count}{name}" if count else "")
     return "".join(parts[:2]) or "0s"

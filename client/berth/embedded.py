@@ -13,7 +13,8 @@ from berth.extras import missing
 if TYPE_CHECKING:
     from berth.application.helm import HelmRelease, TriedObject
 
-MISSING: Final = missing("this", "server")
+MISSING: Final = missing(what="this", extra="server")
+"""The error if the server's package is not installed: "this needs the extra [server]: ..."."""
 
 
 class EmbeddedError(Exception):

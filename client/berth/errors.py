@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 DETAILS_KEY: Final = "grpc-status-details-bin"
 _PASSING_CODES: Final = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
 _CODES: Final = {code.value[0]: code for code in grpc.StatusCode}
+"""Each status code by its number. The value of a code is a pair of number and name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +49,7 @@ class BerthError(Exception):
 
     def __new__(cls, code: grpc.StatusCode, *_args: object, **_kwargs: object) -> "BerthError":  # noqa: PYI034 - may be a subclass
         """Choose the subclass for the status code."""
+        # A subclass that is constructed directly, such as NotPlacedError, keeps its class.
         return super().__new__(_CLASSES.get(code, cls) if cls is BerthError else cls)
 
     def __init__(
@@ -127,7 +129,9 @@ def is_passing(code: grpc.StatusCode, reason: str, metadata: Mapping[str, str]) 
         return True
     # Without the key `passing`, infer the answer: gRPC's own failures have no metadata, and a server of version 0.2.0
     # does not send that key.
-    return code in _PASSING_CODES or reason == "OVER_LIMIT" or "kept" in metadata or "leader_address" in metadata
+    is_reservation_kept = "kept" in metadata  # a bind has failed, and can be repeated
+    names_leader = "leader_address" in metadata  # the call can be repeated on that replica
+    return code in _PASSING_CODES or reason == "OVER_LIMIT" or is_reservation_kept or names_leader
 
 
 def client_closed() -> BerthError:

@@ -38,6 +38,7 @@ def ref(stored: Mapping[str, Any] | Model) -> pb.Item:
 
     A call with this item waits until Berth has seen that version. Raises ValueError for any other object.
     """
+    # Convert a model of the `kubernetes` client, or the result of its `to_dict()`, which has snake_case keys.
     if not isinstance(stored, Mapping) or is_snake_case(stored):
         stored = as_json(stored)
     kind = stored.get("kind")
@@ -72,7 +73,7 @@ def inline_group(
     """
     request = group_pb.PlanGroupRequest(inline_group=group_pb.InlineGroup())
     for given in objects:
-        content, count = given if isinstance(given, tuple) else (given, 0)
+        content, count = given if isinstance(given, tuple) else (given, 0)  # 0 leaves the field `count` unset
         request.inline_group.objects.add(manifest=manifest(content).manifest, count=count)
     return request
 
@@ -85,13 +86,15 @@ def to_group(group: GroupLike) -> group_pb.PlanGroupRequest:
             return pod_group(name, namespace=namespace)
         case pb.Item():
             return group_pb.PlanGroupRequest(member=group)
+        # A PoppedItem has a key for each kind of group, and the key of the other kind has no name.
         case inspection_pb.GroupSummary(kind="PodGroup", key=key) | queue_pb.PoppedItem(pod_group=key) if key.name:
             return group_pb.PlanGroupRequest(pod_group=key)
         case inspection_pb.GroupSummary(key=key) | queue_pb.PoppedItem(composite_pod_group=key):
             return group_pb.PlanGroupRequest(composite_pod_group=key)
-    request = group_pb.PlanGroupRequest()
-    request.CopyFrom(group)
-    return request
+        case _:
+            request = group_pb.PlanGroupRequest()
+            request.CopyFrom(group)
+            return request
 
 
 def manifest(content: Mapping[str, Any] | Model) -> pb.Item:
@@ -120,7 +123,8 @@ def _manifest(content: Mapping[str, Any]) -> pb.Item:
     try:
         _fill(item.manifest, content)
     except UnicodeEncodeError:
-        raise ValueError(f"{half_of_a_pair(content)}: a lone surrogate is not a valid character") from None
+        path = half_of_a_pair(content)  # of the string that UTF-8 cannot encode
+        raise ValueError(f"{path}: a lone surrogate is not a valid character") from None
     except OverflowError as error:
         raise ValueError("a number in the manifest is too large; write it as a string") from error
     return item
@@ -132,6 +136,7 @@ def _fill(struct: Struct, content: Mapping[str, Any]) -> None:
     for key, value in content.items():
         if type(value) is str:
             fields[key].string_value = value
+        # An empty object or list takes the slow path, because filling in nothing would leave the value without a type.
         elif type(value) is dict and value:
             _fill(fields[key].struct_value, value)
         elif type(value) is list and value and all(type(entry) is dict and entry for entry in value):

@@ -46,7 +46,7 @@ class LoopThread:
         with self._gate:
             if self._is_open:
                 return asyncio.run_coroutine_threadsafe(work, self._loop)
-        work.close()
+        work.close()  # or Python would warn that the coroutine was never awaited
         raise NotOpenError("the client is not open: use it inside `with`")
 
     def close(self) -> None:
@@ -61,5 +61,7 @@ class LoopThread:
 
 
 async def _drain() -> None:
-    await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()}, return_exceptions=True)
+    """Wait for all other tasks of the loop, and close the async generators that are still open."""
+    other_tasks = asyncio.all_tasks() - {asyncio.current_task()}
+    await asyncio.gather(*other_tasks, return_exceptions=True)
     await asyncio.get_running_loop().shutdown_asyncgens()

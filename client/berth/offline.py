@@ -73,7 +73,7 @@ class OfflineClient(Client):
             progress: Called with a line that describes the current step of reading.
             note: Called with each remark about the files. The default logs it as a warning.
         """
-        super().__init__("", deadline=deadline)
+        super().__init__("", deadline=deadline)  # the address is known only once the server runs
         self._sources = [os.fspath(path) for path in (source, *more)]
         self._files = {"config": config, "scheduler_config": scheduler_config}
         self._progress = progress
@@ -123,10 +123,14 @@ class OfflineClient(Client):
         cluster.
         """
         kinds = [kind for kind in self._called_missing(part) if kind in self._lacking]
-        if kinds and isinstance(part, ReasonCount) and part.nearest_miss:
-            part.nearest_miss = f"the dump contains no {self._words(kinds[0])[0]}"
-        if kinds and isinstance(part, Cause):
-            part.CopyFrom(Cause(reason=part.reason, message=f"the dump contains no {self._words(kinds[0])[0]}"))
+        if kinds:
+            plural, _ = self._words(kinds[0])
+            message = f"the dump contains no {plural}"
+            if isinstance(part, ReasonCount) and part.nearest_miss:
+                part.nearest_miss = message
+            elif isinstance(part, Cause):
+                part.CopyFrom(Cause(reason=part.reason, message=message))
+        # Descend into the fields that have a message or a list of messages. Maps are skipped.
         for field, value in part.ListFields():
             if field.message_type is not None and not field.message_type.GetOptions().map_entry:
                 for inner in [value] if isinstance(value, Message) else value:
@@ -144,6 +148,7 @@ class OfflineClient(Client):
             for reason in part.reasons:
                 yield self._kind_of(reason)
         elif isinstance(part, ExplainPendingResponse) and not part.selected:
+            # No item matches the request, in any phase.
             yield from ("Pod", "Node")
         elif isinstance(part, Verdict) and part.reason in ("NoNodes", "GroupNotFound"):
             yield self._kind_of(part.reason)
@@ -179,7 +184,7 @@ class SyncOfflineClient(SyncClient):
         note: Callable[[str], None] | None = None,
     ) -> None:
         """The arguments are those of `OfflineClient`."""
-        super().__init__("")
+        super().__init__("")  # the client that this creates is replaced below
         self._client = OfflineClient(
             source,
             *more,

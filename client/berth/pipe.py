@@ -72,7 +72,8 @@ class _Stream:
         call = pb.DriveCall(id=self._number)
         getattr(call, verb).CopyFrom(request)
         call.timeout.FromNanoseconds(round(seconds * _NANO))
-        answer = self._waiting[number] = asyncio.get_running_loop().create_future()
+        answer = asyncio.get_running_loop().create_future()
+        self._waiting[number] = answer
         self._outgoing.append(call)
         self._has_outgoing.set()
         try:
@@ -119,12 +120,12 @@ class _Stream:
             failure = answer.failure
             waiting.set_exception(BerthError.from_status(failure.code, failure.message, answer.status_details))
         else:
-            waiting.set_result(getattr(answer, kind or "done"))
+            waiting.set_result(getattr(answer, kind or "done"))  # with no field set, this is an empty DoneResponse
 
     def end(self, error: BerthError) -> None:
         """Cancel the stream, and fail the calls that still wait."""
         self.ended = True
-        writer, _ = self._tasks
+        writer, _reader = self._tasks  # the reader ends by itself when the call is cancelled
         writer.cancel()
         self._call.cancel()
         for waiting in self._waiting.values():

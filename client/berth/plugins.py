@@ -62,10 +62,12 @@ class Reads:
     def __post_init__(self) -> None:
         for field in fields(self):
             value = getattr(self, field.name)
-            if field.default is False:
+            is_flag = field.default is False
+            if is_flag:
                 if not isinstance(value, bool):
                     raise TypeError(f"{field.name} must be True or False, not {value!r}")
             elif isinstance(value, list | tuple | set | frozenset) and all(isinstance(key, str) for key in value):
+                # The dataclass is frozen, so a plain assignment would fail.
                 object.__setattr__(self, field.name, tuple(sorted(set(value))))
             else:
                 raise TypeError(f"{field.name} must be a list of keys, not {value!r}")

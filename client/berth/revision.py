@@ -6,6 +6,7 @@ from typing import Final
 
 STAMP: Final = Path(__file__).with_name("REVISION")
 """The build adds this file to a wheel, a source archive and the image."""
+# `--exclude=*` ignores all tags, so git prints the full hash of the commit.
 _DESCRIBE: Final = ("git", "describe", "--always", "--dirty", "--abbrev=40", "--exclude=*")
 
 
@@ -15,7 +16,7 @@ def revision() -> str:
     if STAMP.is_file():
         return STAMP.read_text(encoding="ascii").strip()
     client = STAMP.parent.parent
-    # An installed package may lie inside the repository of another project.
+    # In a checkout, this file is in client/berth. An installed package may lie in another project's repository.
     if client.name != "client" or not (client.parent / ".git").exists():
         return ""
     import subprocess  # noqa: PLC0415 - only a checkout needs it

@@ -54,7 +54,9 @@ class _Streamed(Connection):
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
         super().__init__(channel)
-        self._pipe = pipe = Pipe(self.queue.Drive)
+        # `Connection` has created the stubs `placement` and `queue`. Drive is the RPC that opens the stream.
+        pipe = Pipe(self.queue.Drive)
+        self._pipe = pipe
         self.placement: Any = _Stub(pipe, self.placement)
         self.queue: Any = _Stub(pipe, self.queue)
 

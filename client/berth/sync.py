@@ -103,7 +103,7 @@ class SyncClient:
         loop = self._loop
         if loop is None:
             raise NotOpenError("the client is not open: use it inside `with`")
-        check_process(self._pid)
+        check_process(self._pid)  # raises in a forked child
         return loop.run(question(self._client, *args, **kwargs))
 
     def each(
@@ -246,7 +246,7 @@ class SyncHeld(Generic[R]):
 
     def check(self) -> None:
         """Raise BerthError if the reservation is known to be lost. It makes no call, so use it in long loops."""
-        if self._held.lost is not None:
+        if self._held.lost is not None:  # the error with which the reservation ended
             raise self._held.lost
 
     def transfer(self, item: ItemLike) -> None:

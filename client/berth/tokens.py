@@ -20,7 +20,7 @@ class _Token(grpc.AuthMetadataPlugin):
         self._path = path
         self._now = now
         self._token = ""
-        self._read_at = -READ_AGAIN_SECONDS
+        self._read_at = -READ_AGAIN_SECONDS  # so long ago that the first call reads the file
 
     def __call__(
         self,
@@ -29,6 +29,7 @@ class _Token(grpc.AuthMetadataPlugin):
     ) -> None:
         """Add the token to the call, or fail the call if the file cannot be read."""
         try:
+            # gRPC's callback takes the metadata and an error.
             callback((("authorization", f"Bearer {self.fresh()}"),), None)
         except OSError as error:
             callback((), error)

@@ -24,6 +24,7 @@ def step(what: ItemLike | PlanGroupRequest, count: int | Literal["max"] | None =
     """
     if isinstance(count, int) and count < 1:
         raise ValueError(f"count must be at least 1 or 'max', not {count}")
+    # In the message, `fill` means as many as fit, and a count of 0 means that no copies are asked for.
     new_step = pb.SimulationStep(fill=True) if count == "max" else pb.SimulationStep(count=count or 0)
     if isinstance(what, PlanGroupRequest):
         # A step has the same fields for a tree as the request, except that a member goes into `item`.

@@ -103,6 +103,7 @@ _SECTIONS = {
 }
 VERBS = {name: verb for verbs in _SECTIONS.values() for name, verb in verbs.items()}
 
+# In the help of click, `\b` keeps the line breaks of the paragraph below it.
 _EXAMPLES = """\b
 Examples:
   berth why -A                  show why anything is Pending
@@ -133,5 +134,6 @@ main = LazyGroup(
     epilog=_EXAMPLES,
     context_settings={"help_option_names": ["-h", "--help"]},
 )
+# These two decorators add --version and -v to `main` in place.
 click.version_option(package_name="berth-scheduler")(main)
 verbose_option(main)

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
 from berth.cli.lines import Line, indented
-from berth.cli.table import some
+from berth.cli.table import abridged_list
 
 if TYPE_CHECKING:
     from berth.v1 import resources_pb2 as pb
@@ -40,13 +40,17 @@ def remedies(
         verb: What the Pods would do: "fit" or "start".
     """
     for number, remedy in enumerate(proven):
-        pods = subject or {1: "It", 2: "Both Pods"}.get(remedy.items, f"All {remedy.items} Pods")
-        if names_workload and remedy.workload and remedy.items > 1:
+        pod_count = remedy.items
+        pods = subject or {1: "It", 2: "Both Pods"}.get(pod_count, f"All {pod_count} Pods")
+        if names_workload and remedy.workload and pod_count > 1:
             kind, _, name = remedy.workload.partition("/")
-            pods = f"The {remedy.items} Pods of {kind.lower()}/{name}"
-        place = f" on {remedy.candidate}" if remedy.candidate not in ("", *remedy.nodes) else ""
-        lead = f"Or{place}" if number else f"{pods} would {verb}{place}"
-        if remedy.awaited:  # empty if the caller may list none of these Pods; the message then counts them
+            pods = f"The {pod_count} Pods of {kind.lower()}/{name}"
+        # `nodes` are the Nodes that the remedy changes. The message names those already.
+        names_candidate = remedy.candidate and remedy.candidate not in remedy.nodes
+        place = f" on {remedy.candidate}" if names_candidate else ""
+        lead = f"{pods} would {verb}{place}" if number == 0 else f"Or{place}"
+        # `awaited` are Pods that must go first. It is empty if the caller may list none; the message then counts them.
+        if remedy.awaited:
             yield Line(f"{lead} once {_awaited(remedy, namespace)} gone.", "remedy")
         elif remedy.snippet:
             yield Line(f"{lead} with {remedy.message}:", "remedy")
@@ -61,6 +65,7 @@ def _awaited(remedy: "pb.Remedy", namespace: str) -> str:
     names = [
         f"pod/{key.name}" + ("" if key.namespace == namespace else f" (in {key.namespace})") for key in remedy.awaited
     ]
+    # `count` includes the Pods of namespaces that the caller may not list.
     hidden = remedy.count - len(names)
     others = f", and {hidden} in other namespaces," if hidden else ""
-    return f"{some(names, _NAMES_WIDTH)}{others} {'is' if remedy.count == 1 else 'are'}"
+    return f"{abridged_list(names, _NAMES_WIDTH)}{others} {'is' if remedy.count == 1 else 'are'}"

@@ -15,6 +15,7 @@ def all_clear(answer: "ExplainPendingResponse", namespace: str, selector: str) -
     labels = " with these labels" if selector else ""
     where = f" in namespace {namespace}" if namespace else ""
     kinds = answer.kinds or ("Pod", "Run")  # an older server does not say
-    if not answer.selected:
+    if answer.selected == 0:  # the namespace and the labels match no item, in any phase
         return f"There are no {' or '.join(f'{kind}s' for kind in kinds)}{labels}{where}."
-    return f"{'Nothing' if 'Pod' in kinds else 'No Run'}{labels} is Pending{where}."
+    subject = "Nothing" if "Pod" in kinds else "No Run"
+    return f"{subject}{labels} is Pending{where}."

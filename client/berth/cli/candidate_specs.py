@@ -16,23 +16,30 @@ import click
 from berth.cli import options
 
 _SPEC: Final = re.compile(
-    r"(?:(?P<pool>pod|candidate|node)s|(?:(?P<kind>pod|candidate|node)s?/)?(?P<name>[^=:/]+))"
-    r"(?:=(?P<count>[1-9][0-9]{0,8}|auto))?(?::(?P<capacity>[^=,]+=[^=,]+(?:,[^=,]+=[^=,]+)*))?"
+    r"(?:(?P<pool>pod|candidate|node)s"  # `nodes`
+    r"|(?:(?P<kind>pod|candidate|node)s?/)?(?P<name>[^=:/]+))"  # or `node/n1`, or `n1`
+    r"(?:=(?P<count>[1-9][0-9]{0,8}|auto))?"  # `=2`
+    r"(?::(?P<capacity>[^=,]+=[^=,]+(?:,[^=,]+=[^=,]+)*))?"  # `:cpu=8,memory=64Gi`
 )
-_ONE: Final = "node/NAME or candidate/NAME"
+_ONE_CANDIDATE: Final = "node/NAME or candidate/NAME"
 
 
 @dataclass(frozen=True, slots=True)
 class CandidateSpec:
     """A Node or a Runtime Pod. If the name is empty, the server picks one that has the most common capacity.
 
-    A count of 0 stands for `auto`.
+    A count of 0 stands for `auto`: as many as it takes for everything to fit.
     """
 
     is_node: bool
     name: str
     count: int
     capacity: dict[str, str]
+
+    @property
+    def is_auto(self) -> bool:
+        """Whether the simulation must search for the count."""
+        return self.count == 0
 
 
 def _parsed(value: str, syntax: str, *, needs: tuple[str, ...] = (), refuses: tuple[str, ...] = ()) -> CandidateSpec:
@@ -43,7 +50,7 @@ def _parsed(value: str, syntax: str, *, needs: tuple[str, ...] = (), refuses: tu
     capacity = dict(pair.split("=") for pair in match["capacity"].split(",")) if match["capacity"] else {}
     count = 0 if match["count"] == "auto" else int(match["count"] or 1)
     kind = match["pool"] or match["kind"] or "node"
-    return CandidateSpec(kind == "node", match["name"] or "", count, capacity)
+    return CandidateSpec(is_node=kind == "node", name=match["name"] or "", count=count, capacity=capacity)
 
 
 def added(value: str) -> CandidateSpec:
@@ -58,19 +65,19 @@ def added(value: str) -> CandidateSpec:
 
 def resized(value: str) -> CandidateSpec:
     """Parse a value of --resize."""
-    syntax = f"{_ONE} and its capacity, as in node/n1:cpu=8,memory=64Gi"
+    syntax = f"{_ONE_CANDIDATE} and its capacity, as in node/n1:cpu=8,memory=64Gi"
     return _parsed(value, syntax, needs=("name", "capacity"), refuses=("count",))
 
 
 def candidate(value: str) -> CandidateSpec:
     """Parse a value of --cordon or --drain."""
-    return _parsed(value, _ONE, needs=("name",), refuses=("count", "capacity"))
+    return _parsed(value, _ONE_CANDIDATE, needs=("name",), refuses=("count", "capacity"))
 
 
 def removed(value: str) -> CandidateSpec | tuple[str, str]:
     """Parse a value of --without into a candidate, or into the kind and name of an item or a group.
 
-    A bare name has ANY_KIND, because it may be a Node or a Run.
+    A bare name has an empty kind, because it may be a Node or a Run.
     """
     if re.match(r"(node|candidate)s?/", value):
         return candidate(value)

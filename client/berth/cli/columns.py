@@ -52,7 +52,7 @@ def left(stamp: "Timestamp", now: datetime) -> str:
     return span((stamp.ToDatetime(UTC) - now).total_seconds()) if stamp.seconds else ""
 
 
-def word(enum: Any, value: int) -> str:
+def enum_name(enum: Any, value: int) -> str:
     """Return the name of an enum value without its type prefix, or the number if the value is unknown.
 
     For example, PENDING_STATE_BACKOFF of the enum PendingState becomes `BACKOFF`.
@@ -64,27 +64,29 @@ def word(enum: Any, value: int) -> str:
 def _state(row: "inspection_pb.PendingItem", _now: datetime) -> str:
     from berth.v1 import inspection_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
-    return word(messages.PendingState, row.state)
+    return enum_name(messages.PendingState, row.state)
 
 
 def _wait(row: "inspection_pb.PendingItem", now: datetime) -> str:
     """Format the rest of the backoff, or else the time until the wait ends. Empty if the entry has neither."""
-    if row.HasField("not_before"):
+    if row.HasField("not_before"):  # set only during a backoff or a retry delay
         return span(row.backoff_left.seconds)
-    return span(max(row.wait_until.seconds - int(now.timestamp()), 0)) if row.HasField("wait_until") else ""
+    if row.HasField("wait_until"):
+        return span(max(row.wait_until.seconds - int(now.timestamp()), 0))
+    return ""
 
 
 def _reservation_state(row: "pb.Reservation", _now: datetime) -> str:
     from berth.v1 import resources_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
-    return word(messages.ReservationState, row.state)
+    return enum_name(messages.ReservationState, row.state)
 
 
 def group_state(row: "inspection_pb.GroupSummary") -> str:
     """Format a group's state in CamelCase, as in its conditions: `PartiallyBound`."""
     from berth.v1 import inspection_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
-    return word(messages.GroupState, row.state).title().replace("_", "")
+    return enum_name(messages.GroupState, row.state).title().replace("_", "")
 
 
 def use(row: "inspection_pb.CandidateSummary") -> str:
@@ -96,10 +98,12 @@ def use(row: "inspection_pb.CandidateSummary") -> str:
 
 
 def _available(row: "inspection_pb.CandidateSummary", _now: datetime) -> str:
+    """Format why the candidate takes no item, or else a state that Pods must tolerate, such as Cordoned."""
     return row.reason or row.restriction or ("Overcommitted" if row.overcommitted else "Available")
 
 
 def _message(row: Any, _now: datetime) -> str:
+    """Return the item's message, or else the reason why its spec is invalid or unsupported."""
     return row.message or str(row.fault)
 
 
@@ -120,15 +124,18 @@ def _minimum(row: "inspection_pb.GroupSummary", _now: datetime) -> str:
 
 
 def _position(row: "inspection_pb.PendingItem", _now: datetime) -> str:
-    return str(row.position or "")
+    return str(row.position or "")  # positions start at 1, so 0 means that the item is not in the queue
 
 
 def _attempts(row: "inspection_pb.PendingItem", _now: datetime) -> str:
-    return str(row.attempts) if row.position else ""
+    is_queued = row.position > 0
+    return str(row.attempts) if is_queued else ""
 
 
 _AGE: Final = Column("AGE", lambda row, now: age(row.created_at, now), ticks=True)
 _UID: Final = Column.of("UID", "key.uid", wide=True)
+# The attributes of messages that `Column.of` names are described in proto/berth/v1. `listed` formats amounts, as in
+# `gpu=2, memory=16Gi`, and takes the kind of item because only a Pod's cpu is in millicores.
 RUNS: Final = (
     Column.of("NAMESPACE", "key.namespace"),
     Column.of("NAME", "key.name"),

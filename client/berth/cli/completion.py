@@ -17,6 +17,7 @@ Examples:
 def completion(context: click.Context, shell: str) -> None:
     """Print a script that completes commands and options in bash, zsh or fish."""
     completion_class = get_completion_class(shell)
-    assert completion_class is not None, "click knows the three"
+    assert completion_class is not None, "click supports each of these shells"
     root = context.find_root()
-    click.echo(completion_class(root.command, {}, "berth", "_BERTH_COMPLETE").source())
+    completer = completion_class(root.command, ctx_args={}, prog_name="berth", complete_var="_BERTH_COMPLETE")
+    click.echo(completer.source())

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 _BAR: Final = 20
 """The width of a load bar, in characters."""
+_MIN_TABLE_LINES: Final = 3
+"""A table keeps at least its header, one row and "... and 5 more"."""
 
 
 @dataclass(slots=True)
@@ -48,22 +50,29 @@ def lines_of(frame: Frame, height: int | None = None) -> list[str]:
         columns.table_of(watch.COLUMNS, frame.decisions, now, wide=False, namespaces=not frame.namespace),
     )
     tables = [list(table.lines()) for table in all_tables if table.rows]
-    # Lower the limit on the lines of a table until the screen fits. Each table also takes an empty line, and keeps at
-    # least its header, one row and "... and 5 more".
     max_lines = max(map(len, tables), default=0)
-    while height and max_lines > 3 and len(lines) + sum(1 + min(len(table), max_lines) for table in tables) > height:
+    while height and max_lines > _MIN_TABLE_LINES and len(lines) + _height_of(tables, max_lines) > height:
         max_lines -= 1
-    for head, *rows in tables:
-        shown = rows if len(rows) < max_lines else [*rows[: max_lines - 2], f"... and {len(rows) - max_lines + 2} more"]
-        lines += ["", coloured(head, "cyan"), *shown]
+    for table in tables:
+        head, *rows = table
+        if len(table) > max_lines:
+            kept = max_lines - 2  # the header and "... and 5 more" take a line each
+            rows = [*rows[:kept], f"... and {len(rows) - kept} more"]
+        lines += ["", coloured(head, "cyan"), *rows]
     return lines[:height]
+
+
+def _height_of(tables: Sequence[Sequence[str]], max_lines: int) -> int:
+    """Count the lines of the tables, if each is cut to `max_lines` and has an empty line above it."""
+    return sum(1 + min(len(table), max_lines) for table in tables)
 
 
 def _pools(candidates: "Sequence[pb.CandidateSummary]") -> Iterator[list[str]]:
     """Yield a row for each resource of each pool. Unavailable candidates count toward neither capacity nor use."""
     pools: defaultdict[str, list[pb.CandidateSummary]] = defaultdict(list)
     for candidate in candidates:
-        pools["nodes" if candidate.kind == "Pod" else f"{candidate.namespace}/{candidate.runtime}"].append(candidate)
+        is_node = candidate.kind == "Pod"  # `kind` is that of the items which the candidate takes
+        pools["nodes" if is_node else f"{candidate.namespace}/{candidate.runtime}"].append(candidate)
     for name, members in sorted(pools.items()):
         ready = [member for member in members if member.available]
         kind = members[0].kind
@@ -83,13 +92,18 @@ def _pools(candidates: "Sequence[pb.CandidateSummary]") -> Iterator[list[str]]:
 
 
 def _bar(share: float) -> str:
-    return f"[{'#' * min(round(share * _BAR), _BAR):.<{_BAR}}] {share:4.0%}"
+    """Format a share as `[#####...............]  25%`."""
+    filled = "#" * min(round(share * _BAR), _BAR)
+    return f"[{filled.ljust(_BAR, '.')}] {share:4.0%}"
 
 
 def _waiting(pending: "Sequence[pb.PendingItem]") -> Table:
     """Build a table with a row for each reason: how many items wait for it, and the first of these items."""
+    kind_and_name = columns.NAMES["pending"]
     by_reason: defaultdict[str, list[str]] = defaultdict(list)
     for item in pending:
-        by_reason[item.reasons[0] if item.reasons else "PendingEvaluation"].append(columns.NAMES["pending"](item))
-    ranked = sorted(by_reason.items(), key=lambda entry: (-len(entry[1]), entry[0]))
-    return Table(["WAITING", "REASON", "FIRST"], [[str(len(names)), reason, names[0]] for reason, names in ranked])
+        reason = item.reasons[0] if item.reasons else "PendingEvaluation"
+        by_reason[reason].append(kind_and_name(item))
+    commonest_first = sorted(by_reason, key=lambda reason: (-len(by_reason[reason]), reason))
+    rows = [[str(len(by_reason[reason])), reason, by_reason[reason][0]] for reason in commonest_first]
+    return Table(["WAITING", "REASON", "FIRST"], rows)

@@ -39,7 +39,7 @@ def demo(listen: str, port: int | None, *, ui: bool, no_browser: bool) -> None:
     """Serve an example cluster in which Runs and Pods start and end, until Ctrl-C."""
     if not ui and (no_browser or port is not None):
         raise click.UsageError("--port and --no-browser go with --ui")
-    if find_spec("grpc_health") is None:
+    if find_spec("grpc_health") is None:  # the extra [server] installs this package
         raise CliError(MISSING)
     cluster = Path(__file__).with_suffix(".yaml")
     command = [sys.executable, "-m", "berth_server", "serve", "--cluster", str(cluster), "--play", "--listen", listen]
@@ -51,20 +51,22 @@ def demo(listen: str, port: int | None, *, ui: bool, no_browser: bool) -> None:
 
 def _with_ui(command: list[str], port: int | None, *, browser: bool) -> None:
     """Run the server as a child process, and the web page as its client."""
-    pages = ui_extra.load("server")
+    pages = ui_extra.import_ui_module("server")
     quiet = ["--metrics-listen", "off", "--log-format", "json", "--log-level", "info"]
     with subprocess.Popen([*command, *quiet], stdout=subprocess.PIPE, text=True) as server:  # noqa: S603 - our own server
         assert server.stdout is not None
-        lines = (json.loads(line) for line in server.stdout if line.startswith("{"))
-        # The server would block if its log filled the pipe.
-        discard = Thread(target=lambda: all(lines))
+        records = (json.loads(line) for line in server.stdout if line.startswith("{"))
+        # The server would block if its log filled the pipe, so `all` reads the remaining records and drops them.
+        discard = Thread(target=lambda: all(records))
         try:
             with Progress("starting the example cluster"):
-                address = next((line["listen"][0] for line in lines if line["msg"] == "serving"), None)
+                # The record "serving" lists the server's addresses. The log ends without it if the start fails.
+                address = next((record["listen"][0] for record in records if record["msg"] == "serving"), None)
             if address is None:
                 raise click.exceptions.Exit(server.wait() or 1)  # the server has printed the reason
             discard.start()
-            pages.run(Session(Settings(address), timeout=10.0), namespace="", port=port, browser=browser)
+            session = Session(Settings(server=address), timeout=10.0)
+            pages.run(session, namespace="", port=port, browser=browser)  # shows all namespaces, until Ctrl-C
         finally:
             server.terminate()
             if discard.is_alive():

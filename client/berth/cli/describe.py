@@ -33,29 +33,32 @@ Examples:
   berth describe node worker-1
 """
 _KINDS: Final = ("run", "pod", "group", "candidate", "node")
-# What must be listed for each kind if there is no server; see `Scope.subjects`.
+# For each kind, the items whose placement `--cluster kubernetes` must read the data for. A Node takes Pods, and a
+# candidate takes Runs. A group needs the list of groups and the placement of its members.
 _SUBJECTS: Final = {"run": ("Run",), "candidate": ("Run",), "pod": ("Pod",), "node": ("Pod",)}
+_SUBJECTS_OF_GROUP: Final = ("groups", "members")
 _ALIASES: Final = {f"{kind}{plural}": kind for kind in _SUBJECTS for plural in ("", "s")} | {"po": "pod", "no": "node"}
 
 
 @click.command(epilog=_EXAMPLES)
 @click.argument("what", nargs=-1, required=True, metavar="|".join(f"{kind}/NAME" for kind in _KINDS))
-@options.namespaced
-@options.reads
+@options.namespace_option
+@options.pass_read_session
 def describe(session: Session, what: Sequence[str]) -> None:
     """Show the details of Runs, Pods, groups, candidates (Runtime Pods) or Nodes."""
-    names = options.qualified(what, lambda word: word in _ALIASES or word.lower() in options.GROUP_KINDS)
+    names = options.with_kind_prefix(what, lambda word: word in _ALIASES or word.lower() in options.GROUP_KINDS)
     named = [_parsed(name) for name in names]
 
     async def ask(client: "Client") -> list[str]:
         # An empty line separates the objects.
         return [line for subject in named for line in ("", *await _described(client, session, subject))][1:]
 
-    subjects = (subject for kind, _ in named for subject in _SUBJECTS.get(kind, ("groups", "members")))
-    print_lines(session.about(*dict.fromkeys(subjects)).call(ask))
+    subjects = (subject for kind, _ in named for subject in _SUBJECTS.get(kind, _SUBJECTS_OF_GROUP))
+    print_lines(session.with_scope(*dict.fromkeys(subjects)).call(ask))
 
 
 def _parsed(what: str) -> tuple[str, str]:
+    """Split `KIND/NAME` into kind and name. Raises UsageError."""
     if named := options.group_name(what):
         return named
     kind, _, name = what.partition("/")
@@ -70,7 +73,8 @@ async def _described(client: "Client", session: Session, named: tuple[str, str])
         return await _group(client, session, named)
     if kind in ("run", "pod"):
         return await _item(client, session, kind, name)
-    return await _candidate(client, "" if kind == "node" else session.settings.namespace, kind, name)
+    namespace = "" if kind == "node" else session.settings.namespace
+    return await _candidate(client, namespace, kind, name)
 
 
 async def _item(client: "Client", session: Session, kind: str, name: str) -> list[str]:
@@ -79,10 +83,11 @@ async def _item(client: "Client", session: Session, kind: str, name: str) -> lis
     namespace = session.settings.namespace
     listing = client.list_pods if kind == "pod" else client.list_runs
     page, moment = await asyncio.gather(listing(namespace=namespace, names=[name]), now(client))
-    summary = next((row for row in getattr(page, f"{kind}s") if row.key.name == name), None)
+    rows = getattr(page, f"{kind}s")  # `page.pods` or `page.runs`
+    summary = next((row for row in rows if row.key.name == name), None)
     if summary is None:
         raise ServerError("UNKNOWN_ITEM", f"there is no {kind.capitalize()} {namespace}/{name}")
-    answer = await explained(client, session, session.item(kind.capitalize(), name))
+    answer = await explained(client, session, session.item_ref(kind.capitalize(), name))
     return [*_pairs(_fields(summary, kind, moment)), "", *answer.lines]
 
 
@@ -100,13 +105,13 @@ def _fields(row: Any, kind: str, moment: datetime) -> Iterator[tuple[str, str]]:
     yield "Requests", listed(row.requests, kind.capitalize())
     yield "Age", age(row.created_at, moment)
     yield "Message", row.message
-    yield "Fault", row.fault
+    yield "Fault", row.fault  # why the spec is invalid or unsupported
 
 
 async def _group(client: "Client", session: Session, named: tuple[str, str]) -> list[str]:
     from berth.cli import group_text, groups  # noqa: PLC0415 - imports gRPC
 
-    row, moment = await asyncio.gather(groups.listed(client, session, named), now(client))
+    row, moment = await asyncio.gather(groups.look_up(client, session, named), now(client))
     plan = await client.plan_group(row)
     since = f" for {span(row.state_age.seconds)}" if row.HasField("state_age") else ""
     fields = [
@@ -131,7 +136,7 @@ async def _group(client: "Client", session: Session, named: tuple[str, str]) -> 
 async def _candidate(client: "Client", namespace: str, kind: str, name: str) -> list[str]:
     from berth import listing  # noqa: PLC0415 - used when a server is called
 
-    item_kind = "Pod" if kind == "node" else "Run"
+    item_kind = "Pod" if kind == "node" else "Run"  # the API selects candidates by the kind of item that they take
     page = await client.list_candidates(namespace=namespace, kind=item_kind, names=[name])
     summary = next((row for row in page.candidates if row.candidate.name == name), None)
     if summary is None:
@@ -171,4 +176,5 @@ def _pairs(fields: Iterator[tuple[str, str]]) -> Iterator[str]:
     shown = [(name, value) for name, value in fields if value]
     width = max(len(name) for name, _ in shown) + 1
     for name, value in shown:
-        yield f"{f'{name}:':<{width}}  {value}"
+        label = f"{name}:".ljust(width)
+        yield f"{label}  {value}"

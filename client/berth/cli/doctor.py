@@ -62,14 +62,15 @@ Examples:
 
 
 @click.command(epilog=_EXAMPLES)
-@options.namespaced
-@options.reads
+@options.namespace_option
+@options.pass_read_session
 def doctor(session: Session) -> None:
     """Check the connection, the server's health, clock skew, and your read access.
 
     With --cluster, no server is called: it checks only that the cluster or the files can be read. Exits with 1 if a
     check fails.
     """
+    # With `--cluster kubernetes`, the warnings about what cannot be listed become findings instead of being printed.
     gaps: list[str] = []
     if session.kubernetes is not None:
         session = replace(session, kubernetes=replace(session.kubernetes, warn=gaps.append))
@@ -77,7 +78,8 @@ def doctor(session: Session) -> None:
     def examine(client: "Client") -> AsyncIterator[Finding]:
         return _examine_snapshot(session, client, gaps) if session.cluster else _examine(session, client)
 
-    if session.follow(lambda client: print_findings(examine(client))):
+    has_failed = session.follow(lambda client: print_findings(examine(client)))
+    if has_failed:
         raise click.exceptions.Exit(1)
 
 
@@ -87,10 +89,10 @@ async def _examine_snapshot(session: Session, client: "Client", gaps: Sequence[s
     Version, clock, leader and rights are not checked, because they would describe only the in-process server.
     """
     info = await client.server_info()
-    if session.kubernetes is None:
+    if session.kubernetes is None:  # --cluster names files
         yield Finding("source", State.OK, f"read {printable(session.cluster)}; no Berth server was checked")
     else:
-        if session.kubernetes.is_fallback:
+        if session.kubernetes.is_fallback:  # `kubectl berth` reads the cluster only because it found no server
             remedy = "name it with --server; if you run none, use --cluster kubernetes"
             yield Finding("server", State.FAILED, "found no Berth server", remedy)
         yield Finding("connection", State.OK, "read the cluster with your credentials; no Berth server was checked")
@@ -123,6 +125,7 @@ async def _examine(session: Session, client: "Client") -> AsyncIterator[Finding]
             yield Finding("placement", State.OK, f"not checked, because this is not the leader: {error.message}")
     for finding in health(info):
         yield finding
+    # The probes ask about a kind of item that the server watches.
     kind = "Run" if any(view.kind == "Run" for view in info.views) else "Pod"
     async for finding in _probe(session, client, kind):
         yield finding
@@ -130,7 +133,7 @@ async def _examine(session: Session, client: "Client") -> AsyncIterator[Finding]
 
 async def _leaders_brake(session: Session, client: "Client") -> str:
     """Return why the leader has paused placement, or an empty string. A standby forwards this call to the leader."""
-    async with aclosing(session.in_time(client.watch_queue_stats())) as updates:
+    async with aclosing(session.with_timeout(client.watch_queue_stats())) as updates:
         async for stats in updates:
             return stats.brake
     return ""
@@ -140,10 +143,12 @@ def health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
     """Yield findings about the version and health that a server reports."""
     client_version = version_of("berth-scheduler")
     versions = f"client {client_version}, server {info.version}"
-    if client_version.split(".")[:2] == info.version.split(".")[:2]:
+    is_same_minor_version = client_version.split(".")[:2] == info.version.split(".")[:2]
+    if is_same_minor_version:
         yield Finding("version", State.OK, versions)
     else:
         yield Finding("version", State.WARNING, versions, f"install version {info.version} of the client")
+    # The server has a view of each kind that it watches, such as Nodes.
     stale = [f"{view.kind} ({view.age.seconds}s)" for view in info.views if view.age.seconds > MAX_VIEW_AGE_SECONDS]
     if not info.synced:
         yield Finding("view", State.FAILED, "the server has not read the whole cluster", _SERVER_DOCTOR)
@@ -152,7 +157,7 @@ def health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
     else:
         yield Finding("view", State.OK, "complete and current")
     for view in info.views:
-        if view.limitation:
+        if view.limitation:  # what the server cannot do, because it has no list of this kind
             cannot = "cannot" if view.absent == "Unavailable" else "may not"
             message = f"the server {cannot} list {view.kind} objects, so {view.limitation}"
             yield Finding("view", State.WARNING, message, _SERVER_DOCTOR)
@@ -180,7 +185,7 @@ async def _probe(session: Session, client: "Client", kind: str) -> AsyncIterator
     namespace = session.settings.namespace
 
     async def decisions() -> None:
-        async for _ in session.in_time(client.watch_decisions(namespace=namespace, once=True)):
+        async for _ in session.with_timeout(client.watch_decisions(namespace=namespace, once=True)):
             pass
 
     list_items = client.list_runs if kind == "Run" else client.list_pods
@@ -196,6 +201,7 @@ async def _probe(session: Session, client: "Client", kind: str) -> AsyncIterator
     denied = []
     for right, probe in probes.items():
         try:
+            # Only the probe of the clock returns a finding. The other probes pass if they raise no error.
             if isinstance(result := await probe(), Finding):
                 yield result
         except BerthError as error:

@@ -41,7 +41,7 @@ _PARTIAL: Final = {"feasible": "checked by the filters only", "skipped": "skippe
 @click.command(epilog=_DUMP_EXAMPLES)
 @click.argument("path", metavar="FILE|-")
 @click.option("--no-redact", is_flag=True, help="Do not redact labels, selectors, images and messages.")
-@options.reads
+@options.pass_read_session
 def dump(session: Session, path: str, *, no_redact: bool) -> None:
     """Save the server's whole state and its recent decisions to a file.
 
@@ -52,7 +52,7 @@ def dump(session: Session, path: str, *, no_redact: bool) -> None:
     async def save(client: "Client") -> None:
         size = 0
         with _output(path) as file:
-            async for part in session.in_time(client.dump(redact=not no_redact)):
+            async for part in session.with_timeout(client.dump(redact=not no_redact)):
                 size += file.write(part.chunk.encode())
                 progress.text = f"dumping: {size / 2**20:.1f} MiB"
 
@@ -88,7 +88,7 @@ def _output(path: str) -> Iterator[IO[bytes]]:
 @click.option("--config", default="", metavar="FILE", help="Use the profiles of this server configuration.")
 @options.output("text", "json", "yaml", default="text")
 @verbose_option
-def replay(path: str, config: str, form: str) -> None:
+def replay(path: str, config: str, output_format: str) -> None:
     """Make each decision in a dump again, from the state in which it was made, and show any differences.
 
     Calls no server. Exits with 1 if any decision differs.
@@ -100,15 +100,16 @@ def replay(path: str, config: str, form: str) -> None:
             progress.text = f"replaying: {done} of {total}"
 
         try:
+            # `embedded.replay` runs the server's code in this process, and returns a row for each decision.
             rows = asyncio.run(embedded.replay(path, config=config, progress=count, warn=notes.append))
         except embedded.EmbeddedError as error:
             raise CliError("; ".join(str(error).splitlines())) from None
     for note in notes:
         click.echo(printable(f"note: {note}"), err=True)
-    if form == "text":
+    if output_format == "text":
         print_lines(_report(rows))
     else:
-        print_data({"decisions": rows}, form)
+        print_data({"decisions": rows}, output_format)
     if any(row["comparison"] == "different" for row in rows):
         raise click.exceptions.Exit(1)
 
@@ -121,6 +122,6 @@ def _report(rows: Sequence[dict[str, Any]]) -> Iterator[str]:
             yield coloured(printable(f"- {row['recorded']['summary']}"), "red")
             yield coloured(printable(f"+ {row['replayed']['summary']}"), "green")
     counts = Counter(row["comparison"] for row in rows)
-    rest = "".join(f", {counts[name]} {words}" for name, words in _PARTIAL.items() if counts[name])
+    partial = "".join(f", {counts[name]} {words}" for name, words in _PARTIAL.items() if counts[name])
     total = "1 decision" if len(rows) == 1 else f"{len(rows)} decisions"
-    yield f"{total}: {counts['identical']} identical, {counts['different']} different{rest}"
+    yield f"{total}: {counts['identical']} identical, {counts['different']} different{partial}"

@@ -16,11 +16,11 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from berth.cli import advice_text, group_text, groups, item_text, pending_text, preemption_text, previews
-from berth.cli.failures import ServerError, is_not_watched, optional
+from berth.cli.failures import ServerError, is_not_watched, skip_if_unavailable
 from berth.cli.lines import as_line, indented
-from berth.cli.lookup import first_kind, listed_kinds
+from berth.cli.lookup import try_each_kind, watched_kinds
 from berth.cli.options import ANY_GROUP
-from berth.cli.printing import fields_of
+from berth.cli.printing import to_json_dict
 from berth.cli.session import Session
 from berth.cli.verdicts import as_member, verdict_of
 from berth.client import Client
@@ -74,8 +74,11 @@ async def explained(
     own_result = answer.plan.unschedulable if is_rejected else answer.plan.fits
     # In two cases neither the group nor a preview adds anything: the API server would refuse the manifest, or the Nodes
     # are not known. The second is the only case in which a rejected Pod has the verdict NOT_JUDGED.
-    is_final = answer.verdict.code in (pb.VERDICT_CODE_REFUSED, *([pb.VERDICT_CODE_NOT_JUDGED] if is_rejected else []))
+    is_refused = answer.verdict.code == pb.VERDICT_CODE_REFUSED
+    lacks_nodes = is_rejected and answer.verdict.code == pb.VERDICT_CODE_NOT_JUDGED
+    is_final = is_refused or lacks_nodes
     is_member = answer.verdict.code == pb.VERDICT_CODE_WITH_GROUP or (own_result.group and not is_final)
+    # A member that has a reservation has its place already, so its own answer is enough.
     if is_member and not own_result.HasField("reservation"):
         try:
             return await _of_member(client, session, what, answer, profile)
@@ -84,17 +87,17 @@ async def explained(
                 raise
     preview = await previews.summary(client, session, what, profile) if is_rejected and not is_final else None
     lines = item_text.paragraph(answer, _preview_lines(preview, answer), _name(what), _namespace(what))
-    return Explanation(
-        list(map(as_line, lines)), fields_of(answer) | _preview_data(preview), verdict_of(answer), answer, preview
-    )
+    printable_lines = list(map(as_line, lines))
+    data = to_json_dict(answer) | _preview_data(preview)
+    return Explanation(printable_lines, data, verdict_of(answer), answer, preview)
 
 
 def _name(item: pb.Item) -> str:
-    return item.pod.name or item.run.name or (fields_of(item.manifest).get("metadata") or {}).get("name") or ""
+    return item.pod.name or item.run.name or (to_json_dict(item.manifest).get("metadata") or {}).get("name") or ""
 
 
 def _namespace(item: pb.Item) -> str:
-    return item.pod.namespace or (fields_of(item.manifest).get("metadata") or {}).get("namespace") or ""
+    return item.pod.namespace or (to_json_dict(item.manifest).get("metadata") or {}).get("namespace") or ""
 
 
 def _preview_lines(preview: PreviewPreemptionResponse | None, answer: ExplainResponse | None = None) -> list[str]:
@@ -107,7 +110,7 @@ def _preview_lines(preview: PreviewPreemptionResponse | None, answer: ExplainRes
 
 
 def _preview_data(preview: PreviewPreemptionResponse | None) -> dict[str, Any]:
-    return {} if preview is None else {"preemption": fields_of(preview)}
+    return {} if preview is None else {"preemption": to_json_dict(preview)}
 
 
 async def explained_name(client: Client, session: Session, name: str, profile: str) -> Explanation:
@@ -115,12 +118,15 @@ async def explained_name(client: Client, session: Session, name: str, profile: s
 
     async def ask(kind: str) -> Explanation:
         if kind in _WORKLOADS:
-            return await explained_pending(client, session, session.settings.namespace, "", f"{kind}/{name}", profile)
+            namespace = session.settings.namespace
+            return await explained_pending(
+                client, session, namespace, selector="", workload=f"{kind}/{name}", profile=profile
+            )
         return await explained(
-            client, session, (kind, name) if kind == ANY_GROUP else session.item(kind, name), profile
+            client, session, (kind, name) if kind == ANY_GROUP else session.item_ref(kind, name), profile
         )
 
-    return await first_kind(client, session, name, ("Run", "Pod", ANY_GROUP), ask, _WORKLOADS)
+    return await try_each_kind(client, session, name, ("Run", "Pod", ANY_GROUP), ask, _WORKLOADS)
 
 
 async def explained_pending(
@@ -130,8 +136,9 @@ async def explained_pending(
     answer = await client.explain_pending(
         namespace=namespace, label_selector=selector, workload=workload, max_names=_MAX_NAMES, profile=profile
     )
+    # A workload is unknown if no Pod belongs to it, it lacks no Pods (`stalled`), and the server has not found it.
     if workload and not (answer.selected or answer.stalled or answer.workload.exists):
-        doubt = as_line(" ".join(answer.notes))
+        doubt = as_line(" ".join(answer.notes))  # why the workload may exist all the same
         raise ServerError("UNKNOWN_ITEM", pending_text.not_found(answer, workload, namespace), doubt)
     cause_previews = [await _preview_of_cause(client, session, cause, profile) for cause in answer.causes]
     summaries = [
@@ -141,7 +148,7 @@ async def explained_pending(
         lines = list(pending_text.of_workload(answer, summaries, workload, namespaces=not namespace))
     else:
         lines = list(pending_text.overview(answer, summaries, namespace, selector))
-    data = fields_of(answer)
+    data = to_json_dict(answer)
     for cause, preview in zip(data.get("causes", ()), cause_previews, strict=True):
         cause["example"] |= _preview_data(preview)
     return Explanation(lines, data, verdict_of(answer))
@@ -163,7 +170,7 @@ async def _of_member(
     client: Client, session: Session, item: pb.Item, answer: ExplainResponse, profile: str
 ) -> Explanation:
     """Explain a member by the plan of its group. `answer` is the response of Explain for the member alone."""
-    manifest = fields_of(item.manifest)
+    manifest = to_json_dict(item.manifest)
     tree = as_member(item)
     plan = await client.plan_group(tree, profile=profile)
     lines = list(group_text.paragraph(plan))
@@ -184,7 +191,10 @@ async def _of_member(
     lines = _framed(lines, _preview_lines(preview, answer), answer, item)
     verdict = verdict_of(plan)
     data = (
-        fields_of(answer) | {"group": fields_of(plan), "verdict": fields_of(verdict)} | _preview_data(preview) | advice
+        to_json_dict(answer)
+        | {"group": to_json_dict(plan), "verdict": to_json_dict(verdict)}
+        | _preview_data(preview)
+        | advice
     )
     return Explanation(lines, data, verdict, answer, preview)
 
@@ -194,20 +204,25 @@ async def _of_group(
 ) -> Explanation:
     """Explain a group, and any workload that has yet to create members of the group."""
     try:
-        plan = await groups.planned(client, session, what, profile)
+        plan = await groups.plan_dry_run(client, session, what, profile)
     except (BerthError, ServerError) as error:
-        if not isinstance(what, tuple) or not (error.reason == "UNKNOWN_ITEM" or is_not_watched(error)):
+        is_not_found = error.reason == "UNKNOWN_ITEM" or is_not_watched(error)
+        if not (isinstance(what, tuple) and is_not_found):
             raise
+        kind, name = what
         # A gang that labels declare does not exist before its first Pod.
-        if uncreated := await _uncreated_members(client, session, what[1]):
+        if uncreated := await _uncreated_members(client, session, name):
             return uncreated
-        if what[0] == ANY_GROUP and "Pod" in listed_kinds(await client.server_info()):
-            missing = f"there is no group {session.settings.namespace}/{what[1]}: no Pod has a label that declares it"
+        if kind == ANY_GROUP and "Pod" in watched_kinds(await client.server_info()):
+            missing = f"there is no group {session.settings.namespace}/{name}: no Pod has a label that declares it"
             unseen = ", and this server does not watch PodGroups" if is_not_watched(error) else ""
             raise ServerError("UNKNOWN_ITEM", f"{missing}{unseen}") from None
         raise
     explanation = await _of_plan(client, session, what, plan, profile)
-    uncreated = await _uncreated_members(client, session, what[1]) if isinstance(what, tuple) else None
+    if not isinstance(what, tuple):
+        return explanation
+    _, name = what
+    uncreated = await _uncreated_members(client, session, name)
     if not uncreated:
         return explanation
     lines = [*(line for line in uncreated.lines if line not in explanation.lines), *explanation.lines]
@@ -216,25 +231,25 @@ async def _of_group(
 
 async def _uncreated_members(client: Client, session: Session, group: str) -> Explanation | None:
     """Explain the workload that has yet to create members of the group, if there is one and the caller may see it."""
-    with optional([], "its workload"):
+    with skip_if_unavailable([], "its workload"):
         answer = await client.explain_pending(namespace=session.settings.namespace, workload=f"PodGroup/{group}")
         if answer.stalled:
             lines = [*pending_text.stalled(answer, namespaces=False), *map(as_line, answer.notes)]
-            return Explanation(lines, fields_of(answer), verdict_of(answer))
+            return Explanation(lines, to_json_dict(answer), verdict_of(answer))
     return None
 
 
 async def _reports_of_member(client: Client, session: Session, group: str) -> tuple[list[str], dict[str, Any]]:
     """Return the lines and JSON fields of the reports on a member that is Pending although it is gated or bound."""
-    with optional([], "its Pods"):
+    with skip_if_unavailable([], "its Pods"):
         page = await client.list_pods(
             namespace=session.settings.namespace, group=group, phases=["Pending"], page_size=1
         )
         if page.pods:
             name = page.pods[0].key.name
-            member = await client.explain(session.item("Pod", name))
+            member = await client.explain(session.item_ref("Pod", name))
             quoted = [*item_text.cause(member, name), *item_text.reports(member, name)] if member.reports else []
-            data = {field: value for field, value in fields_of(member).items() if field in _REPORTS}
+            data = {field: value for field, value in to_json_dict(member).items() if field in _REPORTS}
             return [*quoted, *map(as_line, member.notes)], data
     return [], {}
 
@@ -249,15 +264,16 @@ async def _of_plan(
     """
     preview = await previews.summary(client, session, what, profile) if _lacks_capacity(plan) else None
     lines = list(group_text.paragraph(plan))
-    data = fields_of(plan) | _preview_data(preview)
+    data = to_json_dict(plan) | _preview_data(preview)
     waiting = [member for member in group_text.members_of(plan) if not member.scheduled]
     # A member that a filter rejects has the most exact cause.
-    first = next((member for member in waiting if member.HasField("diagnosis")), next(iter(waiting), None))
+    rejected = [member for member in waiting if member.HasField("diagnosis")]
+    first = next(iter(rejected or waiting), None)
     if first is not None and isinstance(what, tuple):
         # All members share one queue entry and their remedies, so any member has those of the group.
-        item = session.item(first.kind, first.item.name)
+        item = session.item_ref(first.kind, first.item.name)
         member = await client.explain(item, profile=profile)
-        data |= {name: value for name, value in fields_of(member).items() if name in _ADVICE}
+        data |= {name: value for name, value in to_json_dict(member).items() if name in _ADVICE}
         if member.cause.reason == _MEMBER_OF_GROUP:
             lines += indented(member.cause.facts)
             member.ClearField("cause")  # the group's own lines start with its message
@@ -265,7 +281,8 @@ async def _of_plan(
             _framed(lines, _preview_lines(preview), member, item), data, verdict_of(plan), preview=preview
         )
     if isinstance(what, tuple):
-        reports, advice = await _reports_of_member(client, session, what[1])
+        _, group_name = what
+        reports, advice = await _reports_of_member(client, session, group_name)
         lines += reports
     else:
         lines, advice = await _with_simulated_advice(client, what, plan, lines, profile)
@@ -283,7 +300,7 @@ async def _with_simulated_advice(
     result = simulated.results[0]
     cause = advice_text.cause("A member does not fit", result.cause) if result.HasField("cause") else ()
     remedies = advice_text.remedies(simulated.remedies, pod.item.namespace, "The group")
-    data = {name: value for name, value in (fields_of(result) | fields_of(simulated)).items() if name in _ADVICE}
+    data = {name: value for name, value in (to_json_dict(result) | to_json_dict(simulated)).items() if name in _ADVICE}
     return [*cause, *lines, *remedies], data
 
 

@@ -14,6 +14,7 @@ import click
 if TYPE_CHECKING:
     from berth.errors import BerthError
 
+# The exit codes of --exit-code and of --strict.
 UNSCHEDULABLE: Final = 3
 UNCERTAIN: Final = 4
 _NO_CONNECTION: Final = (
@@ -66,12 +67,12 @@ def failure_of(error: "BerthError", server: str, *, embedded: bool = False) -> C
     `server` names the server in the message. `embedded` is true if that server runs in this process, for --cluster.
     """
     message = " ".join(error.message.split())
-    if error.reason:
+    if error.reason:  # only the server's own errors have a reason; the others come from gRPC
         return ServerError(error.reason, message)
     code = error.code.name
     direct = "" if embedded else ", or read without a server: --cluster kubernetes"
     if code == "UNAVAILABLE":
-        cause = next((cause for words, cause in _NO_CONNECTION if re.search(words, message)), message)
+        cause = next((plain for pattern, plain in _NO_CONNECTION if re.search(pattern, message)), message)
         return CliError(f"no answer from {server} ({cause}); choose a server with --server or BERTH_SERVER{direct}")
     if code == "DEADLINE_EXCEEDED":
         return CliError(f"{server} did not answer in time; raise --timeout{direct}")
@@ -81,7 +82,7 @@ def failure_of(error: "BerthError", server: str, *, embedded: bool = False) -> C
 
 
 @contextmanager
-def optional(notes: list[str], what: str) -> Iterator[None]:
+def skip_if_unavailable(notes: list[str], what: str) -> Iterator[None]:
     """Skip the rest of the `with` block if a call lacks a permission or a leader.
 
     `notes` then gets a line such as "Not shown: the queue (NO_LEADER).", where `what` is "the queue".

@@ -13,8 +13,9 @@ SHARED_NODES_REMEDY: Final = (
     "route all Pods to Berth (the chart's routing.enabled), dedicate Nodes to it, or use the extender: "
     "see docs/tasks/choose-a-setup.md"
 )
+_MIB: Final = 2**20
 _MEMORY_SHARE: Final = 0.75
-"""The alert BerthNearsItsMemoryLimit has the same threshold."""
+"""A larger share of the memory limit gets a warning. The alert BerthNearsItsMemoryLimit has the same threshold."""
 
 
 class State(Enum):
@@ -44,7 +45,7 @@ def memory_warnings(what: str, used: int, limit: int) -> Iterator[Finding]:
     `what` starts the message, as in "the server has used".
     """
     if limit and used > _MEMORY_SHARE * limit:
-        says = f"{what} {used >> 20:,} MiB, and its memory limit is {limit >> 20:,} MiB"
+        says = f"{what} {used // _MIB:,} MiB, and its memory limit is {limit // _MIB:,} MiB"
         remedy = "raise the chart's resources.limits.memory to twice that use: at the limit, every replica is killed"
         yield Finding("memory", State.WARNING, says, remedy)
 
@@ -57,5 +58,6 @@ async def print_findings(findings: AsyncIterable[Finding]) -> bool:
         state = coloured(f"{finding.state.value:<8}", _COLOURS[finding.state])
         click.echo(f"{state} {finding.check:<12} {finding.says}")
         if finding.remedy:
+            # The remedy is aligned with the message above it.
             click.echo(f"{'':<8} {'':<12} -> {finding.remedy}")
     return failed

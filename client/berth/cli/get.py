@@ -10,8 +10,8 @@ import click
 
 from berth.cli import changes, columns, options
 from berth.cli.failures import CliError
-from berth.cli.lookup import listed_kinds
-from berth.cli.printing import fields_of, print_data, print_lines, print_table
+from berth.cli.lookup import watched_kinds
+from berth.cli.printing import print_data, print_lines, print_table, to_json_dict
 from berth.cli.session import Session, now
 
 if TYPE_CHECKING:
@@ -46,17 +46,31 @@ class _Listable:
 
 
 _LISTABLES: Final = {
-    "runs": _Listable(columns.RUNS, "runs", "runs"),
-    "pods": _Listable(columns.PODS, "pods", "pods"),
-    "groups": _Listable(columns.GROUPS, "groups", "groups"),
-    "candidates": _Listable(columns.CANDIDATES, "candidates", "candidates"),
-    "nodes": _Listable(columns.NODES, "candidates", "candidates", ("names", "label_selector"), {"kind": "Pod"}),
-    "reservations": _Listable(columns.RESERVATIONS, "reservations", "reservations", ("namespace", "label_selector")),
+    "runs": _Listable(columns.RUNS, field="runs", listing="runs"),
+    "pods": _Listable(columns.PODS, field="pods", listing="pods"),
+    "groups": _Listable(columns.GROUPS, field="groups", listing="groups"),
+    "candidates": _Listable(columns.CANDIDATES, field="candidates", listing="candidates"),
+    # To the API, Nodes are the candidates for items of the kind Pod.
+    "nodes": _Listable(
+        columns.NODES,
+        field="candidates",
+        listing="candidates",
+        takes=("names", "label_selector"),
+        fixed={"kind": "Pod"},
+    ),
+    "reservations": _Listable(
+        columns.RESERVATIONS, field="reservations", listing="reservations", takes=("namespace", "label_selector")
+    ),
     "pending": _Listable(
-        columns.PENDING, "items", "pending", ("namespace", "label_selector"), {"include_unqueued": True}
+        columns.PENDING,
+        field="items",
+        listing="pending",
+        takes=("namespace", "label_selector"),
+        fixed={"include_unqueued": True},
     ),
 }
-# What each list needs from the cluster if there is no server; see `Scope.subjects`.
+# What `--cluster kubernetes` must read for each list. "pods" means the list of Pods, and "Pod" means all that is needed
+# to place a Pod, which includes the Nodes.
 _SUBJECTS: Final = {"runs": ["runs"], "pods": ["pods"], "groups": ["groups"], "candidates": ["Run"], "nodes": ["Pod"]}
 # What each list lacks if there is no server.
 _SERVER_ONLY: Final = {"reservations": "reservations", "pending": "attempts, backoff and the real order of the queue"}
@@ -75,19 +89,19 @@ _ALIASES: Final = {
 @click.command(epilog=_EXAMPLES)
 @click.argument("what", type=click.Choice([*_LISTABLES, *_ALIASES]), metavar="|".join(_LISTABLES))
 @click.argument("names", nargs=-1, metavar="[NAME]...")
-@options.namespaced
+@options.namespace_option
 @options.all_namespaces
 @click.option("-l", "--selector", default="", metavar="SELECTOR", help="Select by labels, as in app=web,tier!=db.")
 @click.option("-w", "--watch", is_flag=True, help="Keep printing the rows that change.")
 @options.output("table", "wide", "json", "yaml", "name", default="table")
 @options.no_headers
-@options.reads
+@options.pass_read_session
 def get(
     session: Session,
     what: str,
     names: tuple[str, ...],
     selector: str,
-    form: str,
+    output_format: str,
     *,
     everywhere: bool,
     watch: bool,
@@ -101,29 +115,30 @@ def get(
     what = _ALIASES.get(what, what)
     listable = _LISTABLES[what]
     _check_selection(what, names, selector)
+    # Only a server has reservations and changes, so `kubectl berth` must not read the cluster in its place.
     if watch or what == "reservations":
-        session = session.without_fallback()
+        session = session.requiring_server()
     if watch and session.cluster:
         raise click.UsageError("-w needs a server: --cluster reads the cluster once")
-    session = session.about(*_SUBJECTS.get(what, ()))
+    session = session.with_scope(*_SUBJECTS.get(what, ()))
     namespace = "" if everywhere else session.settings.namespace
     selection = {"namespace": namespace, "names": names, "label_selector": selector}
     if watch:
         shown = changes.Changes(
-            listable.columns, columns.NAMES[what], form, namespaces=everywhere, headers=not no_headers
+            listable.columns, columns.NAMES[what], output_format, namespaces=everywhere, headers=not no_headers
         )
         session.follow(lambda client: _watch(client, listable, selection, shown))
         return
 
     async def ask(client: "Client") -> tuple[list[Any], datetime]:
-        if what == "pending" and "Pod" not in listed_kinds(await client.server_info()):
+        if what == "pending" and "Pod" not in watched_kinds(await client.server_info()):
             click.echo("note: Pods are left out, because this server does not watch them", err=True)
         return await _ask(client, listable, selection)
 
     rows, moment = session.call(ask)
     if what in _SERVER_ONLY:
         session.note_server_only(_SERVER_ONLY[what])
-    _print_rows(what, rows, names, moment, form, namespace, headers=not no_headers)
+    _print_rows(what, rows, names, moment, output_format, namespace, headers=not no_headers)
 
 
 def _check_selection(what: str, names: Sequence[str], selector: str) -> None:
@@ -134,21 +149,34 @@ def _check_selection(what: str, names: Sequence[str], selector: str) -> None:
 
 
 def _print_rows(
-    what: str, rows: list[Any], names: Sequence[str], moment: datetime, form: str, namespace: str, *, headers: bool
+    what: str,
+    rows: list[Any],
+    names: Sequence[str],
+    moment: datetime,
+    output_format: str,
+    namespace: str,
+    *,
+    headers: bool,
 ) -> None:
     """Print the rows, and then raise CliError if a name has no row. An empty `namespace` means all namespaces."""
     listable = _LISTABLES[what]
     in_namespace = f" in namespace {namespace}" if namespace else ""
+    kind_and_name = columns.NAMES[what]
+
+    def name_of(row: Any) -> str:
+        _, _, name = kind_and_name(row).partition("/")
+        return name
+
     if names:  # an older server ignores `names` and returns all rows
-        rows = [row for row in rows if columns.NAMES[what](row).partition("/")[2] in names]
-    listed_names = {columns.NAMES[what](row).partition("/")[2] for row in rows}
-    if form in ("json", "yaml"):
-        print_data({listable.field: [fields_of(row) for row in rows]}, form)
-    elif form == "name":
-        print_lines(columns.NAMES[what](row) for row in rows)
-    elif rows or not names:
+        rows = [row for row in rows if name_of(row) in names]
+    listed_names = {name_of(row) for row in rows}
+    if output_format in ("json", "yaml"):
+        print_data({listable.field: [to_json_dict(row) for row in rows]}, output_format)
+    elif output_format == "name":
+        print_lines(kind_and_name(row) for row in rows)
+    elif rows or not names:  # if no name has a row, the error below says so
         where = in_namespace if "namespace" in listable.takes else ""
-        table = columns.table_of(listable.columns, rows, moment, wide=form == "wide", namespaces=not namespace)
+        table = columns.table_of(listable.columns, rows, moment, wide=output_format == "wide", namespaces=not namespace)
         print_table(table, f"No {what} found{where}.", headers=headers)
     missing = [name for name in names if name not in listed_names]
     if missing:
@@ -161,7 +189,8 @@ async def _ask(client: "Client", listable: _Listable, selection: Mapping[str, ob
 
     async def all_rows() -> list[Any]:
         arguments = {name: selection[name] for name in listable.takes}
-        return [row async for row in getattr(listing, listable.listing)(client, **arguments, **listable.fixed or {})]
+        list_rows = getattr(listing, listable.listing)
+        return [row async for row in list_rows(client, **arguments, **(listable.fixed or {}))]
 
     rows, moment = await asyncio.gather(all_rows(), now(client))
     return rows, moment

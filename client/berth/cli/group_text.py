@@ -85,7 +85,8 @@ def needs(root: pb.GroupResult, subject: str = "") -> str:
     minimum = counted(root.minimum, "member" if root.kind == "PodGroup" else "group")
     within = f" in one {_level(root)}" if root.topology_key else ""
     counts = f"{counted(root.pending)} waiting, {root.scheduled} scheduled"
-    return f"{subject or f'{root.kind} {root.namespace}/{root.name}'} needs {minimum}{within}: {counts}"
+    subject = subject or f"{root.kind} {root.namespace}/{root.name}"
+    return f"{subject} needs {minimum}{within}: {counts}"
 
 
 def caveats(plan: pb.PlanGroupResponse) -> Iterator[str]:
@@ -126,9 +127,10 @@ def _misses(root: pb.GroupResult, most: int | None) -> Iterator[str]:
     else:
         yield f"The group does not fit: {nearest.message}"
     obstacle = _other_obstacle(root)
+    # `search` says how the search for another placement ended, if there was one.
     yield from indented(filter(None, (root.search, obstacle, *_claims_at_fault(root))))
     if obstacle:
-        return
+        return  # more capacity would not help
     # Pods get simulated remedies. A CompositePodGroup gets no hint: if the failing child fitted, the next might not.
     if root.kind == "PodGroup" and any(member.kind == "Run" for member in root.members):
         place = f" in {_domain(root, nearest.domain)}" if nearest.domain else ""
@@ -140,10 +142,13 @@ def _claims_at_fault(root: pb.GroupResult) -> Iterator[str]:
     nearest = [domain.diagnosis for domain in root.domains if domain.value == root.nearest_miss.domain]
     every_member = (member for group in groups_of(root) for member in group.members)
     members = [member.diagnosis for member in every_member if member.HasField("diagnosis")]
-    for diagnosis in (nearest or members)[:1]:
-        for reason in diagnosis.reasons:
-            if reason.plugin in _CLAIM_PLUGINS and reason.nearest_miss:
-                yield reason.nearest_miss + (f" ({reason.nearest.name})" if reason.nearest.name else "")
+    diagnoses = nearest or members
+    if not diagnoses:
+        return
+    for reason in diagnoses[0].reasons:
+        # For these plugins, the text of the nearest miss names the claim. `nearest` is the candidate that it is about.
+        if reason.plugin in _CLAIM_PLUGINS and reason.nearest_miss:
+            yield reason.nearest_miss + (f" ({reason.nearest.name})" if reason.nearest.name else "")
 
 
 def _other_obstacle(root: pb.GroupResult) -> str:
@@ -167,7 +172,8 @@ def _obstacle(plan: pb.PlanGroupResponse) -> Iterator[str]:
             return
         # Ineligible members are listed last, and count as neither scheduled nor pending.
         ineligible = group.members[group.scheduled + group.pending :]
-        first = next((member for member in group.members if member.HasField("diagnosis")), next(iter(ineligible), None))
+        rejected = [member for member in group.members if member.HasField("diagnosis")]
+        first = next(iter(rejected or ineligible), None)
         if first is not None:
             yield f"{first.kind.lower()}/{first.item.name}: {first.message}"
             return

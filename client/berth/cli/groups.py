@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 from berth.cli import group_text
 from berth.cli.failures import CliError, ServerError
 from berth.cli.options import ANY_GROUP
-from berth.cli.printing import fields_of, print_data, print_lines
+from berth.cli.printing import print_data, print_lines, to_json_dict
 from berth.cli.session import Session
 from berth.cli.verdicts import verdict_of
 from berth.client import Client
@@ -33,7 +33,7 @@ _REQUESTS: Final[dict[str, Callable[..., pb.PlanGroupRequest]]] = {
 }
 
 
-async def planned(
+async def plan_dry_run(
     client: Client, session: Session, what: Named | pb.PlanGroupRequest, profile: str
 ) -> pb.PlanGroupResponse:
     """Plan a tree as a dry run. This needs no permission to list groups. Raises ServerError UNKNOWN_ITEM."""
@@ -44,18 +44,20 @@ async def planned(
 
 async def by_name(session: Session, what: Named, ask: Callable[[pb.PlanGroupRequest], Awaitable[T]]) -> T:
     """Ask about each kind of group that the name can mean, until one exists. Raises ServerError UNKNOWN_ITEM."""
+    _, name = what
     for kind in _kinds(what):
         try:
-            return await ask(_REQUESTS[kind](what[1], namespace=session.settings.namespace))
+            return await ask(_REQUESTS[kind](name, namespace=session.settings.namespace))
         except BerthError as error:
             if error.reason != "UNKNOWN_ITEM":
                 raise
     raise _unknown(session, what)
 
 
-async def listed(client: Client, session: Session, named: Named) -> GroupSummary:
+async def look_up(client: Client, session: Session, named: Named) -> GroupSummary:
     """Return the group as it is now, with its uid. Raises ServerError UNKNOWN_ITEM."""
-    page = await client.list_groups(namespace=session.settings.namespace, names=[named[1]])
+    _, name = named
+    page = await client.list_groups(namespace=session.settings.namespace, names=[name])
     for kind in _kinds(named):
         for summary in page.groups:
             if summary.kind == kind:
@@ -63,20 +65,28 @@ async def listed(client: Client, session: Session, named: Named) -> GroupSummary
     raise _unknown(session, named)
 
 
-def show_plan(plan: pb.PlanGroupResponse, what: Named | pb.PlanGroupRequest, form: str) -> None:
+def show_plan(plan: pb.PlanGroupResponse, what: Named | pb.PlanGroupRequest, output_format: str) -> None:
     """Print where the members would go."""
+    # A group from manifests takes its kind and name from the plan.
     title = _title(what if isinstance(what, tuple) else (plan.root.kind or ANY_GROUP, plan.root.name))
     table = group_text.members_table(plan).lines() if plan.root.placed else ()
-    _print(plan, [f"{title}: {group_text.verdict(plan)}", *table, *group_text.caveats(plan)], form)
+    _print(plan, [f"{title}: {group_text.verdict(plan)}", *table, *group_text.caveats(plan)], output_format)
 
 
 def reserve(
-    session: Session, named: Named, *, hold: float | None, owner_token: str, profile: str, form: str, must_fit: bool
+    session: Session,
+    named: Named,
+    *,
+    hold: float | None,
+    owner_token: str,
+    profile: str,
+    output_format: str,
+    must_fit: bool,
 ) -> Verdict:
     """Reserve capacity for the tree, and return the verdict. With `must_fit`, raise CliError if it does not fit."""
 
     async def ask(client: Client) -> pb.ReserveGroupResponse:
-        group = await listed(client, session, named)
+        group = await look_up(client, session, named)
         return await client.reserve_group(group, hold=hold, owner_token=owner_token, profile=profile)
 
     answer = session.call(ask)
@@ -84,21 +94,21 @@ def reserve(
     outcome = group_text.verdict(answer.plan)
     if blocked and must_fit:
         raise CliError(f"{_title(named)}: {outcome}")
-    if answer.held:
+    if answer.held:  # the number of members that have a reservation
         verb = "renewed the hold" if answer.renewed else "reserved capacity"
         outcome = f"{verb} for {group_text.counted(answer.held)}{group_text.where(answer.plan.root)}"
-        if form == "name":
+        if output_format == "name":
             click.echo(_title(named))
-    _print(answer, [f"{_title(named)}: {outcome}"], form)
+    _print(answer, [f"{_title(named)}: {outcome}"], output_format)
     return verdict_of(answer.plan)
 
 
-def bind(session: Session, named: Named, *, owner_token: str, form: str) -> None:
+def bind(session: Session, named: Named, *, owner_token: str, output_format: str) -> None:
     """Bind the tree, reserving it first if necessary. Raises CliError unless every reserved member is bound."""
     answer = session.call(lambda client: _bound(client, session, named, owner_token))
     was_bound = all(member.bound.outcome == placement_pb.BIND_OUTCOME_ALREADY_BOUND for member in answer.members)
     count = group_text.counted(len(answer.members) - answer.failed)
-    _print(answer, [f"{_title(named)}: {count} {'already bound' if was_bound else 'bound'}"], form)
+    _print(answer, [f"{_title(named)}: {count} {'already bound' if was_bound else 'bound'}"], output_format)
     if answer.failed:
         first = next(member.failure for member in answer.members if member.HasField("failure"))
         failed = f"{answer.failed} of {group_text.counted(len(answer.members))} not bound"
@@ -109,17 +119,16 @@ def release(session: Session, named: Named, *, owner_token: str) -> None:
     """Release the reservations of the tree."""
 
     async def ask(client: Client) -> int:
-        return await client.release_group(await listed(client, session, named), owner_token=owner_token)
+        return await client.release_group(await look_up(client, session, named), owner_token=owner_token)
 
     count = session.call(ask)
-    click.echo(
-        f"{_title(named)}: {f'released {group_text.counted(count)}' if count else 'there was nothing to release'}"
-    )
+    outcome = f"released {group_text.counted(count)}" if count else "there was nothing to release"
+    click.echo(f"{_title(named)}: {outcome}")
 
 
 async def _bound(client: Client, session: Session, named: Named, owner_token: str) -> pb.BindGroupResponse:
     """Reserve the tree, and bind it. If an earlier bind is still in progress, go straight to BindGroup."""
-    group = await listed(client, session, named)
+    group = await look_up(client, session, named)
     try:
         plan = (await client.reserve_group(group, owner_token=owner_token)).plan
     except BerthError as error:
@@ -131,22 +140,26 @@ async def _bound(client: Client, session: Session, named: Named, owner_token: st
     return await client.bind_group(group, owner_token=owner_token)
 
 
-def _print(answer: Message, lines: Sequence[str], form: str) -> None:
-    if form == "text":
+def _print(answer: Message, lines: Sequence[str], output_format: str) -> None:
+    """Print `lines` as text, or `answer` as JSON or YAML. For `-o name`, print nothing."""
+    if output_format == "text":
         print_lines(lines)
-    elif form != "name":
-        print_data(fields_of(answer), form)
+    elif output_format != "name":
+        print_data(to_json_dict(answer), output_format)
 
 
 def _kinds(named: Named) -> list[str]:
     """Return the kinds of group that a name can mean, in the order in which they are tried."""
-    return [kind for kind in _REQUESTS if named[0] in (kind, ANY_GROUP)]
+    given_kind, _ = named
+    return [kind for kind in _REQUESTS if given_kind in (kind, ANY_GROUP)]
 
 
 def _title(named: Named) -> str:
     """Format `kind/name`, or only the kind if the name is empty."""
-    return f"{named[0].lower()}/{named[1]}".rstrip("/")
+    kind, name = named
+    return f"{kind.lower()}/{name}".rstrip("/")
 
 
 def _unknown(session: Session, named: Named) -> ServerError:
-    return ServerError("UNKNOWN_ITEM", f"there is no {named[0]} {session.settings.namespace}/{named[1]}")
+    kind, name = named
+    return ServerError("UNKNOWN_ITEM", f"there is no {kind} {session.settings.namespace}/{name}")

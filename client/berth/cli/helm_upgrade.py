@@ -40,12 +40,15 @@ class TriedUpgrade:
     cluster: str
 
 
-def read(session: Session, files: Sequence[str], kinds: str, *, force: bool) -> TriedUpgrade:
-    """Read the release, and try its objects. Raises UsageError and CliError."""
+def read(session: Session, files: Sequence[str], kinds_file: str, *, force: bool) -> TriedUpgrade:
+    """Read the release, and try its objects. Raises UsageError and CliError.
+
+    `kinds_file` is the path of --kinds, which describes custom workload kinds. `force` is Helm's --force-conflicts.
+    """
     cluster = session.kubernetes
     if cluster is None or len(files) != 1:
         raise click.UsageError(f"--helm needs one -f, and --cluster {KUBERNETES}")
-    cluster_names: list[str] = []
+    cluster_names: list[str] = []  # `try_release` appends the one name, once it has connected
     try:
         release = helm.read_release(files[0], getattr(sys.stdin, "buffer", None))
         tried = asyncio.run(
@@ -59,23 +62,36 @@ def read(session: Session, files: Sequence[str], kinds: str, *, force: bool) -> 
                 connected=cluster_names.append,
             )
         )
-        application = helm.of_upgrade(tried, release.namespace, kinds or inputs.default_kinds(os.environ))
+        application = helm.of_upgrade(tried, release.namespace, kinds_file or inputs.default_kinds(os.environ))
     except (InputError, EmbeddedError) as error:
         raise CliError(printable(str(error))) from None
     # Helm's output does not show whether --force-replace was given. With server-side apply, the flag is not allowed.
-    if release.version > 1 and not release.is_server_side:
+    is_upgrade = release.version > 1
+    if is_upgrade and not release.is_server_side:
         click.echo("note: the answer is for an upgrade without --force-replace (--force in Helm 3)", err=True)
+    _print_notes(tried)
+    inputs.print_remarks(application)
+    return TriedUpgrade(
+        application=inputs.with_requested_tolerations(application),
+        refused=[_refused(resource) for resource in tried if resource.refusal],
+        dropped=helm.dropped_obstacles(tried),
+        cluster="".join(cluster_names),
+    )
+
+
+def _print_notes(tried: Sequence[helm.TriedObject]) -> None:
+    """Print what the dry runs have shown besides refusals. Objects with the same note share a line."""
+    # `note` says why a dry run could not validate the object.
     for note in dict.fromkeys(resource.note for resource in tried if resource.note):
         titles = ", ".join(resource.title for resource in tried if resource.note == note)
         click.echo(printable(f"note: could not validate {titles}: {note}"), err=True)
     for resource in tried:
         for remark in resource.remarks:
             click.echo(printable(f"note: {resource.title}: the API server warns: {remark}"), err=True)
+    # `notes` are further things that the user should know, although nothing suggests that the upgrade fails.
     for note in dict.fromkeys(note for resource in tried for note in resource.notes):
         titles = ", ".join(resource.title for resource in tried if note in resource.notes)
         click.echo(printable(f"note: {titles}: {note}"), err=True)
-    refused = [_refused(resource) for resource in tried if resource.refusal]
-    return TriedUpgrade(inputs.announced(application), refused, helm.dropped_obstacles(tried), "".join(cluster_names))
 
 
 def _refused(tried: helm.TriedObject) -> SimulationResult:

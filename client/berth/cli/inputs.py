@@ -14,7 +14,7 @@ import click
 from berth.cli.failures import UNCERTAIN, UNSCHEDULABLE, CliError, ServerError
 from berth.cli.session import Session
 from berth.cli.settings import config_path
-from berth.cli.table import printable, some
+from berth.cli.table import abridged_list, printable
 from berth.cli.terminal import HAS_WARNED
 
 if TYPE_CHECKING:
@@ -26,18 +26,21 @@ F = TypeVar("F", bound=Callable[..., Any])
 TOLERATE: Final = "--tolerate-extended-resources"
 
 
-def workload_options(command: F) -> F:
-    """Add -f and the options that say how to read its files."""
+def manifest_options(command: F) -> F:
+    """Add -f and the options that say how to read its files. The command gets `files`, `kinds_file` and `strict`."""
     for option in (
         click.option("--strict", is_flag=True, help="Exit with 4 on a caveat or a warning."),
         click.option(
             TOLERATE,
             is_flag=True,
             expose_value=False,
+            # The command does not get this flag. `with_requested_tolerations` reads it from the context.
             callback=lambda context, _, value: context.meta.update({TOLERATE: value}),
             help="Let Pods with GPUs tolerate the GPU taint, as many managed clusters do.",
         ),
-        click.option("--kinds", default="", metavar="FILE", help="Descriptions of your own workload kinds."),
+        click.option(
+            "--kinds", "kinds_file", default="", metavar="FILE", help="Descriptions of your own workload kinds."
+        ),
         click.option("-R", "--recursive", is_flag=True, expose_value=False, help="Read subdirectories (the default)."),
         click.option(
             "-f", "--filename", "files", multiple=True, metavar="FILE|DIR|-", help="Manifests to place. Repeatable."
@@ -47,35 +50,40 @@ def workload_options(command: F) -> F:
     return command
 
 
-def application_of(session: Session, files: Sequence[str], kinds: str, *, required: bool = True) -> "Application":
+def read_manifests(session: Session, files: Sequence[str], kinds_file: str, *, required: bool = True) -> "Application":
     """Read the files, and print the warnings and the count of skipped objects. Raises CliError.
 
-    `kinds` is the path of --kinds, or empty. With `required`, files that contain nothing to place are an error.
+    `kinds_file` is the path of --kinds, or empty. With `required`, files that contain nothing to place are an error.
     """
     from berth import application  # noqa: PLC0415 - imports protobuf and yaml
 
     if not files:
         return application.Application()
-    kinds = kinds or default_kinds(os.environ)
+    kinds_file = kinds_file or default_kinds(os.environ)
     stdin = getattr(sys.stdin, "buffer", None)
     try:
-        parsed = application.read(*files, namespace=session.settings.namespace, kinds=kinds, stdin=stdin)
+        parsed = application.read(*files, namespace=session.settings.namespace, kinds=kinds_file, stdin=stdin)
     except application.InputError as error:
         raise CliError(str(error)) from None
-    parsed = announced(parsed)
+    print_remarks(parsed)
+    parsed = with_requested_tolerations(parsed)
     if required and not parsed.entries:
         raise CliError(f"{', '.join(files)}: found no objects to place")
     return parsed
 
 
-def announced(parsed: "Application") -> "Application":
-    """Print the warnings and the count of skipped objects. Apply --tolerate-extended-resources, if it was given."""
+def print_remarks(parsed: "Application") -> None:
+    """Print the warnings and the count of skipped objects."""
     for warning in parsed.warnings:
         click.echo(f"warning: {warning}", err=True)
     if total := parsed.skipped.total():
-        counts = some([f"{count} {kind}" for kind, count in parsed.skipped.most_common()], 100)
+        counts = abridged_list([f"{count} {kind}" for kind, count in parsed.skipped.most_common()], 100)
         what = "object that needs" if total == 1 else "objects that need"
         click.echo(printable(f"note: skipped {total} {what} no capacity: {counts}"), err=True)
+
+
+def with_requested_tolerations(parsed: "Application") -> "Application":
+    """Apply --tolerate-extended-resources, if it was given."""
     return parsed.tolerating_extended_resources() if click.get_current_context().meta.get(TOLERATE) else parsed
 
 
@@ -85,16 +93,17 @@ def default_kinds(environment: Mapping[str, str]) -> str:
     return str(usual) if usual.is_file() else ""
 
 
-def located(application: "Application", error: "BerthError", first_step: int = 0) -> CliError:
+def with_file_and_line(application: "Application", error: "BerthError", first_step: int = 0) -> CliError:
     """Convert an error about the request into one that names the file, the line and the object.
 
     `first_step` is the number of steps in the request that precede those of the manifests.
     """
     if error.violations:
         first = error.violations[0]
-        others = len(error.violations) - 1
+        count = len(error.violations)
+        # The message is empty if the field does not come from a manifest.
         if message := application.located(first.field, f"{first.description}.", first_step):
-            several = f"{others + 1} fields are wrong; the first is " if others else ""
+            several = f"{count} fields are wrong; the first is " if count > 1 else ""
             return CliError(printable(" ".join(f"{several}{message}".split())))
     return ServerError(error.reason or error.code.name, printable(" ".join(error.message.split())))
 
@@ -102,7 +111,7 @@ def located(application: "Application", error: "BerthError", first_step: int = 0
 def warn_of_invalid_fields(application: "Application", verdicts: Sequence["Verdict"]) -> None:
     """Print the file and line of each invalid field. `verdicts` has the verdict on each step."""
     for line in application.invalid_fields(verdicts):
-        if line not in application.warnings:
+        if line not in application.warnings:  # those were printed when the files were read
             click.echo(f"warning: {line}", err=True)
 
 
@@ -114,7 +123,9 @@ def warn_of_refusal(name: str, verdict: "Verdict") -> None:
         click.echo(printable(f"warning: {name}: {verdict.message}"), err=True)
 
 
-def finish(verdict: "Verdict", data: Any, application: "Application", *, exit_code: bool, strict: bool) -> None:
+def exit_if_flags_ask(
+    verdict: "Verdict", data: Any, application: "Application", *, exit_code: bool, strict: bool
+) -> None:
     """Exit with 3 for --exit-code if the subject would not be placed, or with 4 for --strict if anything is in doubt.
 
     Otherwise return. `data` is the answer as JSON, which is searched for caveats.
@@ -123,6 +134,7 @@ def finish(verdict: "Verdict", data: Any, application: "Application", *, exit_co
 
     if exit_code and is_negative(verdict):
         raise click.exceptions.Exit(UNSCHEDULABLE)
+    # HAS_WARNED is set if reading the files of --cluster has printed a warning.
     has_warnings = application.warnings or click.get_current_context().meta.get(HAS_WARNED)
     if strict and (has_warnings or verdict.invalid_fields or _has_caveats(data)):
         raise click.exceptions.Exit(UNCERTAIN)
@@ -131,8 +143,8 @@ def finish(verdict: "Verdict", data: Any, application: "Application", *, exit_co
 def _has_caveats(data: Any) -> bool:
     """Whether any object in the JSON, at any depth, has caveats or invalid fields, or is marked as incomplete."""
     if isinstance(data, dict):
-        is_partial = (
-            isinstance(data.get("caveats") or data.get("invalidFields"), list) or data.get("incomplete") is True
-        )
-        return is_partial or any(map(_has_caveats, data.values()))
+        # The types are checked because a map, such as that of labels, may have the same keys.
+        lists_doubts = isinstance(data.get("caveats") or data.get("invalidFields"), list)
+        is_incomplete = data.get("incomplete") is True
+        return lists_doubts or is_incomplete or any(map(_has_caveats, data.values()))
     return isinstance(data, list) and any(map(_has_caveats, data))

@@ -23,6 +23,7 @@ _WITHOUT_CANDIDATE: Final = (OTHER_SCHEDULER, "SchedulingGated", "SchedulerSilen
 """Reasons for which an item waits although it fits. Their messages do not name the candidate, so a line is added."""
 _INCOMPLETE: Final = "The search for remedies reached its limit."
 _CANDIDATE: Final = {"Pod": "node"}
+"""The word for a candidate, by the kind of item. Any other kind gets "runtime pod"."""
 _EXPLAINED: Final = ("", "Unschedulable", "NotJudged", "NotEligible", "ReservedForOther", "RetryDelay")
 """The queue's reasons for a wait that the rest of the answer already covers."""
 _CONTESTED: Final = "PreemptionContested"
@@ -42,11 +43,13 @@ def paragraph(
     diagnosis = answer.plan.diagnosis
     outcome = outcomes.outcome(answer.plan)
     held = outcome.reservation if isinstance(outcome, outcomes.Fits | outcomes.Unschedulable) else None
+    # Rejections are shown only if there were candidates, and the item has no place reserved.
     rejected = isinstance(outcome, outcomes.Unschedulable) and held is None and diagnosis.considered > 0
     has_cause = answer.HasField("cause")
     if has_cause:
         yield from cause(answer, name)
     elif not rejected or answer.reason != diagnosis.reasons[0].reason:
+        # The headline is left out if the first of the rejections below would repeat it.
         yield headline(answer)
     yield from reports(answer, name)
     if held is not None:
@@ -56,8 +59,11 @@ def paragraph(
     # A caller who may not list Nodes gets no nearest Node and no facts, so only the counts can be shown.
     if rejected and not (has_cause and answer.HasField("nearest")):
         yield from _rejections(answer)
-    yield from advice(answer, namespace) if has_cause else remedies(answer.would_fit_if)
-    yield from answer.cause.others
+    if has_cause:
+        yield from advice(answer, namespace)
+    else:
+        yield from remedies(answer.would_fit_if)
+    yield from answer.cause.others  # sentences that count the Nodes which are ruled out for other reasons
     yield from preemption
     yield from _expected_start(answer)
     if isinstance(outcome, outcomes.Unschedulable) and outcome.group:
@@ -86,6 +92,7 @@ def _rejections(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
 def _expected_start(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
     if answer.HasField("expected_start"):
         start = answer.expected_start
+        # This gives "in 5m to 10m", or just "in 5m" if both ends are the same.
         ends = dict.fromkeys(span(moment.seconds - answer.now.seconds) for moment in (start.earliest, start.latest))
         yield f"Expected start: in {' to '.join(ends)}, if {start.assumption}."
 
@@ -155,7 +162,7 @@ def caveat(text: str) -> str:
 
 def status(answer: "inspection_pb.ExplainResponse", preemption: Sequence[str] = ()) -> Iterator[str]:
     """Yield an existing item's phase, age and queue position, and a note if the server's cluster state is stale."""
-    if answer.phase:
+    if answer.phase:  # a manifest has no phase
         parts = [answer.phase]
         if answer.HasField("created_at"):
             parts.append(f"created {span(answer.now.seconds - answer.created_at.seconds)} ago")
@@ -172,13 +179,15 @@ def _wait(answer: "inspection_pb.ExplainResponse", preemption: Sequence[str]) ->
     """Yield what holds the item back in the queue, unless the cause above has said so."""
     item = answer.queue.item
     now = answer.now.seconds
-    if item.wait_reason in (*_EXPLAINED, answer.reason) or item.message in answer.message:
+    is_reason_covered = item.wait_reason in (*_EXPLAINED, answer.reason)
+    if is_reason_covered or item.message in answer.message:
         return
     # A 0.2.0 server has only the whole message. For a preemptor, that message also repeats the rejections.
     detail = (answer.queue.wait_detail or item.message).removesuffix(".")
     again = f" Next check within {span(max(item.wait_until.seconds - now, 1))}." if item.HasField("wait_until") else ""
     # A preview of preemption says the same as the queue about a place that another scheduler contests.
-    is_shown = any(item.wait_reason == _CONTESTED or detail in line for line in preemption)
+    is_contest_shown = bool(preemption) and item.wait_reason == _CONTESTED
+    is_shown = is_contest_shown or any(detail in line for line in preemption)
     yield f"Waiting ({item.wait_reason}).{again}" if is_shown else f"Waiting ({item.wait_reason}): {detail}.{again}"
 
 
@@ -187,9 +196,10 @@ def _queued(queue: "inspection_pb.QueuePlace", pool: "pb.Pool") -> Iterator[str]
     from berth.v1 import inspection_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
     item = queue.item
-    attempts = item.attempts + item.errors
+    attempts = item.attempts + item.errors  # `item.attempts` counts only those that ended as unschedulable
     yield f"attempt {attempts}" if attempts else "not tried yet"
     wait = f" for another {span(item.backoff_left.seconds)}" if item.backoff_left.seconds else ""
+    # Positions start at 1. `queue.of` counts the entries in the item's state, and `pool_of` those also in its pool.
     match item.state:
         case messages.PENDING_STATE_IN_FLIGHT:
             yield "being tried now"
@@ -200,7 +210,7 @@ def _queued(queue: "inspection_pb.QueuePlace", pool: "pb.Pool") -> Iterator[str]
         case messages.PENDING_STATE_ACTIVE:
             yield f"position {item.position} of {queue.of} in the queue"
         case _ if 0 < item.pool_position <= queue.pool_of:
-            # Count only the item's rivals. Twelve Runs that wait for Runtime Pods do not delay a Pod.
+            # Count only the items of the same pool. Twelve Runs that wait for Runtime Pods do not delay a Pod.
             wanted = f"runtime {pool.runtime}" if pool.runtime else "a Node"
             yield f"position {item.pool_position} of {queue.pool_of} waiting for {wanted}"
         case _:

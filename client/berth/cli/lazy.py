@@ -64,7 +64,7 @@ class LazyGroup(click.Group):
         try:
             return super().__call__(*arguments, **named)
         finally:
-            gc.freeze()
+            gc.freeze()  # the collection at exit then skips all objects
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Move the connection options that precede the verb behind it, where they are declared."""
@@ -75,12 +75,14 @@ class LazyGroup(click.Group):
             if rest[0] in VERBOSE_FLAGS:
                 before_verb.append(rest.pop(0))
             elif rest[0].partition("=")[0] in _GLOBAL:
-                length = 1 if "=" in rest[0] else 2
+                length = 1 if "=" in rest[0] else 2  # `--server=a:1` is one word, and `--server a:1` two
                 moved += rest[:length]
                 del rest[:length]
             else:
                 break
-        return super().parse_args(ctx, [*before_verb, *rest[:1], *moved, *rest[1:]])
+        verb = rest[:1]
+        after_verb = rest[1:]
+        return super().parse_args(ctx, [*before_verb, *verb, *moved, *after_verb])
 
     @override
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -90,7 +92,8 @@ class LazyGroup(click.Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in self._verbs:
             return None
-        module, _, attribute = self._verbs[cmd_name][0].partition(":")
+        path, _help = self._verbs[cmd_name]
+        module, _, attribute = path.partition(":")
         command: click.Command = getattr(import_module(module), attribute)
         return _with_examples_for(ctx, command)
 
@@ -98,7 +101,8 @@ class LazyGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        if args[0] not in self._verbs and not args[0].startswith("-") and not ctx.resilient_parsing:
+        is_unknown_verb = args[0] not in self._verbs and not args[0].startswith("-")
+        if is_unknown_verb and not ctx.resilient_parsing:  # click parses resiliently for shell completion
             similar = get_close_matches(args[0].lower(), self._verbs, n=2)
             guess = f" Did you mean {' or '.join(map(repr, similar))}?" if similar else ""
             raise click.UsageError(f"No such command {args[0]!r}.{guess}", ctx)

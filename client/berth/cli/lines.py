@@ -26,7 +26,7 @@ class Line(str):  # noqa: SLOT000 - a subclass of str cannot have slots that hol
     Attributes:
         text: The words, without indentation, bullet or hint.
         depth: The level of indentation.
-        role: What the line, and those below it, are about.
+        role: What the line, and those below it, are about. The web pages style a line by its role.
         counted: The facts of a line that is a row in a table of rejections.
     """
 
@@ -58,7 +58,8 @@ def indented(lines: Iterable[str]) -> list[Line]:
     for line in map(as_line, lines):
         # This bypasses `Line.__new__`, which would make the indentation part of `text`.
         moved = str.__new__(Line, f"  {line}")
-        vars(moved).update(vars(line), depth=line.depth + 1)
+        vars(moved).update(vars(line))
+        moved.depth = line.depth + 1
         deeper.append(moved)
     return deeper
 

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-async def first_kind(
+async def try_each_kind(
     client: "Client",
     session: Session,
     name: str,
@@ -33,7 +33,7 @@ async def first_kind(
     """
     from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
-    doubt = ""
+    doubt = ""  # the first sentence in which the server says why the object may exist all the same
     for kind in (*kinds, *workloads):
         try:
             return await ask(kind)
@@ -45,12 +45,15 @@ async def first_kind(
                 raise
             if isinstance(error, ServerError):
                 doubt = doubt or error.doubt
-    listed = listed_kinds(await client.server_info())
+    listed = watched_kinds(await client.server_info())
     # Name only the kinds that the server watches: "there is no Pod or workload web".
-    nouns = [kind for kind in kinds if ("PodGroup" if kind == ANY_GROUP else kind) in listed] or list(kinds)
+    if "PodGroup" in listed:
+        listed.add(ANY_GROUP)
+    nouns = [kind for kind in kinds if kind in listed] or list(kinds)
     if workloads and "Pod" in listed:
         nouns.append("workload")
-    either = " or ".join(filter(None, (", ".join(nouns[:-1]), nouns[-1])))
+    *others, last = nouns
+    either = f"{', '.join(others)} or {last}" if others else last
     unseen = f" {doubt}".rstrip() if "Pod" in listed else " This server does not watch Pods."
     raise ServerError("UNKNOWN_ITEM", f"there is no {either} {name} in namespace {session.settings.namespace}.{unseen}")
 
@@ -60,17 +63,20 @@ async def means_node(client: "Client", session: Session, name: str) -> bool:
     from berth.errors import PermissionDeniedError  # noqa: PLC0415 - imports gRPC
 
     try:
-        listed = listed_kinds(await client.server_info())
+        listed = watched_kinds(await client.server_info())
         if "Run" in listed and (await client.list_runs(namespace=session.settings.namespace, names=[name])).runs:
             return False
+        # Nodes are the candidates for items of the kind Pod.
         return "Pod" in listed and bool((await client.list_candidates(kind="Pod", names=[name])).candidates)
     except PermissionDeniedError:
         return False  # a caller may have the right to simulate, and none to list
 
 
-def listed_kinds(info: "GetServerInfoResponse") -> set[str]:
+def watched_kinds(info: "GetServerInfoResponse") -> set[str]:
     """Return the kinds that the server can be asked about. Watching only Runtime Pods does not count for Pods."""
+    # The server has a view of each kind that it wants to watch. `absent` says why it cannot list that kind.
     kinds = {view.kind for view in info.views if not view.absent}
+    # Only a server that watches all Pods counts them.
     return kinds if "pods" in info.counts else kinds - {"Pod"}
 
 
@@ -79,7 +85,7 @@ async def with_uid(client: "Client", item: "pb.Item") -> "pb.Item":
 
     A CLI user means whichever object currently has the name, so that object's UID is used.
     """
-    kind = item.WhichOneof("item") or ""
+    kind = item.WhichOneof("item") or ""  # "pod" or "run"
     key = getattr(item, kind)
     if key.uid:
         return item
@@ -95,6 +101,7 @@ async def with_uid(client: "Client", item: "pb.Item") -> "pb.Item":
 
 async def candidate_for(client: "Client", item: "pb.Item", name: str) -> "pb.CandidateRef":
     """Return the name and UID of a Node or Runtime Pod for the item. Raises ServerError UNKNOWN_CANDIDATE."""
+    # Score returns a row with the UID of each named candidate, even if the item does not fit there.
     answer = await client.score(item, candidates=[name])
     for row in answer.rows:
         if row.candidate.name == name:

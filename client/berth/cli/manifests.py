@@ -7,7 +7,7 @@ Simulate. For example, a Deployment of 3 replicas may not fit although its first
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from berth.cli.printing import fields_of
+from berth.cli.printing import to_json_dict
 
 if TYPE_CHECKING:
     from berth.application import Application
@@ -28,7 +28,17 @@ def single_items(application: "Application") -> "list[pb.Item] | None":
     if application.applied or any(entry.origin.translated for entry in application.entries):
         return None
     items = [manifest(entry.manifest) for entry in application.entries]
-    return None if len(application.workloads) > 1 and tree_of(items) else items
+    has_group_and_more = len(application.workloads) > 1 and tree_in_manifests(items) is not None
+    return None if has_group_and_more else items
+
+
+def only_item_or_tree(application: "Application") -> "pb.Item | PlanGroupRequest | None":
+    """Return the Pod, Run or tree of groups that the manifests describe, or None unless they are just one of these."""
+    items = single_items(application) if len(application.workloads) == 1 else None
+    if not items:
+        return None
+    tree = tree_in_manifests(items)
+    return items[0] if tree is None else tree
 
 
 def needs_simulation(application: "Application") -> bool:
@@ -36,11 +46,16 @@ def needs_simulation(application: "Application") -> bool:
     from berth.application.values import get, pod_count  # noqa: PLC0415 - imports yaml
 
     items = single_items(application)
-    if items is None or application.left_out or any(entry.origin.caveats for entry in application.entries):
+    if items is None:
         return True
-    if tree_of(items) is not None:
+    # Only the report of a simulation shows the objects that were skipped although they may create Pods, and the
+    # caveats that came up when the files were read.
+    if application.left_out or any(entry.origin.caveats for entry in application.entries):
+        return True
+    if tree_in_manifests(items) is not None:
         return False
     bodies = (entry.manifest for entry in application.entries)
+    # A DaemonSet has a Pod on each Node, and the Pod of a StatefulSet may need claims that do not exist yet.
     return any(
         body["kind"] == "DaemonSet" or pod_count(body) != 1 or get(body, "spec", "volumeClaimTemplates")
         for body in bodies
@@ -48,14 +63,19 @@ def needs_simulation(application: "Application") -> bool:
 
 
 def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[str, Any]") -> list[str]:
-    """Return the resource types that a query about these objects must read, as arguments for `Session.about`."""
+    """Return what `--cluster kubernetes` must read to answer about these objects, for `Session.with_scope`.
+
+    "Pod", "Run" and "members" stand for all that is needed to place a Pod, a Run or the members of a group. "groups"
+    stands for the list of groups.
+    """
     from berth.v1.resources_pb2 import Item  # noqa: PLC0415 - imports protobuf
 
     subjects = []
     for subject in asked:
         # A tuple is a kind and a name, and a Mapping is a manifest. What is no Item either is a PlanGroupRequest.
         if isinstance(subject, tuple):
-            subjects += [subject[0]] if subject[0] in _ITEMS else ["groups", "members"]
+            kind, _ = subject
+            subjects += [kind] if kind in _ITEMS else ["groups", "members"]
         elif isinstance(subject, Mapping) and _defines_group(subject):
             subjects.append("members")
         elif isinstance(subject, Mapping):
@@ -64,13 +84,13 @@ def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[
         elif not isinstance(subject, Item):
             subjects.append("members")
         elif subject.HasField("manifest"):
-            subjects += subjects_of(fields_of(subject.manifest))
+            subjects += subjects_of(to_json_dict(subject.manifest))
         else:
             subjects.append("Pod" if subject.HasField("pod") else "Run")
     return subjects
 
 
-def tree_of(items: "list[pb.Item]") -> "PlanGroupRequest | None":
+def tree_in_manifests(items: "list[pb.Item]") -> "PlanGroupRequest | None":
     """Return a request to plan the manifests as one tree of groups, or None if they define no group.
 
     A group is defined by a PodGroup, a CompositePodGroup, a Job or CronJob that sets the Job's spec.scheduling, or
@@ -78,13 +98,14 @@ def tree_of(items: "list[pb.Item]") -> "PlanGroupRequest | None":
     """
     from berth.items import inline_group  # noqa: PLC0415 - imports protobuf
 
-    bodies = [fields_of(item.manifest) for item in items]
+    bodies = [to_json_dict(item.manifest) for item in items]
     return inline_group(*bodies) if any(map(_defines_group, bodies)) else None
 
 
 def _defines_group(body: Any) -> bool:
     from berth.application.values import has_berth_gang  # noqa: PLC0415 - imports yaml
 
+    # In a pattern, `{}` matches any mapping.
     match body:
         case {"kind": "PodGroup" | "CompositePodGroup"} | {"kind": "Job", "spec": {"scheduling": {}}}:
             return True
@@ -95,7 +116,7 @@ def _defines_group(body: Any) -> bool:
 
 def name_of(item: "pb.Item", number: int = 1) -> str:
     """Return `kind/name`. A manifest without a name gets its `number` in the input."""
-    kind = item.WhichOneof("item") or ""
+    kind = item.WhichOneof("item") or ""  # "pod", "run" or "manifest"
     if kind != "manifest":
         return f"{kind}/{getattr(item, kind).name}"
     content = item.manifest.fields

@@ -19,7 +19,10 @@ TOTAL: Final = "TOTAL"
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """One cell. `share` is the length of a score's bar, from 0 to 1, and None for a filter result."""
+    """One cell, with two fields that only the web pages show.
+
+    `detail` explains the text. `share` is the length of a score's bar, from 0 to 1, and None for a filter result.
+    """
 
     text: str
     detail: str = ""
@@ -56,27 +59,28 @@ def matrices(matrix: "inspection_pb.Matrix", kind: str, *, wide: bool) -> Iterat
     build = partial(_matrix, wide=wide)
     if matrix.rows:
         verdicts = {plugin: [_filter_cell(row, plugin, kind) for row in matrix.rows] for plugin in matrix.filters}
-        yield build("Filters", matrix.rows, verdicts, PASSES)
+        yield build("Filters", matrix.rows, verdicts, idle=PASSES)
     feasible = [row for row in matrix.rows if not row.rejections]
     if not feasible:
         return
+    # The scores of a row are in the order of the plugin names in `matrix.scores`.
     scores = {plugin: [row.scores[number] for row in feasible] for number, plugin in enumerate(matrix.scores)}
     # Raw scores have no common unit or direction, so the bar shows the normalized score.
     raw = {
         plugin: [Cell(str(score.raw), share=score.normalized / 100) for score in plugin_scores]
         for plugin, plugin_scores in scores.items()
     }
-    yield build("Raw scores", feasible, raw, "0")
-    best = max(row.total for row in feasible) or 1
+    yield build("Raw scores", feasible, raw, idle="0")
+    best = max(row.total for row in feasible) or 1  # the best total gets a full bar; 1 avoids a division by 0
     weighted = {
         plugin: [
-            Cell(str(score.weighted), f"{score.normalized} x {score.weight}", score.weighted / best)
+            Cell(str(score.weighted), detail=f"{score.normalized} x {score.weight}", share=score.weighted / best)
             for score in plugin_scores
         ]
         for plugin, plugin_scores in scores.items()
     }
     weighted[TOTAL] = [Cell(str(row.total), share=row.total / best) for row in feasible]
-    yield build("Weighted scores", feasible, weighted, "0")
+    yield build("Weighted scores", feasible, weighted, idle="0")
 
 
 def _matrix(

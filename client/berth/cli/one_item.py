@@ -11,12 +11,12 @@ import click
 
 from berth.cli import inputs
 from berth.cli.failures import CliError
-from berth.cli.lookup import first_kind
+from berth.cli.lookup import try_each_kind
 from berth.cli.manifests import name_of, subjects_of
 from berth.cli.options import ANY_KIND
-from berth.cli.printing import fields_of
+from berth.cli.printing import to_json_dict
 from berth.cli.session import Session
-from berth.cli.table import some
+from berth.cli.table import abridged_list
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -41,15 +41,20 @@ class OneItem:
     bare_name: str = ""
 
     @classmethod
-    def of(cls, session: Session, named: tuple[str, str] | None, files: Sequence[str], kinds: str) -> "OneItem":
+    def of(cls, session: Session, named: tuple[str, str] | None, files: Sequence[str], kinds_file: str) -> "OneItem":
         """Take the named item, or one Pod or Run of the only workload in the files. Raises UsageError and CliError."""
-        if (named is None) == (not files):
+        if bool(named) == bool(files):  # both, or neither
             raise click.UsageError("name one item, or give its manifest with -f")
-        application = inputs.application_of(session, files, kinds)
-        item = _only_item(application, ", ".join(files)) if named is None else session.item(*named)
-        if named is not None and named[0] == ANY_KIND:
-            return cls(session, item, application, bare_name=named[1])
-        return cls(session.about(*subjects_of(item)), item, application)
+        application = inputs.read_manifests(session, files, kinds_file)
+        if named is None:
+            item = _only_item(application, ", ".join(files))
+        else:
+            kind, name = named
+            item = session.item_ref(kind, name)
+            if kind == ANY_KIND:
+                return cls(session, item, application, bare_name=name)
+        # The scope tells `--cluster kubernetes` what it must read.
+        return cls(session.with_scope(*subjects_of(item)), item, application)
 
     def ask(
         self,
@@ -73,24 +78,25 @@ class OneItem:
                 answer = await (self._of_any_kind(client, call) if self.bare_name else call(client))
             except InvalidArgumentError as error:
                 if not self.application.entries:
-                    raise
-                raise inputs.located(self.application, error) from None
+                    raise  # the item was named, so there is no file to point at
+                raise inputs.with_file_and_line(self.application, error) from None
+            # The verdict on a member of a group takes a plan of the whole group, which only --exit-code needs.
             if not exit_code:
-                return answer, verdict_of(answer)  # spare the evaluation of a whole group
+                return answer, verdict_of(answer)
             return answer, await verdict_of_item(client, self.item, answer, profile)
 
         answer, verdict = self.session.call(with_verdict)
         show(answer)
         inputs.warn_of_invalid_fields(self.application, [verdict])
         inputs.warn_of_refusal(name_of(self.item), verdict)
-        inputs.finish(verdict, fields_of(answer), self.application, exit_code=exit_code, strict=strict)
+        inputs.exit_if_flags_ask(verdict, to_json_dict(answer), self.application, exit_code=exit_code, strict=strict)
 
     async def _of_any_kind(self, client: "Client", call: "Callable[[Client], Awaitable[T]]") -> T:
         async def ask(kind: str) -> T:
-            self.item.CopyFrom(self.session.item(kind, self.bare_name))
+            self.item.CopyFrom(self.session.item_ref(kind, self.bare_name))
             return await call(client)
 
-        return await first_kind(client, self.session, self.bare_name, ("Run", "Pod"), ask)
+        return await try_each_kind(client, self.session, self.bare_name, ("Run", "Pod"), ask)
 
 
 def _only_item(application: "Application", files: str) -> "Item":
@@ -101,6 +107,6 @@ def _only_item(application: "Application", files: str) -> "Item":
         raise CliError(f"{files}: has {len(application.entries)} objects to place; give one, {instead}")
     if application.applied:
         # An answer that ignored these objects, such as claims, would be wrong. Only Simulate applies them.
-        kinds = some(sorted({entry.manifest["kind"] for entry in application.applied}), 100)
+        kinds = abridged_list(sorted({entry.manifest["kind"] for entry in application.applied}), 100)
         raise CliError(f"{files}: has objects that affect the placement ({kinds}); create them first, {instead}")
     return manifest(application.entries[0].manifest)

@@ -1,7 +1,7 @@
 """The options and argument parsers that several verbs share.
 
-Most verbs end their decorators with `reads` or `connected`, which turn the connection options into a `Session`. The
-parsers turn an argument such as `pod/web-1` into a kind and a name: `("Pod", "web-1")`.
+Most verbs end their decorators with `pass_read_session` or `pass_session`, which turn the connection options into a
+`Session`. The parsers turn an argument such as `pod/web-1` into a kind and a name: `("Pod", "web-1")`.
 """
 
 import os
@@ -30,6 +30,7 @@ ANY_KIND: Final = ""
 """The kind of a bare name, such as `web-1`. The command must look up what has that name."""
 ANY_GROUP: Final = "group"
 """The kind of `group/NAME`, which may be a PodGroup or a CompositePodGroup."""
+# The kind for each word that may precede the name of a group, such as "podgroups".
 GROUP_KINDS: Final = {
     prefix: kind
     for kind in (ANY_GROUP, "PodGroup", "CompositePodGroup")
@@ -56,7 +57,7 @@ def item_name(value: str) -> tuple[str, str]:
     return kind, name
 
 
-def qualified(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[str]:
+def with_kind_prefix(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[str]:
     """Turn kubectl's `KIND NAME...` into `KIND/NAME...`. Other words are returned as they are."""
     if len(words) > 1 and is_kind(words[0]) and not any("/" in word for word in words):
         return [f"{words[0]}/{name}" for name in words[1:]]
@@ -74,10 +75,13 @@ def any_item(value: str) -> tuple[str, str]:
 
 
 def one_subject(metavar: str, *, groups: bool = False) -> Callable[[F], F]:
-    """Add the optional argument `item`, which is `NAME`, `KIND/NAME` or `KIND NAME`."""
+    """Add the optional argument `item`, which is `NAME`, `KIND/NAME` or `KIND NAME`.
+
+    The command gets a pair of kind and name, or None. With `groups`, the argument may also name a group.
+    """
 
     def parse(_context: click.Context, _argument: click.Parameter, words: Sequence[str]) -> tuple[str, str] | None:
-        names = qualified(words, lambda word: is_item_kind(word) or (groups and word.lower() in GROUP_KINDS))
+        names = with_kind_prefix(words, lambda word: is_item_kind(word) or (groups and word.lower() in GROUP_KINDS))
         if len(names) > 1:
             raise click.UsageError(f"name one item, not {len(names)}")
         if not names:
@@ -104,16 +108,17 @@ def item_or_group(value: str) -> tuple[str, str]:
 
 def is_group(named: tuple[str, str]) -> bool:
     """Return whether a (kind, name) pair refers to a group."""
-    return named[0] in GROUP_KINDS.values()
+    kind, _ = named
+    return kind in GROUP_KINDS.values()
 
 
-def connected(command: F) -> F:
+def pass_session(command: F) -> F:
     """Add the connection options, and pass them to the command as one `session`. --cluster is refused."""
     return _with_session(command, is_read=False)
 
 
-def reads(command: F) -> F:
-    """Like `connected`, for a read-only command, which also accepts --cluster and --kubeconfig."""
+def pass_read_session(command: F) -> F:
+    """Like `pass_session`, for a read-only command, which also accepts --cluster and --kubeconfig."""
     return _with_session(command, is_read=True)
 
 
@@ -150,7 +155,7 @@ def _with_session(command: F, *, is_read: bool) -> F:
         as_groups: tuple[str, ...],
         **kwargs: Any,
     ) -> Any:
-        cluster = tuple(dict.fromkeys(filter(None, cluster)))
+        cluster = tuple(dict.fromkeys(filter(None, cluster)))  # without empty and repeated values
         if KUBERNETES in cluster and len(cluster) > 1:
             raise click.UsageError(f"--cluster {KUBERNETES} cannot be merged with files")
         invoked = click.get_current_context()
@@ -159,7 +164,8 @@ def _with_session(command: F, *, is_read: bool) -> F:
             flag = next(flag for flag, value in reading_flags.items() if value)
             raise click.UsageError(f"{invoked.info_name} needs a Berth server, and {flag} only reads: use --server")
         is_version = invoked.info_name == "version"
-        # `dump` has no namespace. It is about a server's own state, so it never falls back to reading the cluster.
+        # If `kubectl berth` finds no server, a read-only verb reads the cluster instead. The exception is `dump`, which
+        # is about a server's own state. It is the only such verb besides `version` that has no -n.
         may_fall_back = is_read and ("namespace" in kwargs or is_version)
         namespace = kwargs.pop("namespace", None)
         everywhere = kwargs.get("everywhere", False)
@@ -171,20 +177,28 @@ def _with_session(command: F, *, is_read: bool) -> F:
         if (config or scheduler_config) and not session.cluster:
             flag = "--config" if config else "--scheduler-config"
             raise click.UsageError(f"{flag} goes with --cluster: a server uses its own configuration")
-        return command(replace(session, more=cluster[1:], config=config, scheduler_config=scheduler_config), **kwargs)
+        return command(
+            replace(session, more_clusters=cluster[1:], config=config, scheduler_config=scheduler_config), **kwargs
+        )
 
     return wrapped  # type: ignore[return-value]  # click's decorators keep no signature
 
 
-def namespaced(command: F) -> F:
-    """Add -n. Place this decorator above `connected` or `reads`, which consume the option's value."""
+def namespace_option(command: F) -> F:
+    """Add -n. Place this decorator above `pass_session` or `pass_read_session`, which consume the option's value."""
     return click.option("-n", "--namespace", metavar="NAME", help="Namespace to use.  [default: default]")(command)
 
 
 def output(*forms: str, default: str) -> Callable[[F], F]:
     """Add -o with the given output formats."""
     return click.option(
-        "-o", "--output", "form", type=click.Choice(forms), default=default, show_default=True, help="Output format."
+        "-o",
+        "--output",
+        "output_format",
+        type=click.Choice(forms),
+        default=default,
+        show_default=True,
+        help="Output format.",
     )
 
 

@@ -18,7 +18,7 @@ from berth.cli.all_clear import all_clear
 from berth.cli.group_text import counted
 from berth.cli.item_text import caveat, nearest, paragraph, remedies, remedy_verb
 from berth.cli.lines import Line, as_line, indented
-from berth.cli.table import printable, some
+from berth.cli.table import abridged_list, printable
 from berth.cli.terminal import coloured
 from berth.durations import span
 
@@ -35,13 +35,18 @@ def of_workload(
     answer: "pb.ExplainPendingResponse", preemptions: Sequence[Sequence[str]], title: str, *, namespaces: bool
 ) -> Iterator[str]:
     """Yield the counts and the state of a workload, and then for each cause the answer about one Pod."""
-    if answer.selected or answer.workload.summary or answer.workload.facts or not answer.stalled:
+    # `selected` counts the workload's Pods. With nothing to count, the line of a stalled entry says it all.
+    has_counts = answer.selected or answer.workload.summary or answer.workload.facts
+    if has_counts or not answer.stalled:
         yield Line(f"{title.lower()}: {_counts(answer)}")
     yield from indented(answer.workload.facts)
     yield from stalled(answer, namespaces=namespaces)
+    # The causes of unready and restarted Pods come last, and get None as their `preemption`.
     for cause, preemption in zip_longest(_all_causes(answer), preemptions):
         example = cause.items[0]
-        yield from ("", f"In namespace {example.namespace}:") if namespaces else ("",)
+        yield ""
+        if namespaces:
+            yield f"In namespace {example.namespace}:"
         yield from map(as_line, paragraph(cause.example, preemption or (), example.name, example.namespace))
         if cause.count > 1:
             yield f"{counted(cause.count, cause.kind)} have this cause."
@@ -100,6 +105,7 @@ def overview(
         count = counted(len(answer.restarted_causes), "cause")
         head = f"{counted(answer.restarted, 'Pod')} restarted in the last hour{where}, {count}"
         sections.append([head, *_paragraphs(answer.restarted_causes, (), namespaces=not namespace)])
+    # An empty line separates the sections.
     lines = [line for section in sections for line in ("", *section)][1:]
     yield from lines or [printable(all_clear(answer, namespace, selector))]
     yield from _footnotes(answer)
@@ -137,8 +143,10 @@ def stalled(answer: "pb.ExplainPendingResponse", *, namespaces: bool) -> Iterato
     """Yield the cause of each workload that lacks Pods, and of each running Pod that waits for a resize."""
     for entry in answer.stalled:
         name = f"{entry.kind.lower()}/{entry.name}" + (f" in {entry.namespace}" if namespaces else "")
-        otherwise = "is Running" if entry.kind == "Pod" else "has no Pods"
-        state = f"lacks {entry.missing} of {counted(entry.wanted, 'Pod')}" if entry.missing else otherwise
+        if entry.missing:
+            state = f"lacks {entry.missing} of {counted(entry.wanted, 'Pod')}"
+        else:
+            state = "is Running" if entry.kind == "Pod" else "has no Pods"
         yield from advice_text.cause(f"{name} {state}", entry.cause)
         yield from indented(report_text.lines(entry.reports, f"{entry.kind.lower()}/{entry.name}", entry.cause.message))
     if left_out := answer.stalled_count - len(answer.stalled):
@@ -172,10 +180,11 @@ def _names(cause: "pb.PendingCause", *, namespaces: bool) -> Iterator[str]:
     """Yield a line of workloads for each of the first namespaces."""
     by_namespace: defaultdict[str, list[str]] = defaultdict(list)
     for workload in cause.workloads:
+        # An item without a controller is listed as its own workload, and needs no count.
         size = f" ({counted(workload.count, cause.kind)})" if workload.kind != cause.kind else ""
         by_namespace[workload.namespace].append(f"{workload.kind.lower()}/{workload.name}{size}")
     for namespace, names in list(by_namespace.items())[:_NAMESPACES]:
-        yield (f"{namespace}: " if namespaces else "") + some(names, _NAMES_WIDTH)
+        yield (f"{namespace}: " if namespaces else "") + abridged_list(names, _NAMES_WIDTH)
     if len(by_namespace) > _NAMESPACES:
         yield f"and in {counted(len(by_namespace) - _NAMESPACES, 'more namespace')}"
 
@@ -187,7 +196,7 @@ def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
     """
     example = cause.example
     lines = list(preemption)
-    if example.HasField("cause"):
+    if example.HasField("cause"):  # only a Pod has a cause that the server has worded
         lines = [*_of_pod(cause), *preemption]
         lines += map(caveat, example.plan.diagnosis.caveats if cause.unschedulable else ())
     elif cause.unschedulable and example.plan.HasField("unschedulable"):
@@ -197,7 +206,8 @@ def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
             advised = [f"It is placed with its group: see `berth why group/{group} -n {cause.items[0].namespace}`."]
         lines = [*(nearest(example) if shows_nearest else ()), *advised, *preemption]
         lines += map(caveat, example.plan.diagnosis.caveats)
-    if not lines or (cause.count == 1 and all(workload.kind == cause.kind for workload in cause.workloads)):
+    is_named_above = cause.count == 1 and all(workload.kind == cause.kind for workload in cause.workloads)
+    if not lines or is_named_above:
         return lines
     name = f"{cause.kind.lower()}/{cause.items[0].name}"
     return [f"For example, {name}:" if cause.count > 1 else f"{name}:", *indented(lines)]
@@ -207,9 +217,11 @@ def _of_pod(cause: "pb.PendingCause") -> Iterator[str]:
     """Yield the facts, the reports and the remedies for a Pod whose cause the server has worded."""
     example = cause.example
     key = cause.items[0]
-    # The summary of bound Pods names neither their Nodes nor their containers.
-    if example.cause.reason in _WITH_AMOUNTS or example.reason in ("Assigned", "Terminal", "Terminating"):
-        yield f"{example.cause.message[:1].upper()}{example.cause.message[1:].removesuffix('.')}."
+    # Add the example's own message if the summary lacks details: the request, or a bound Pod's Node and containers.
+    is_bound = example.reason in ("Assigned", "Terminal", "Terminating")
+    if example.cause.reason in _WITH_AMOUNTS or is_bound:
+        message = example.cause.message
+        yield f"{message[:1].upper()}{message[1:].removesuffix('.')}."  # as a sentence
     yield from example.cause.facts
     yield from report_text.lines(example.reports, f"pod/{key.name}", cause.summary)
     is_member = example.plan.unschedulable.group or example.plan.fits.group

@@ -17,8 +17,8 @@ import click
 from berth.cli import inputs, options
 from berth.cli.failures import CliError, ServerError
 from berth.cli.lookup import with_uid
-from berth.cli.manifests import name_of, needs_simulation, single_items, subjects_of, tree_of
-from berth.cli.printing import fields_of, print_data, print_lines
+from berth.cli.manifests import name_of, needs_simulation, single_items, subjects_of, tree_in_manifests
+from berth.cli.printing import print_data, print_lines, to_json_dict
 from berth.cli.session import Session
 
 if TYPE_CHECKING:
@@ -39,31 +39,31 @@ Examples:
   berth plan -f runs.yaml --dry-run --exit-code  check that all fit together
   berth plan group/training --dry-run            show where each member would go
 """
-_FORMS: Final = ("text", "json", "yaml", "name")
+_FORMATS: Final = ("text", "json", "yaml", "name")
 
 
 @click.command(epilog=_EXAMPLES)
 @click.argument("items", type=options.item_or_group, nargs=-1, metavar="[[run/|pod/|group/]NAME]...")
-@inputs.workload_options
-@options.namespaced
+@inputs.manifest_options  # -f, --kinds and --strict
+@options.namespace_option
 @click.option(
     "--dry-run", is_flag=True, help="Reserve nothing; plan each Run or Pod as if the earlier ones were placed."
 )
 @click.option("--hold", type=options.seconds, metavar="TIME", help="How long the reservation lasts.  [default: 30s]")
 @options.owner_token_option
 @options.profile_option
-@options.output(*_FORMS, default="text")
+@options.output(*_FORMATS, default="text")
 @options.exit_code_option
-@options.reads
+@options.pass_read_session
 def plan(
     session: Session,
     items: tuple[tuple[str, str], ...],
     files: tuple[str, ...],
-    kinds: str,
+    kinds_file: str,
     hold: float | None,
     owner_token: str,
     profile: str,
-    form: str,
+    output_format: str,
     *,
     dry_run: bool,
     exit_code: bool,
@@ -73,32 +73,42 @@ def plan(
     _check_input(items, files, dry_run=dry_run, strict=strict)
     if not dry_run:
         session = _with_server(session)
-    requested = [session.item(*item) for item in items]
-    application = inputs.application_of(session, files, kinds)
+    requested = [session.item_ref(kind, name) for kind, name in items]
+    application = inputs.read_manifests(session, files, kinds_file)
     if files:
-        requested = single_items(application) or []
+        requested = single_items(application) or []  # None if only a simulation can answer
     group = _named_group(items)
-    data: dict[str, Any] = {}
+    data: dict[str, Any] = {}  # the answer as JSON, in which --strict looks for caveats
+    # In each branch, the scope tells `--cluster kubernetes` what it must read.
     if files and (strict or needs_simulation(application)):
-        data, verdict = _simulated(session, application, requested, profile, form)
+        data, verdict = _simulated(session, application, requested, profile, output_format)
     elif group is not None and not dry_run:
         from berth.cli import groups  # noqa: PLC0415 - imports gRPC
 
-        session = session.about(*subjects_of(group))
+        session = session.with_scope(*subjects_of(group))
         verdict = groups.reserve(
-            session, group, hold=hold, owner_token=owner_token, profile=profile, form=form, must_fit=False
+            session,
+            group,
+            hold=hold,
+            owner_token=owner_token,
+            profile=profile,
+            output_format=output_format,
+            must_fit=False,
         )
-    elif tree := group or tree_of(requested):
-        verdict = _dry_run_of_tree(session.about(*subjects_of(*(items or requested))), tree, application, profile, form)
+    elif tree := group or tree_in_manifests(requested):  # the dry run of a named group, or of a group in the manifests
+        session = session.with_scope(*subjects_of(*(items or requested)))
+        verdict = _dry_run_of_tree(session, tree, application, profile, output_format)
     else:
         request = partial(_request, dry_run=dry_run, hold=hold, owner_token=owner_token, profile=profile)
-        session = session.about(*subjects_of(*requested))
-        verdict = _planned(session, [request(item) for item in requested], application, form, exit_code=exit_code)
-    inputs.finish(verdict, data, application, exit_code=exit_code, strict=strict)
+        session = session.with_scope(*subjects_of(*requested))
+        verdict = _planned(
+            session, [request(item) for item in requested], application, output_format, exit_code=exit_code
+        )
+    inputs.exit_if_flags_ask(verdict, data, application, exit_code=exit_code, strict=strict)
 
 
 def _check_input(items: tuple[tuple[str, str], ...], files: tuple[str, ...], *, dry_run: bool, strict: bool) -> None:
-    if bool(items) == bool(files):
+    if bool(items) == bool(files):  # both, or neither
         raise click.UsageError("name items, or give manifests with -f")
     if files and not dry_run:
         raise click.UsageError("-f: a manifest is for --dry-run only; to reserve capacity, create the object first")
@@ -114,7 +124,12 @@ def _named_group(items: tuple[tuple[str, str], ...]) -> tuple[str, str] | None:
 
 
 def _planned(
-    session: Session, plans: "list[placement_pb.PlanRequest]", application: "Application", form: str, *, exit_code: bool
+    session: Session,
+    plans: "list[placement_pb.PlanRequest]",
+    application: "Application",
+    output_format: str,
+    *,
+    exit_code: bool,
 ) -> "pb.Verdict":
     """Plan single items in one batch, print the results, and return the verdict on all."""
     from berth.cli.verdicts import first_negative, verdict_of, verdict_of_item  # noqa: PLC0415 - imports gRPC
@@ -124,8 +139,9 @@ def _planned(
             if not request.dry_run:
                 request.item.CopyFrom(await with_uid(client, request.item))
         results = list((await client.plan_batch(plans)).results)
+        # The verdict on a member of a group takes a plan of the whole group, which only --exit-code needs.
         if not exit_code:
-            return results, [verdict_of(result.response) for result in results]  # spare the evaluation of groups
+            return results, [verdict_of(result.response) for result in results]
         return results, [
             await verdict_of_item(client, request.item, result.response, request.read.profile)
             for request, result in zip(plans, results, strict=True)
@@ -133,9 +149,9 @@ def _planned(
 
     results, verdicts = session.call(ask)
     if len(results) == 1 and results[0].HasField("failure"):
-        raise session.failure(ServerError(results[0].failure.reason, results[0].failure.message))
+        raise session.reworded(ServerError(results[0].failure.reason, results[0].failure.message))
     names = [name_of(request.item, number) for number, request in enumerate(plans, 1)]
-    _show(session, names, results, form)
+    _show(session, names, results, output_format)
     if failed := sum(result.HasField("failure") for result in results):
         raise CliError(f"{failed} of {len(results)} could not be planned")
     inputs.warn_of_invalid_fields(application, verdicts)
@@ -145,14 +161,14 @@ def _planned(
 
 
 def _dry_run_of_tree(
-    session: Session, tree: "Named | PlanGroupRequest", application: "Application", profile: str, form: str
+    session: Session, tree: "Named | PlanGroupRequest", application: "Application", profile: str, output_format: str
 ) -> "pb.Verdict":
     """Print where the members would go, and return the verdict."""
     from berth.cli import groups  # noqa: PLC0415 - imports gRPC
     from berth.cli.verdicts import verdict_of  # noqa: PLC0415 - imports gRPC
 
-    answer = session.call(lambda client: groups.planned(client, session, tree, profile))
-    groups.show_plan(answer, tree, form)
+    answer = session.call(lambda client: groups.plan_dry_run(client, session, tree, profile))
+    groups.show_plan(answer, tree, output_format)
     verdict = verdict_of(answer)
     inputs.warn_of_invalid_fields(application, [verdict])
     inputs.warn_of_refusal(f"group/{answer.root.name}", verdict)
@@ -160,7 +176,7 @@ def _dry_run_of_tree(
 
 
 def _simulated(
-    session: Session, application: "Application", asked: "list[pb.Item]", profile: str, form: str
+    session: Session, application: "Application", asked: "list[pb.Item]", profile: str, output_format: str
 ) -> "tuple[dict[str, Any], pb.Verdict]":
     """Print the simulation of all replicas. In JSON, `results` has the plan of one Pod of each manifest in `asked`."""
     from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
@@ -169,14 +185,16 @@ def _simulated(
 
     async def ask(client: "Client") -> "tuple[SimulationReport, Sequence[placement_pb.PlanBatchResult]]":
         report = await Scenario(session, application).ask(client, profile)
-        has_plans = plans and form != "text" and not tree_of(asked)
-        return report, (await client.plan_batch(plans)).results if has_plans else []
+        # The text does not show the plans, and PlanBatch cannot plan a tree of groups.
+        if not plans or output_format == "text" or tree_in_manifests(asked):
+            return report, []
+        return report, (await client.plan_batch(plans)).results
 
-    report, results = session.about(*subjects_of(*(entry.manifest for entry in application.entries))).call(ask)
-    data = {"results": [fields_of(result) for result in results], "simulation": report.data()}
-    if form in ("json", "yaml"):
-        print_data(data, form)
-    elif form == "text":
+    report, results = session.with_scope(*subjects_of(*(entry.manifest for entry in application.entries))).call(ask)
+    data = {"results": [to_json_dict(result) for result in results], "simulation": report.data()}
+    if output_format in ("json", "yaml"):
+        print_data(data, output_format)
+    elif output_format == "text":
         print_lines(report.lines())
     return data, report.verdict
 
@@ -193,15 +211,17 @@ def _request(
     return request
 
 
-def _show(session: Session, names: list[str], results: "list[placement_pb.PlanBatchResult]", form: str) -> None:
-    if form in ("json", "yaml"):
-        print_data({"results": [fields_of(result) for result in results]}, form)
+def _show(
+    session: Session, names: list[str], results: "list[placement_pb.PlanBatchResult]", output_format: str
+) -> None:
+    if output_format in ("json", "yaml"):
+        print_data({"results": [to_json_dict(result) for result in results]}, output_format)
         return
     for name, result in zip(names, results, strict=True):
         if result.WhichOneof("result") == "failure":
             click.echo(f"{name}: ", err=True, nl=False)
-            session.failure(ServerError(result.failure.reason, result.failure.message)).show()
-        elif form == "text":
+            session.reworded(ServerError(result.failure.reason, result.failure.message)).show()
+        elif output_format == "text":
             click.echo(f"{name}: {_outcome_text(result.response)}")
         elif reserved := _reservation(result.response):
             click.echo(f"reservation/{reserved}")
@@ -239,7 +259,7 @@ def _outcome_text(answer: "placement_pb.PlanResponse") -> str:
 
 def _with_server(session: Session) -> Session:
     """Return a session that can reserve. Raises UsageError."""
-    session = session.without_fallback()
+    session = session.requiring_server()
     if session.cluster:
         raise click.UsageError("--cluster is read-only: add --dry-run, or reserve on a Berth server with --server")
     return session

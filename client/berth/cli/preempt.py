@@ -1,6 +1,8 @@
 """`berth preempt --dry-run`: shows which Pods would be evicted so that a Pod, Run or group fits.
 
 This module parses the command line. `previews` makes the calls, and `preemption_text` words the answer.
+The preemptor is either named on the command line, or described by the manifests of -f, which are read into an
+`Application`.
 """
 
 from typing import TYPE_CHECKING
@@ -8,8 +10,8 @@ from typing import TYPE_CHECKING
 import click
 
 from berth.cli import inputs, options
-from berth.cli.lookup import first_kind
-from berth.cli.manifests import needs_simulation, single_items, subjects_of, tree_of
+from berth.cli.lookup import try_each_kind
+from berth.cli.manifests import needs_simulation, only_item_or_tree, subjects_of
 from berth.cli.printing import print_data, print_lines
 from berth.cli.session import Session
 from berth.cli.table import printable
@@ -30,20 +32,20 @@ Examples:
 
 @click.command(epilog=_EXAMPLES)
 @options.one_subject("[[run/|pod/|group/]NAME]", groups=True)
-@inputs.workload_options
-@options.namespaced
+@inputs.manifest_options  # -f, --kinds and --strict
+@options.namespace_option
 @click.option("--dry-run", is_flag=True, help="Required. This command never evicts.")
 @options.profile_option
 @options.output("text", "json", "yaml", "name", default="text")
 @click.option("--exit-code", is_flag=True, help="Exit with 3 if it would not fit even with preemption.")
-@options.reads
+@options.pass_read_session
 def preempt(
     session: Session,
     item: tuple[str, str] | None,
     files: tuple[str, ...],
-    kinds: str,
+    kinds_file: str,
     profile: str,
-    form: str,
+    output_format: str,
     *,
     dry_run: bool,
     exit_code: bool,
@@ -53,57 +55,64 @@ def preempt(
 
     The answer lists the victims, the PodDisruptionBudgets that would be broken, and the resulting placement.
     """
-    if (item is None) == (not files):
+    if bool(item) == bool(files):  # both, or neither
         raise click.UsageError("name one Pod, Run or group, or give manifests with -f")
     if not dry_run:
         raise click.UsageError("add --dry-run: this command only previews; a server with preemption.enabled evicts")
-    application = inputs.application_of(session, files, kinds)
-    answer = _of_files(session, application, profile) if item is None else _of_name(session, *item, profile)
-    if form == "text":
-        print_lines(answer.lines)
-    elif form == "name":
-        print_lines(printable("{namespace}/{name}".format(**victim)) for victim in answer.data["victims"])
+    application = inputs.read_manifests(session, files, kinds_file)
+    if item is None:
+        answer = _of_files(session, application, profile)
     else:
-        print_data(answer.data, form)
-    inputs.finish(answer.verdict, answer.data, application, exit_code=exit_code, strict=strict)
+        kind, name = item
+        answer = _of_name(session, kind, name, profile)
+    if output_format == "text":
+        print_lines(answer.lines)
+    elif output_format == "name":
+        print_lines(printable(f"{victim['namespace']}/{victim['name']}") for victim in answer.data["victims"])
+    else:
+        print_data(answer.data, output_format)
+    inputs.exit_if_flags_ask(answer.verdict, answer.data, application, exit_code=exit_code, strict=strict)
 
 
 def _of_name(session: Session, kind: str, name: str, profile: str) -> "Preview":
     """Preview the preemption for an object of the cluster. A bare name means the Run, or else the Pod."""
-    from berth.cli.previews import previewed  # noqa: PLC0415 - imports gRPC
+    from berth.cli.previews import preview_of  # noqa: PLC0415 - imports gRPC
 
-    if kind != options.ANY_KIND:
-        asked = (kind, name) if options.is_group((kind, name)) else session.item(kind, name)
-        return session.about(*subjects_of(asked)).call(lambda client: previewed(client, session, asked, profile))
+    async def preview_run_or_pod(client: "Client") -> "Preview":
+        async def preview_as(tried_kind: str) -> "Preview":
+            return await preview_of(client, session, session.item_ref(tried_kind, name), profile)
 
-    async def ask(client: "Client") -> "Preview":
-        return await first_kind(
-            client,
-            session,
-            name,
-            ("Run", "Pod"),
-            lambda kind: previewed(client, session, session.item(kind, name), profile),
-        )
+        return await try_each_kind(client, session, name, ("Run", "Pod"), preview_as)
 
-    return session.call(ask)
+    is_bare_name = kind == options.ANY_KIND
+    if is_bare_name:
+        return session.call(preview_run_or_pod)
+    # A group stays a pair of kind and name, because `group/NAME` may be a PodGroup or a CompositePodGroup.
+    preemptor = (kind, name) if options.is_group((kind, name)) else session.item_ref(kind, name)
+    # The scope tells `--cluster kubernetes` what it must read.
+    scoped = session.with_scope(*subjects_of(preemptor))
+    return scoped.call(lambda client: preview_of(client, session, preemptor, profile))
 
 
 def _of_files(session: Session, application: "Application", profile: str) -> "Preview":
     """Preview one Pod, Run or tree. Simulate anything larger, so that each replica sees the earlier evictions."""
-    from berth.cli.previews import previewed, simulated  # noqa: PLC0415 - imports gRPC
+    from berth.cli.previews import preview_of, preview_of_simulation  # noqa: PLC0415 - imports gRPC
     from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
     from berth.errors import InvalidArgumentError  # noqa: PLC0415 - imports gRPC
 
-    items = single_items(application) if len(application.workloads) == 1 else None
+    preemptor = only_item_or_tree(application)
 
     async def ask(client: "Client") -> "Preview":
-        if not items or needs_simulation(application):
-            return simulated(await Scenario(session, application, preempt=True).ask(client, profile))
+        # Even a single manifest may need a simulation, such as a Deployment with 3 replicas.
+        if preemptor is None or needs_simulation(application):
+            report = await Scenario(session, application, preempt=True).ask(client, profile)
+            return preview_of_simulation(report)
         try:
-            answer = await previewed(client, session, tree_of(items) or items[0], profile)
+            answer = await preview_of(client, session, preemptor, profile)
         except InvalidArgumentError as error:
-            raise inputs.located(application, error) from None
+            raise inputs.with_file_and_line(application, error) from None
         inputs.warn_of_invalid_fields(application, [answer.verdict])
         return answer
 
-    return session.about(*subjects_of(*(entry.manifest for entry in application.entries))).call(ask)
+    manifests = [entry.manifest for entry in application.entries]
+    return session.with_scope(*subjects_of(*manifests)).call(ask)

@@ -61,9 +61,11 @@ def summary(answer: pb.PreviewPreemptionResponse, *, wide: bool = False) -> Iter
 
 def _first_victims(answer: pb.PreviewPreemptionResponse) -> str:
     """Name the victims that fit on a line, at least one, and count the others."""
+    # Every name takes at least a character, so more victims than this cannot fit.
     names = [f"{victim.namespace}/{victim.name}" for victim in answer.victims[:_NAMES_WIDTH]]
     if not names:
-        return _left_out(0, answer.victim_count)[0]
+        (hidden_count,) = _left_out(shown=0, count=answer.victim_count)
+        return hidden_count
     while len(names) > 1 and len(", ".join(names)) > _NAMES_WIDTH:
         names.pop()
     more = answer.victim_count - len(names)
@@ -80,7 +82,7 @@ def merged(answers: Iterable[pb.PreviewPreemptionResponse]) -> pb.PreviewPreempt
         for budget in answer.broken_budgets:
             if (key := (budget.namespace, budget.name)) in budgets:
                 budgets[key].evictions += budget.evictions
-                total.broken_budget_count -= 1
+                total.broken_budget_count -= 1  # the sum below would count this budget again
             else:
                 total.broken_budgets.append(budget)
                 budgets[key] = total.broken_budgets[-1]
@@ -100,6 +102,7 @@ def _table(title: str, items: Sequence[pb.Victim], count: int) -> list[str]:
         return []
     where = "NODE" if all(item.kind == "Pod" for item in items) else "ON"
     head = ["NAMESPACE", "NAME", where, "PRIORITY", "OWNER", "EVICTED-WITH"]
+    # `unit` names the group of disruption mode `all` with which a victim is evicted.
     rows = [[item.namespace, item.name, item.candidate, str(item.priority), item.owner, item.unit] for item in items]
     filled = [column for column in range(len(head)) if any(row[column] for row in rows)]
     table = Table([head[column] for column in filled], [[row[column] for column in filled] for row in rows])

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import grpc
 
 from berth.cli import groups, preemption_text
-from berth.cli.printing import fields_of
+from berth.cli.printing import to_json_dict
 from berth.cli.session import Session
 from berth.cli.verdicts import verdict_of
 from berth.client import Client
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from berth.cli.simulation_report import SimulationReport
 
 Preemptor = Item | groups.Named | PlanGroupRequest
+"""A Pod or Run, the kind and name of a group in the cluster, or a tree of groups from manifests."""
 _LISTS: Final = ("victims", "brokenBudgets", "placements")
 """The JSON fields that are present even if they are empty, so that scripts can iterate over them."""
 
@@ -36,13 +37,13 @@ class Preview:
     verdict: Verdict
 
 
-async def previewed(client: Client, session: Session, what: Preemptor, profile: str) -> Preview:
+async def preview_of(client: Client, session: Session, what: Preemptor, profile: str) -> Preview:
     """Preview the preemption for one item or tree. Raises ServerError UNKNOWN_ITEM."""
     answer = await _asked(client, session, what, profile)
     return Preview(preemption_text.lines(answer), _data(answer), verdict_of(answer))
 
 
-def simulated(report: "SimulationReport") -> Preview:
+def preview_of_simulation(report: "SimulationReport") -> Preview:
     """Present a simulation with preemption as one preview. `simulation` in the JSON has each workload's result."""
     total = preemption_text.merged(result.preemption for result in report.results())
     if not report.answer.fits:
@@ -80,8 +81,9 @@ async def summary(
     try:
         answer = await _asked(client, session, what, profile)
     except BerthError as error:
-        # An older server has no previews, and the item may have been deleted since it was explained.
-        if error.code is grpc.StatusCode.UNIMPLEMENTED or error.reason in ("UNKNOWN_ITEM", "INVALID_FIELD"):
+        is_older_server = error.code is grpc.StatusCode.UNIMPLEMENTED
+        # The item may have been deleted since it was explained, or the server may not accept it for a preview.
+        if is_older_server or error.reason in ("UNKNOWN_ITEM", "INVALID_FIELD"):
             return None
         raise
     return answer if preemption_text.is_relevant(answer) else None
@@ -90,9 +92,10 @@ async def summary(
 async def _asked(client: Client, session: Session, what: Preemptor, profile: str) -> pb.PreviewPreemptionResponse:
     if not isinstance(what, tuple):
         return await client.preview_preemption(what, profile=profile)
+    # `group/NAME` may be a PodGroup or a CompositePodGroup, so `by_name` tries each.
     return await groups.by_name(session, what, lambda group: client.preview_preemption(group, profile=profile))
 
 
 def _data(answer: pb.PreviewPreemptionResponse) -> dict[str, Any]:
-    data = fields_of(answer)
+    data = to_json_dict(answer)
     return data | {name: data.get(name, []) for name in _LISTS}

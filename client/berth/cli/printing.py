@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
 
-def fields_of(message: "Message") -> dict[str, Any]:
+def to_json_dict(message: "Message") -> dict[str, Any]:
     """Return a message as JSON, as grpcurl prints it."""
     from google.protobuf.json_format import MessageToDict  # noqa: PLC0415 - imports protobuf
 
@@ -27,7 +27,7 @@ def _sort_maps(content: dict[str, Any], descriptor: Any) -> None:
         return  # Struct, Timestamp and the like have JSON forms of their own
     for name, value in content.items():
         nested = descriptor.fields_by_camelcase_name[name].message_type
-        if nested is None:
+        if nested is None:  # a scalar or an enum
             continue
         if nested.GetOptions().map_entry:
             content[name] = dict(sorted(value.items()))
@@ -36,9 +36,9 @@ def _sort_maps(content: dict[str, Any], descriptor: Any) -> None:
                 _sort_maps(child, nested)
 
 
-def print_data(content: Mapping[str, Any], form: str) -> None:
+def print_data(content: Mapping[str, Any], output_format: str) -> None:
     """Print as json or yaml."""
-    if form == "json":
+    if output_format == "json":
         click.echo(json.dumps(content, indent=2, ensure_ascii=False))
         return
     import yaml  # noqa: PLC0415 - takes 15 ms
@@ -46,13 +46,13 @@ def print_data(content: Mapping[str, Any], form: str) -> None:
     click.echo(yaml.safe_dump(content, sort_keys=False, allow_unicode=True), nl=False)
 
 
-def print_record(content: Mapping[str, Any], form: str) -> None:
+def print_record(content: Mapping[str, Any], output_format: str) -> None:
     """Print one record of a stream: a line of JSON, or a YAML document."""
-    if form == "json":
+    if output_format == "json":
         click.echo(json.dumps(content, ensure_ascii=False))
     else:
         click.echo("---")
-        print_data(content, form)
+        print_data(content, output_format)
 
 
 def print_lines(lines: Iterable[str]) -> None:

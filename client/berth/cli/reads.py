@@ -13,7 +13,7 @@ import click
 from berth.cli import inputs, options
 from berth.cli.item_text import caveat, reasons_of
 from berth.cli.one_item import OneItem
-from berth.cli.printing import fields_of, print_data, print_lines
+from berth.cli.printing import print_data, print_lines, to_json_dict
 from berth.cli.session import Session
 from berth.cli.table import Table
 
@@ -39,20 +39,20 @@ Examples:
 
 @click.command("filter", epilog=_FILTER_EXAMPLES)
 @options.optional_item
-@inputs.workload_options
-@options.namespaced
+@inputs.manifest_options  # -f, --kinds and --strict
+@options.namespace_option
 @click.option("--all-plugins", is_flag=True, help="Run every filter on every candidate.")
 @options.profile_option
 @options.output("table", "json", "yaml", "name", default="table")
 @options.exit_code_option
-@options.reads
+@options.pass_read_session
 def filter_(
     session: Session,
     item: tuple[str, str] | None,
     files: tuple[str, ...],
-    kinds: str,
+    kinds_file: str,
     profile: str,
-    form: str,
+    output_format: str,
     *,
     all_plugins: bool,
     exit_code: bool,
@@ -62,13 +62,13 @@ def filter_(
 
     For the manifest of a workload, the answer is about one of its Pods, not about all replicas.
     """
-    asked = OneItem.of(session, item, files, kinds)
+    asked = OneItem.of(session, item, files, kinds_file)
 
     def show(answer: "placement_pb.FilterResponse") -> None:
-        if form in ("json", "yaml"):
-            print_data(fields_of(answer), form)
+        if output_format in ("json", "yaml"):
+            print_data(to_json_dict(answer), output_format)
             return
-        if form == "name":
+        if output_format == "name":
             print_lines(row.candidate.name for row in answer.rows if row.feasible)
         else:
             rows = [line for row in answer.rows for line in _verdicts(row)]
@@ -101,21 +101,21 @@ def _verdicts(row: "placement_pb.FilterRow") -> Iterator[tuple[str, str, str, st
 
 @click.command(epilog=_SCORE_EXAMPLES)
 @click.argument("words", nargs=-1, metavar="[[run/|pod/]NAME] [CANDIDATE]...")
-@inputs.workload_options
-@options.namespaced
+@inputs.manifest_options  # -f, --kinds and --strict
+@options.namespace_option
 @click.option("--limit", type=click.IntRange(1, 1000), default=10, show_default=True, help="Maximum number of rows.")
 @options.profile_option
 @options.output("table", "wide", "json", "yaml", "name", default="table")
 @options.exit_code_option
-@options.reads
+@options.pass_read_session
 def score(
     session: Session,
     words: tuple[str, ...],
     files: tuple[str, ...],
-    kinds: str,
+    kinds_file: str,
     limit: int,
     profile: str,
-    form: str,
+    output_format: str,
     *,
     exit_code: bool,
     strict: bool,
@@ -125,23 +125,25 @@ def score(
     If you name candidates, only those are ranked. Berth would choose the first row. -o wide adds the raw scores.
     For the manifest of a workload, the answer is about one of its Pods, not about all replicas. Changes nothing.
     """
+    # The first word names the item, unless -f gives the item. All other words name candidates.
     item = None
+    candidates = words
     if not files and words:
         item = options.any_item(words[0])
-        words = words[1:]
-    asked = OneItem.of(session, item, files, kinds)
+        candidates = words[1:]
+    asked = OneItem.of(session, item, files, kinds_file)
 
     async def call(client: "Client") -> "placement_pb.ScoreResponse":
-        return await client.score(asked.item, limit=limit, candidates=words, profile=profile)
+        return await client.score(asked.item, limit=limit, candidates=candidates, profile=profile)
 
     def show(answer: "placement_pb.ScoreResponse") -> None:
-        if form in ("json", "yaml"):
-            print_data(fields_of(answer), form)
+        if output_format in ("json", "yaml"):
+            print_data(to_json_dict(answer), output_format)
             return
-        if form == "name":
+        if output_format == "name":
             print_lines(row.candidate.name for row in answer.rows if not row.HasField("rejection"))
         else:
-            _print(ranking(answer.rows, raw=form == "wide"), answer.diagnosis)
+            _print(ranking(answer.rows, raw=output_format == "wide"), answer.diagnosis)
             for name in answer.unknown_candidates:
                 click.echo(f"{name}: no such candidate for this item", err=True)
         _print_caveats(answer.diagnosis)
@@ -161,6 +163,7 @@ def ranking(rows: Any, *, raw: bool = False) -> Table:
 
     def verdict(row: "pb.ScoredCandidate") -> str:
         if not row.HasField("rejection"):
+            # `steered` names a waiting gang that wants this capacity, so that the candidate ranks after the others.
             return f"used last: {row.steered}" if row.steered else ""
         detail = f": {row.rejection.detail}" if row.rejection.detail else ""
         return f"{row.rejection.reason}{detail}"

@@ -23,7 +23,7 @@ def lines(reports: Sequence["Report"], subject: str, quoted: str = "") -> Iterat
         if report.message and quoted.endswith(report.message):
             continue
         about = f"{report.kind.lower()}/{report.name}"
-        details = [report.reason, "" if about == subject else about]
+        details = [report.reason, "" if about == subject else about]  # the heading leaves out empty details
         if report.count > 1:
             details.append(f"{report.count} times")
         if report.HasField("age"):

@@ -19,15 +19,15 @@ from berth import items, whatif
 from berth.application import Application
 from berth.cli.candidate_specs import CandidateSpec
 from berth.cli.failures import is_not_watched
-from berth.cli.groups import Named, listed
-from berth.cli.inputs import TOLERATE, located, warn_of_invalid_fields
+from berth.cli.groups import Named, look_up
+from berth.cli.inputs import TOLERATE, warn_of_invalid_fields, with_file_and_line
 from berth.cli.lookup import means_node
 from berth.cli.manifests import subjects_of
 from berth.cli.options import ANY_GROUP, ANY_KIND
 from berth.cli.session import Session
 from berth.cli.simulation_report import SimulationReport
 from berth.cli.simulation_text import LIMIT_REACHED, may_get_stuck
-from berth.cli.table import some
+from berth.cli.table import abridged_list
 from berth.client import Client
 from berth.errors import InvalidArgumentError
 from berth.v1 import simulation_pb2 as pb
@@ -76,15 +76,17 @@ class Scenario:
         self._check_counts()
         # A translated workload, such as a JobSet, is simulated as other manifests. A count of each of these would not
         # be a count of the workload, so the whole input is copied instead.
-        if self.count and (title := next((workload.title for workload in workloads if workload.translated), "")):
+        title = next((workload.title for workload in workloads if workload.translated), "")
+        if self.count and title:
             if self.names or len(workloads) > 1:
                 raise click.UsageError(f"--count cannot copy {title} separately; use --copies for the whole input")
             return replace(self, count=None, copies=self.count).run(profile)
         self._check_additions()
         self._add_caveats()
         manifests = [entry.manifest for entry in self.application.entries]
-        drained = ["Pod" if drained.is_node else "Run" for drained in self.drain]
-        session = self.session.about(*subjects_of(*self.names, *manifests), *drained)
+        # The scope tells `--cluster kubernetes` what it must read. A drain places the evicted Pods or Runs again.
+        evicted_kinds = ["Pod" if drained.is_node else "Run" for drained in self.drain]
+        session = self.session.with_scope(*subjects_of(*self.names, *manifests), *evicted_kinds)
         if self.update and not (manifests or self.names or self.drain):  # the release changes no workload
             report = SimulationReport(self.application, pb.SimulateResponse(fits=True))
         else:
@@ -98,7 +100,7 @@ class Scenario:
             raise click.UsageError("--update cannot be used with --count, --copies or --preempt")
 
     def _check_additions(self) -> None:
-        automatic = sum(not addition.count for addition in self.add)
+        automatic = sum(addition.is_auto for addition in self.add)
         if automatic > 1 or (automatic and "max" in (self.count, self.copies)):
             raise click.UsageError("--add: give `auto` once, and not together with `max`")
 
@@ -106,6 +108,7 @@ class Scenario:
         """Note what the input asks for and this scenario does not model."""
         entries = self.application.entries
         for entry in entries:
+            # `origin` is the object in the file. It is `exclusive` if each replica wants a domain of its own.
             if self.copies and entry.origin.exclusive:
                 entry.origin.caveats.append("the exclusive topology between copies, which may share a domain")
         if self.drain and self.application.skipped["PodDisruptionBudget"] and entries:
@@ -114,7 +117,7 @@ class Scenario:
     def _with_upgrade_facts(self, report: SimulationReport) -> SimulationReport:
         """Add what only the client knows of an upgrade: the objects that it deletes, and those that were refused."""
         if self.dropped and (not report.answer.fits or any(map(may_get_stuck, report.answer.results))):
-            caveat = f"this still counts {some(self.dropped, 80)}, which the upgrade deletes"
+            caveat = f"this still counts {abridged_list(self.dropped, 80)}, which the upgrade deletes"
             report = replace(report, conclusion=f"{report.conclusion}; {caveat}" if report.conclusion else caveat)
         if self.cluster:
             checked = f"checked in {self.cluster}"
@@ -129,26 +132,32 @@ class Scenario:
         """Like `run`, with an open client and valid arguments."""
         application = self.application
         try:
-            if all(addition.count for addition in self.add):
-                report = await self._once(client, profile, 0)
+            if not any(addition.is_auto for addition in self.add):
+                report = await self._once(client, profile, automatic=0)
             else:
                 max_added = _MAX_ADDED - sum(addition.count for addition in self.add)
                 report = await _fewest(
                     lambda added: self._once(client, profile, added), max_added, int(self.copies or 1)
                 )
         except InvalidArgumentError as error:
+            # If the server does not watch PodGroups, try again without the groups that stand in for other gangs.
             ungrouped = application.without_gangs() if is_not_watched(error) else application
             if len(ungrouped.entries) < len(application.entries):
                 return await replace(self, application=ungrouped).ask(client, profile)
-            raise located(application, error, len(self.names)) from None
+            raise with_file_and_line(application, error, first_step=len(self.names)) from None
         if self.warns and not report.answer.fits:
-            results = report.results()[len(self.names) :]
+            results = self._of_manifests(report)
             would_fit = await self.fit_if_tolerating(client, profile)
             for workload, result, fits in zip(application.workloads, results, would_fit, strict=False):
                 if fits and not result.fits:
-                    workload.parts[0][0].origin.caveats.append(TAINT_CAVEAT)
+                    first_step = workload.parts[0]  # each part has the manifests of one step
+                    first_step[0].origin.caveats.append(TAINT_CAVEAT)
             report = replace(report, without_gang=await self._without_gangs(client, profile, report))
         return report
+
+    def _of_manifests(self, report: SimulationReport) -> list[pb.SimulationResult]:
+        """Return the results that follow those of the named objects, starting with one for each workload."""
+        return report.results()[len(self.names) :]
 
     async def _without_gangs(
         self, client: Client, profile: str, report: SimulationReport
@@ -158,9 +167,10 @@ class Scenario:
         The search for a gang stops at the first Pod set that fails, so the gang's own result would hide the others.
         """
         reports: dict[str, SimulationReport] = {}
-        if self.update or self.copies or not all(change.count for change in self.add):
+        if self.update or self.copies or any(addition.is_auto for addition in self.add):
             return reports
-        for workload, result in zip(self.application.workloads, report.results()[len(self.names) :], strict=False):
+        for workload, result in zip(self.application.workloads, self._of_manifests(report), strict=False):
+            # A mixed gang has several Pod sets, such as a head and its workers.
             if workload.has_mixed_gang and result.verdict.code == VERDICT_CODE_UNSCHEDULABLE:
                 of_workload = replace(self.application, entries=[entry for part in workload.parts for entry in part])
                 alone = replace(
@@ -170,7 +180,7 @@ class Scenario:
                     remedies=False,
                     warns=False,
                 )
-                reports[workload.title] = await alone._once(client, profile, 0)  # noqa: SLF001
+                reports[workload.title] = await alone._once(client, profile, automatic=0)  # noqa: SLF001
         return reports
 
     async def fit_if_tolerating(self, client: Client, profile: str) -> list[bool]:
@@ -182,19 +192,21 @@ class Scenario:
         if tolerating.entries == list(self.application.entries):
             return []
         scenario = replace(self, application=tolerating, warns=False, remedies=False)
-        report = await scenario._once(client, profile, 0)  # noqa: SLF001
-        return [result.fits for result in report.results()[len(self.names) :]]
+        report = await scenario._once(client, profile, automatic=0)  # noqa: SLF001
+        return [result.fits for result in self._of_manifests(report)]
 
     async def _once(self, client: Client, profile: str, automatic: int) -> SimulationReport:
         """Make one Simulate call. `automatic` is the number of candidates to add for `auto`."""
         application = self.application
         # If no existing object is named, `--add pods=2` adds Runtime Pods to the namespace of the first manifest.
-        first = application.entries[0].origin if application.entries and not self.names else self.session.settings
+        pool_namespace = self.session.settings.namespace
+        if application.entries and not self.names:
+            pool_namespace = application.entries[0].origin.namespace
         named = [whatif.step(await self._named(client, name), self.count) for name in self.names]
         answer = await client.simulate(
             *named,
             *application.steps(self.count),
-            changes=await self._changes(client, first.namespace, automatic),
+            changes=await self._changes(client, pool_namespace, automatic),
             objects=application.objects,
             copies=self.copies,
             preempt=self.preempt,
@@ -202,7 +214,7 @@ class Scenario:
             update=self.update,
             profile=profile,
         )
-        if self.warns and not automatic:
+        if self.warns and automatic == 0:  # a search for `auto` warns in its first call only
             warn_of_invalid_fields(application, [result.verdict for result in answer.results[len(named) :]])
         return SimulationReport(
             application,
@@ -225,9 +237,9 @@ class Scenario:
             key(named) if isinstance(named, CandidateSpec) else await self._removed(client, named)
             for named in self.without
         ]
-        changes = [whatif.add(key(added), added.count, added.capacity) for added in self.add if added.count]
+        changes = [whatif.add(key(added), added.count, added.capacity) for added in self.add if not added.is_auto]
         if automatic:
-            changes += [whatif.add(key(added), automatic, added.capacity) for added in self.add if not added.count]
+            changes += [whatif.add(key(added), automatic, added.capacity) for added in self.add if added.is_auto]
         changes += [whatif.resize(key(resized), resized.capacity) for resized in self.resize]
         changes += [whatif.cordon(key(cordoned)) for cordoned in self.cordon]
         changes += [whatif.drain(key(drained)) for drained in self.drain]
@@ -244,10 +256,10 @@ class Scenario:
     async def _named(self, client: Client, named: Named) -> Item | PlanGroupRequest:
         kind, name = named
         if kind == ANY_GROUP:
-            kind = (await listed(client, self.session, named)).kind
+            kind = (await look_up(client, self.session, named)).kind
         if kind in _GROUPS:
             return _GROUPS[kind](name, namespace=self.session.settings.namespace)
-        return self.session.item(kind, name)
+        return self.session.item_ref(kind, name)
 
 
 async def _fewest(
@@ -268,9 +280,10 @@ async def _fewest(
         if any(result.reason == LIMIT_REACHED for result in best.results()):
             return replace(best, conclusion=f"the search reached a limit after adding {high}")
         if high == most:
+            # The addition of `auto` comes last, and `like` names the candidate that the server has copied.
             return replace(best, conclusion=f"adding {high} like {best.answer.added[-1].like} is not enough")
         low = high
-        high = min(high * 2 or 1, most)
+        high = min(max(high * 2, 1), most)
         best = await attempt(high)
     # From here on, `low` candidates are too few and `high` are enough.
     while high - low > 1:

@@ -1,7 +1,7 @@
 """What a command asks about. That decides what is listed without a server, and which rights the user needs.
 
 With `--cluster kubernetes`, the command itself lists the cluster, with the user's credentials. A verb narrows that with
-`Session.about`. For example, `berth get runs` says that it needs only the list of Runs.
+`Session.with_scope`. For example, `berth get runs` says that it needs only the list of Runs.
 """
 
 from typing import Final, NamedTuple
@@ -26,6 +26,7 @@ class Scope(NamedTuple):
     def as_words(self) -> list[str]:
         """Return the scope in the form that `berth.embedded.snapshot` takes as its `subjects`."""
         words = [*self.subjects, *(f"{kind}/{name}" for kind, name in self.names)]
+        # The word "causes" accepts what one namespace shows of why Pods wait.
         return words if self.needs_nodes else [*words, "causes"]
 
 

@@ -35,6 +35,7 @@ T = TypeVar("T")
 KUBERNETES: Final = "kubernetes"
 """The value of --cluster that means the cluster of a kubeconfig."""
 _SOURCE_SECONDS: Final = 2.0
+"""How long to wait for the server to say which cluster it follows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +74,7 @@ class Session:
         timeout: The timeout of each call, in seconds.
         cluster: The value of --cluster: a path, or `kubernetes`. Empty if a server is called.
         kubernetes: The real cluster to read, if `cluster` is `kubernetes`.
-        more: The further values of a repeated --cluster.
+        more_clusters: The further values of a repeated --cluster.
         config: The server configuration file whose profiles apply to `cluster`; empty for the default profile.
         scheduler_config: The KubeSchedulerConfiguration whose profiles apply to `cluster`, if any.
         is_quiet: Do not name the source of the answers.
@@ -84,13 +85,13 @@ class Session:
     timeout: float
     cluster: str = ""
     kubernetes: Kubernetes | None = None
-    more: tuple[str, ...] = ()
+    more_clusters: tuple[str, ...] = ()
     config: str = ""
     scheduler_config: str = ""
     is_quiet: bool = False
     finds_no_server: bool = False
 
-    def about(self, *subjects: str, names: "Sequence[tuple[str, str]]" = (), needs_nodes: bool = True) -> Self:
+    def with_scope(self, *subjects: str, names: "Sequence[tuple[str, str]]" = (), needs_nodes: bool = True) -> Self:
         """Return a session that knows what the command will query, and so which permissions a direct read needs.
 
         `Scope` describes the arguments.
@@ -100,7 +101,7 @@ class Session:
         scope = Scope(subjects, tuple(names), needs_nodes)
         return replace(self, kubernetes=replace(self.kubernetes, scope=scope))
 
-    def without_fallback(self) -> Self:
+    def requiring_server(self) -> Self:
         """Return a session that calls a server even if the kubectl plugin found none. An explicit --cluster is kept.
 
         Raises CliError if the only server follows another cluster.
@@ -111,19 +112,20 @@ class Session:
             raise CliError(self.kubernetes.refusal)
         return replace(self, cluster="", kubernetes=None)
 
-    def failure(self, error: CliError) -> CliError:
+    def reworded(self, error: CliError) -> CliError:
         """Return the error as the user should see it. With --cluster, the prefix "Error from server" is dropped."""
         return CliError(error.message) if self.cluster and isinstance(error, ServerError) else error
 
     def source(self, info: "GetServerInfoResponse") -> str:
         """Name where the answers come from: `context prod`, the files, or the server and what it serves."""
         name = printable(info.cluster.name)
+        # A server that follows a real cluster has an API server, and reports the kubeconfig's context as the name.
         cluster = f"context {name}" if name and info.cluster.api_server else name
         if self.kubernetes is not None:
             return cluster or "the cluster of this Pod"
         if self.cluster:
             return printable(
-                ", ".join("standard input" if file == "-" else file for file in (self.cluster, *self.more))
+                ", ".join("standard input" if file == "-" else file for file in (self.cluster, *self.more_clusters))
             )
         return f"server {self.settings.server}" + (f" ({cluster})" if cluster else "")
 
@@ -150,7 +152,7 @@ class Session:
             except KeyboardInterrupt:
                 return None
 
-    async def in_time(self, stream: "AsyncGenerator[T, None]", pause: float = 0.0) -> "AsyncGenerator[T, None]":
+    async def with_timeout(self, stream: "AsyncGenerator[T, None]", pause: float = 0.0) -> "AsyncGenerator[T, None]":
         """Yield a stream's messages, waiting up to --timeout for the first and `pause` seconds longer for the rest."""
         import grpc  # noqa: PLC0415 - takes 80 ms
 
@@ -179,9 +181,9 @@ class Session:
             return asyncio.run(self._call(ask, progress))
         except BerthError as error:
             server = "the built-in server" if self.cluster else self.settings.server
-            raise self.failure(failure_of(error, server, embedded=bool(self.cluster))) from None
+            raise self.reworded(failure_of(error, server, embedded=bool(self.cluster))) from None
         except ServerError as error:
-            raise self.failure(error) from None
+            raise self.reworded(error) from None
         except (EmbeddedError, ValueError) as error:
             raise CliError(printable(str(error))) from None
 
@@ -189,7 +191,8 @@ class Session:
         async with AsyncExitStack() as stack:
             client = await self.connect(stack, progress)
             # The user has named any files just now. Which cluster a server or a kubeconfig means is easy to forget.
-            if sys.stdout.isatty() and self.cluster in ("", KUBERNETES) and not self.is_quiet and _is_first_call():
+            reads_files = self.cluster not in ("", KUBERNETES)
+            if sys.stdout.isatty() and not reads_files and not self.is_quiet and _claim_first_call():
                 await self._name_source(client, progress)
             return await ask(client)
 
@@ -213,7 +216,7 @@ class Session:
             with _without_collections():
                 return await stack.enter_async_context(self._offline(progress))
         client = Client(target, deadline=self.timeout, credentials=credentials)
-        client.waits_for_leader = False
+        client.waits_for_leader = False  # report an outage at once, instead of repeating the call
         return await stack.enter_async_context(client)
 
     def _offline(self, progress: Progress) -> "Client":
@@ -221,7 +224,7 @@ class Session:
 
         return OfflineClient(
             self.cluster,
-            *self.more,
+            *self.more_clusters,
             deadline=self.timeout,
             config=self.config,
             scheduler_config=self.scheduler_config,
@@ -244,18 +247,19 @@ class Session:
             as_groups=source.as_groups,
         )
         target, warnings = await stack.enter_async_context(opened)
+        warn = source.warn or progress.warn
         for line in warnings:
-            (source.warn or progress.warn)(printable(line))
+            warn(printable(line))
         return target
 
-    def item(self, kind: str, name: str, uid: str = "") -> "pb.Item":
+    def item_ref(self, kind: str, name: str, uid: str = "") -> "pb.Item":
         """Return a reference to a Pod, or else a Run, in the session's namespace."""
         from berth.items import pod, run  # noqa: PLC0415 - imports protobuf
 
         return (pod if kind == "Pod" else run)(name, namespace=self.settings.namespace, uid=uid)
 
 
-def _is_first_call() -> bool:
+def _claim_first_call() -> bool:
     """Return True only the first time in a command, so that the source of the answers is named once."""
     context = click.get_current_context(silent=True)
     if context is None or context.meta.get(__name__):

@@ -84,12 +84,18 @@ def names_server(environment: Mapping[str, str], context: str | None) -> bool:
         return False
     content = _read(path)
     contexts = content.contexts or {}
-    if not isinstance(contexts, dict) or context in contexts:
+    # A malformed file counts as a configured server, so that `settings_from` runs and reports the error.
+    if not isinstance(contexts, dict):
+        return True
+    if context in contexts:
         return True
     current = content.current_context
+    if current is None:
+        return False
     values = contexts.get(current) if isinstance(current, str) else None
-    # A malformed context counts as a configured server, so that `settings_from` runs and reports the error.
-    return current is not None and (not isinstance(values, dict) or "server" in values)
+    if not isinstance(values, dict):
+        return True  # malformed, as above
+    return "server" in values
 
 
 def config_path(environment: Mapping[str, str]) -> Path:
@@ -140,6 +146,7 @@ def _read(path: Path) -> _SettingsFile:
 
 
 def _converted(data: object, schema: type[T], file: Path, path: str = "") -> T:
+    """Build the dataclass `schema` from YAML data, whose keys have dashes. `path` is where `data` is in the file."""
     from berth.manifests.schema import SchemaError, convert  # noqa: PLC0415 - imports msgspec
 
     try:

@@ -31,8 +31,8 @@ def _count(value: str) -> int | Literal["max"]:
 
 @click.command(epilog=_EXAMPLES)
 @click.argument("names", type=options.item_or_group, nargs=-1, metavar="[[run/|pod/|group/]NAME]...")
-@inputs.workload_options
-@options.namespaced
+@inputs.manifest_options  # -f, --kinds and --strict
+@options.namespace_option
 @click.option("--count", type=_count, metavar="N|max", help="Place N new copies of each workload.")
 @click.option("--copies", type=_count, metavar="N|max", help="Place this many copies of the whole input.")
 @click.option(
@@ -71,13 +71,13 @@ def _count(value: str) -> int | Literal["max"]:
 @options.profile_option
 @options.output("text", "wide", "json", "yaml", default="text")
 @click.option("--exit-code", is_flag=True, help="Exit with 3 unless everything fits.")
-@options.reads
+@options.pass_read_session
 def simulate(
     session: Session,
     files: tuple[str, ...],
-    kinds: str,
+    kinds_file: str,
     profile: str,
-    form: str,
+    output_format: str,
     *,
     exit_code: bool,
     strict: bool,
@@ -88,24 +88,27 @@ def simulate(
     """Place Runs, Pods and groups one after another on a copy of the cluster."""
     from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
 
-    if not (files or given["names"] or given["drain"]):
+    # `given` has the remaining arguments and options, whose names are those of the fields of Scenario.
+    places_existing = bool(given["names"] or given["drain"])
+    if not (files or places_existing):
         raise click.UsageError("name items or groups, or give manifests with -f")
     if helm:
         from berth.cli import helm_upgrade  # noqa: PLC0415 - imports yaml
 
-        upgrade = helm_upgrade.read(session, files, kinds, force=force_conflicts)
+        upgrade = helm_upgrade.read(session, files, kinds_file, force=force_conflicts)
         application = upgrade.application
+        # The dry runs on the API server show which objects it refuses, which the upgrade deletes, and in which cluster.
         given |= {"update": True, "refused": upgrade.refused, "dropped": upgrade.dropped, "cluster": upgrade.cluster}
     elif force_conflicts:
         raise click.UsageError("--force-conflicts needs --helm")
     else:
-        application = inputs.application_of(session, files, kinds, required=not (given["names"] or given["drain"]))
-    # `given` has the remaining arguments and options, whose names are those of the fields of Scenario.
+        application = inputs.read_manifests(session, files, kinds_file, required=not places_existing)
     report = Scenario(session, application, **given).run(profile)
     data = report.data()
-    if form in ("json", "yaml"):
-        print_data(data, form)
+    if output_format in ("json", "yaml"):
+        print_data(data, output_format)
     else:
+        # Invalid fields of the manifests were printed as warnings. Their results follow those of the named objects.
         report.refer_to_warnings(first=len(given["names"]))
-        print_lines(report.lines(wide=form == "wide"))
-    inputs.finish(report.verdict, data, application, exit_code=exit_code, strict=strict)
+        print_lines(report.lines(wide=output_format == "wide"))
+    inputs.exit_if_flags_ask(report.verdict, data, application, exit_code=exit_code, strict=strict)

@@ -18,8 +18,8 @@ from berth.application import Application, Workload
 from berth.application.values import mapping
 from berth.cli import advice_text, group_text, preemption_text, simulation_text
 from berth.cli.lines import indented
-from berth.cli.printing import fields_of
-from berth.cli.table import Table, printable, some
+from berth.cli.printing import to_json_dict
+from berth.cli.table import Table, abridged_list, printable
 from berth.cli.verdicts import verdict_of
 from berth.v1 import simulation_pb2 as pb
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
@@ -73,7 +73,8 @@ class SimulationReport:
         """Yield each of `results`, with a result for each of its Pod sets that does not fit."""
         workloads = self.application.workloads
         remaining = iter(self.answer.results)
-        named = islice(remaining, len(self.answer.results) - sum(len(workload.parts) for workload in workloads))
+        steps_of_manifests = sum(len(workload.parts) for workload in workloads)  # each part is one step
+        named = islice(remaining, len(self.answer.results) - steps_of_manifests)
         yield from ((result, []) for result in named)
         for workload in workloads:
             steps = list(islice(remaining, len(workload.parts)))
@@ -109,8 +110,8 @@ class SimulationReport:
         """Return the positions of the workloads for which an update found no Pods. Their names may be wrong."""
         if not self.updates:
             return set()
-        end = len(results) - len(self.answer.evicted)
-        workloads = enumerate(self.application.workloads, end - len(self.application.workloads))
+        first_position = len(results) - len(self.answer.evicted) - len(self.application.workloads)
+        workloads = enumerate(self.application.workloads, first_position)
         return {
             position for position, workload in workloads if _is_new(results[position]) and not _runs_at_times(workload)
         }
@@ -122,11 +123,12 @@ class SimulationReport:
         """
         results = self.results()
         workloads = [_workload_data(result, failing) for result, failing in self._with_failing_sets()]
+        # `skipped.name` has the kind, the namespace and the name.
         names = [
             dict(zip(("kind", "namespace", "name"), skipped.name, strict=True)) for skipped in self.application.left_out
         ]
         left_out = {"leftOut": names} if names else {}
-        return {**fields_of(self.answer), "workloads": workloads, **left_out, "verdict": self._last_line(results)}
+        return {**to_json_dict(self.answer), "workloads": workloads, **left_out, "verdict": self._last_line(results)}
 
     def refer_to_warnings(self, first: int) -> None:
         """Replace each message about an invalid field with a pointer to its warning, which also has the file and line.
@@ -151,8 +153,9 @@ class SimulationReport:
             "{} {}/{}: left out, and may create Pods".format(*skipped.name) for skipped in self.application.left_out
         ]
         evicted = self.answer.evicted
-        if {result.forecast.outcome for result in evicted} == {pb.FORECAST_OUTCOME_COMPLETES}:
-            output += [] if any(map(_caveats, evicted)) else ["The drain completes"]
+        all_complete = all(result.forecast.outcome == pb.FORECAST_OUTCOME_COMPLETES for result in evicted)
+        if evicted and all_complete and not any(map(_caveats, evicted)):
+            output.append("The drain completes")
         output += self.remedies()
         if not self.counting:
             if len(results) > 1 and not is_brief:
@@ -174,7 +177,7 @@ class SimulationReport:
             else:
                 uneventful.append(results[position].title)
         if uneventful:
-            shown.append(f"No obstacle for {some(uneventful, 80)}; see -o wide")
+            shown.append(f"No obstacle for {abridged_list(uneventful, 80)}; see -o wide")
         return shown
 
     def remedies(self) -> list[str]:
@@ -189,8 +192,9 @@ class SimulationReport:
     def _setbacks(self, results: Sequence[pb.SimulationResult]) -> Iterator[str]:
         """Yield a clause for the rollouts and for the drain that would or may get stuck."""
         evicted = self.answer.evicted
+        rollouts = results[: len(results) - len(evicted)]
         for verb, applies in (("would", simulation_text.is_stuck), ("may", simulation_text.may_get_stuck)):
-            if count := sum(map(applies, results[: len(results) - len(evicted)])):
+            if count := sum(map(applies, rollouts)):
                 yield f"{group_text.counted(count, 'rollout')} {verb} get stuck"
         if any(map(simulation_text.is_stuck, evicted)):
             yield "the drain would get stuck"
@@ -214,6 +218,7 @@ class SimulationReport:
         """Return the totals, followed by whatever qualifies them: evictions, stuck rollouts, caveats and refusals."""
         line = self._totals(results)
         victims = sum(result.preemption.victim_count for result in results)
+        # Otherwise the victims come from previews, on which the placements do not rely.
         if victims and (self.preempts or self.updates or self.answer.evicted):
             line += f", after {group_text.counted(victims, 'eviction')}"
         if setbacks := " and ".join(self._setbacks(results)):
@@ -273,7 +278,7 @@ def _failing_sets(workload: Workload, results: Sequence[pb.SimulationResult]) ->
         return
     for name, steps in by_name.items():
         if not all(step.fits for step in steps):
-            failing = _merged(Workload([]), steps)
+            failing = _merged(Workload(parts=[]), steps)  # an empty workload adds no name and no caveats
             failing.title = f"Pod set {name}"
             failing.name = name
             for shared in ("placements", "caveats", "preemption"):
@@ -310,7 +315,8 @@ def _is_new(result: pb.SimulationResult) -> bool:
 
 def _runs_at_times(workload: Workload) -> bool:
     """Whether the workload is a CronJob, or a hook of Helm or Argo CD. These usually have no Pods."""
-    source = workload.parts[0][0].origin.source
+    first_manifest = workload.parts[0][0]
+    source = first_manifest.origin.source  # the object as the file has it
     annotations = mapping(source.body, "metadata", "annotations")
     return source.kind == "CronJob" or "helm.sh/hook" in annotations or "argocd.argoproj.io/hook" in annotations
 

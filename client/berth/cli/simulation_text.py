@@ -28,6 +28,7 @@ def lines(result: pb.SimulationResult, *, wide: bool, remedies: bool = False, ch
     yield from indented(_forecast(result, change))
     if preemption_text.is_relevant(result.preemption):
         yield from indented(preemption_text.summary(result.preemption, wide=wide))
+    # What the forecast depends on is also among the caveats, but was shown above.
     yield from indented(caveat(text) for text in result.caveats if text != result.forecast.depends_on)
     if remedies and result.would_fit_if and not result.HasField("cause"):  # Pods' remedies follow the last step
         yield from indented([Line("It would fit with:", "remedy"), *bullets(result.would_fit_if)])
@@ -67,6 +68,7 @@ def _forecast(result: pb.SimulationResult, change: str) -> Iterator[str]:
     elif rollout.replaces_pods:
         yield f"The rollout completes{limits}, if the new Pods start and pass their probes"
     blocker = forecast.verdict.message or rollout.verdict.message
+    # The result's own message is shown above, and an invalid field has a warning of its own.
     if blocker and blocker != result.message and not result.verdict.invalid_fields:
         yield from indented([blocker])
     if forecast.fix:
@@ -76,7 +78,7 @@ def _forecast(result: pb.SimulationResult, change: str) -> Iterator[str]:
 def _verdict(result: pb.SimulationResult) -> str:
     """Format how many copies fit: `fits`, `2 of 3 fit`, or for `--count max`, which requests none, `5 more fit`."""
     least = "at least " if result.reason == LIMIT_REACHED else ""
-    if result.per_node:
+    if result.per_node:  # a DaemonSet
         return f"fits on {least}{result.placed} of {group_text.counted(result.requested, 'Node')}"
     if result.requested == 1 and not least:
         if not result.fits:
@@ -85,6 +87,7 @@ def _verdict(result: pb.SimulationResult) -> str:
     fit = "fits" if result.placed == 1 else "fit"
     if result.requested:
         return f"{least}{result.placed} of {result.requested} {fit}"
+    # `--count max` always ends with a reason why the next copy does not fit.
     return f"{least}{result.placed} more {fit}" if result.reason else "nothing to place"
 
 
@@ -107,6 +110,7 @@ def _details(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
         yield from group_text.caveats(result.group)
         return
     if result.cause.facts or result.cause.others:
+        # `lines` has shown the facts. `others` count the Nodes that are ruled out for other reasons.
         yield from result.cause.others
     elif result.diagnosis.reasons:
         yield f"No candidate fits{' the next copy' if result.placed else ''}: {result.diagnosis.considered} considered"

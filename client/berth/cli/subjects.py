@@ -59,12 +59,13 @@ class Tentative(NamedTuple):
 
 
 def parse(_context: object, _argument: object, words: Sequence[str]) -> list[tuple[str, str]]:
-    """Parse `NAME...`, `KIND/NAME...` or `KIND NAME...` into kinds and names. Raises BadParameter."""
+    """Parse `NAME...`, `KIND/NAME...` or `KIND NAME...` into kinds and names, for click. Raises BadParameter."""
     subjects: list[tuple[str, str]] = []
-    for value in options.qualified(words, _is_kind):
+    for value in options.with_kind_prefix(words, _is_kind):
         subject = _subject(value)
         # A value that is not in `words` was written as `KIND NAME`, so its first part cannot be a namespace.
-        is_tentative = value in words and is_workload(subject) and not _is_surely_a_kind(value.partition("/")[0])
+        prefix, _, _ = value.partition("/")
+        is_tentative = value in words and is_workload(subject) and not _is_surely_a_kind(prefix)
         subjects.append(Tentative(*subject) if is_tentative else subject)
     return subjects
 
@@ -87,17 +88,19 @@ def _subject(value: str) -> tuple[str, str]:
     prefix, slash, name = value.partition("/")
     if not slash and value:
         return ANY_KIND, value
-    kind, _, group = prefix.partition(".")
+    kind, _, api_group = prefix.partition(".")
     if kind.lower() in options.KINDS or kind.lower() in options.GROUP_KINDS:
         return options.item_or_group(f"{kind}/{name}")
     # With a capital letter or an API group, it may be a custom resource, such as Knative's Service.
-    if not group and not _WITHOUT_PODS.isdisjoint((kind, kind.removesuffix("s"), kind.removesuffix("es"))):
+    singulars = (kind, kind.removesuffix("s"), kind.removesuffix("es"))
+    if not api_group and any(singular in _WITHOUT_PODS for singular in singulars):
         raise click.BadParameter(f"{value!r} is no workload; ask about a Pod, a workload, a Run or a group")
     if kind and name and "/" not in name:
         return _KINDS.get(kind.lower(), kind), name
-    return options.item_or_group(value)
+    return options.item_or_group(value)  # the value is malformed, and this words the error
 
 
 def is_workload(named: tuple[str, str]) -> bool:
     """Return whether a (kind, name) pair refers to a controller of Pods, such as a Deployment."""
-    return named[0] not in (ANY_KIND, *options.KINDS.values()) and not options.is_group(named)
+    kind, _ = named
+    return kind not in (ANY_KIND, *options.KINDS.values()) and not options.is_group(named)

@@ -50,7 +50,7 @@ def cut(text: str, width: int) -> str:
     return text if len(text) <= width else text[: width - 1] + "…"
 
 
-def some(names: Sequence[str], width: int) -> str:
+def abridged_list(names: Sequence[str], width: int) -> str:
     """List the names that fit in `width`, at least one, and count the others: `a, b, +3 more`."""
     more = ""
     for left_out in range(len(names)):
@@ -58,4 +58,5 @@ def some(names: Sequence[str], width: int) -> str:
         line = ", ".join(names[: len(names) - left_out]) + more
         if len(line) <= width:
             return line
+    # Even one name is too long, so it is cut. `more` counts all the other names by now.
     return cut(names[0], max(width - len(more), 1)) + more

@@ -63,8 +63,11 @@ class Target:
             refusal = _other_cluster(environment, timeout) if is_listening else ""
             if refusal and not may_fall_back:
                 raise CliError(refusal)
-            if may_fall_back and (refusal or not is_listening):
-                source = Kubernetes("", self.context or "", everywhere, is_fallback=True, refusal=refusal)
+            has_usable_server = is_listening and not refusal
+            if may_fall_back and not has_usable_server:
+                source = Kubernetes(
+                    context=self.context or "", everywhere=everywhere, is_fallback=True, refusal=refusal
+                )
                 return self._of_kubeconfig(source, environment, timeout)
         given = {"server": self.server, "namespace": self.namespace}
         resolved = settings.settings_from(environment, given, self.context)
@@ -102,21 +105,23 @@ class Target:
     def _of_kubeconfig(self, source: Kubernetes, environment: Mapping[str, str], timeout: float) -> Session:
         of_context = "" if self.is_version else _context_namespace(source)
         namespace = self.namespace or environment.get("BERTH_NAMESPACE") or of_context or settings.DEFAULT_NAMESPACE
-        return Session(settings.Settings(settings.DEFAULT_SERVER, namespace), timeout, KUBERNETES, source)
+        resolved = settings.Settings(server=settings.DEFAULT_SERVER, namespace=namespace)
+        return Session(resolved, timeout, cluster=KUBERNETES, kubernetes=source)
 
 
 def _other_cluster(environment: Mapping[str, str], timeout: float) -> str:
     """Return why the server at the default address must not answer for the kubeconfig; empty if it may."""
     files = environment.get("KUBECONFIG") or str(Path(environment.get("HOME", ""), ".kube", "config"))
     if not any(Path(file).is_file() for file in files.split(os.pathsep)):
-        return ""
-    local = settings.settings_from(environment, {"server": settings.DEFAULT_SERVER}, None)
+        return ""  # without a kubeconfig, no other cluster can be meant
+    local = settings.settings_from(environment, {"server": settings.DEFAULT_SERVER}, context=None)
     try:
         cluster = Session(local, timeout, is_quiet=True).call(lambda client: client.server_info()).cluster
     except CliError:
         return _REFUSAL.format(address=local.server, serves="does not say which cluster it follows")
-    if cluster.api_server:
+    if cluster.api_server:  # empty for a server that has read its cluster from files
         try:
+            # The two empty strings mean the kubeconfig and the context that kubectl would use.
             if asyncio.run(embedded.is_cluster_of("", "", api_server=cluster.api_server, uid=cluster.uid)):
                 return ""
         except embedded.EmbeddedError:

@@ -62,7 +62,8 @@ class Progress:
     def note(self, line: str) -> None:
         """Print a note on standard error, above the progress line.
 
-        A FileWarning is printed as a warning instead, and only once in a command.
+        A FileWarning, which is a string that reports a doubtful value in a file, is printed as a warning instead. Only
+        the first in a command is printed.
         """
         if isinstance(line, FileWarning) and (context := click.get_current_context(silent=True)):
             if not context.meta.get(HAS_WARNED):  # two checks may find the same quantity
@@ -88,8 +89,9 @@ class Progress:
             return
         shown = ""
         while not self._done.is_set():
-            line = self.text and f"{self.text} ({time.monotonic() - began:.0f}s)"
-            if line or shown:
+            text = self.text  # read once, because the command's thread may change it
+            line = f"{text} ({time.monotonic() - began:.0f}s)" if text else ""
+            if line or shown:  # an empty line is drawn only to erase the previous one
                 click.echo(_CLEAR_LINE + line, err=True, nl=False)
             shown = line
             self._done.wait(_REDRAW_SECONDS)

@@ -13,8 +13,8 @@ import click
 
 from berth.cli import options
 from berth.cli.dashboard import Frame, lines_of
-from berth.cli.failures import failure_of, optional
-from berth.cli.lookup import listed_kinds
+from berth.cli.failures import failure_of, skip_if_unavailable
+from berth.cli.lookup import watched_kinds
 from berth.cli.printing import print_lines
 from berth.cli.session import Session
 
@@ -35,13 +35,13 @@ Examples:
 
 
 @click.command(epilog=_EXAMPLES)
-@options.namespaced
+@options.namespace_option
 @options.all_namespaces
 @click.option(
     "--interval", type=options.seconds, default="2s", metavar="TIME", help="Time between updates.  [default: 2s]"
 )
 @click.option("--once", is_flag=True, help="Print one screen and exit (the default if output is piped).")
-@options.reads
+@options.pass_read_session
 def top(session: Session, interval: float, *, everywhere: bool, once: bool) -> None:
     """Show resource use, why Runs and Pods wait, and the latest decisions. Press q to quit.
 
@@ -50,6 +50,7 @@ def top(session: Session, interval: float, *, everywhere: bool, once: bool) -> N
     if interval < _SHORTEST_INTERVAL:
         raise click.UsageError(f"--interval must be at least {_SHORTEST_INTERVAL}s")
     sampler = _Sampler(session, "" if everywhere else session.settings.namespace)
+    # With --cluster, the data is read once and never changes.
     if once or session.cluster or not sys.stdout.isatty():
         print_lines(lines_of(session.call(sampler.frame)))
         session.note_server_only("attempts, reservations and decisions")
@@ -63,7 +64,7 @@ class _Sampler:
     def __init__(self, session: Session, namespace: str) -> None:
         self._session = session
         self._namespace = namespace
-        self._since = ""
+        self._since = ""  # the id from which the next fetch of decisions resumes
         self._decisions: deque[history_pb.Decision] = deque(maxlen=_DECISIONS)
 
     async def frame(self, client: "Client") -> Frame:
@@ -72,22 +73,23 @@ class _Sampler:
 
         frame = Frame(await client.server_info(), self._namespace)
         namespace = self._namespace
-        if "Run" in listed_kinds(frame.info):
-            with optional(frame.notes, "Runtime Pods"):
+        if "Run" in watched_kinds(frame.info):
+            with skip_if_unavailable(frame.notes, "Runtime Pods"):
                 frame.candidates += [row async for row in listing.candidates(client, namespace=namespace)]
-        if "pods" in frame.info.counts:
-            with optional(frame.notes, "Nodes"):
+        if "pods" in frame.info.counts:  # only a server that watches Pods and Nodes counts Pods
+            with skip_if_unavailable(frame.notes, "Nodes"):
+                # Nodes are the candidates for items of the kind Pod.
                 frame.candidates += [row async for row in listing.candidates(client, kind="Pod")]
         else:
             frame.notes.append("Not shown: Pods and Nodes, which this server does not watch.")
-        with optional(frame.notes, "the queue"):
+        with skip_if_unavailable(frame.notes, "the queue"):
             page = await client.list_pending(namespace=namespace, page_size=listing.PAGE, include_unqueued=True)
             frame.pending += page.items
             if page.next_page_token:
                 frame.notes.append(f"WAITING counts the first {listing.PAGE} items.")
-        with optional(frame.notes, "decisions"):
+        with skip_if_unavailable(frame.notes, "decisions"):
             events = client.watch_decisions(since_id=self._since, namespace=namespace, once=True)
-            async for event in self._session.in_time(events):
+            async for event in self._session.with_timeout(events):
                 self._since = event.resume_id
                 self._decisions += event.decisions
         frame.decisions += reversed(self._decisions)

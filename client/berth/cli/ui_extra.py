@@ -10,11 +10,13 @@ from berth.extras import missing
 _EXTRAS: Final = {"aiohttp": "ui", "jinja2": "cli", "markupsafe": "cli"}
 
 
-def load(name: str) -> Any:
+def import_ui_module(name: str) -> Any:
     """Import `berth.ui.NAME`. Raises CliError that names the extra to install."""
     try:
         return import_module(f"berth.ui.{name}")
     except ModuleNotFoundError as error:
-        if (extra := _EXTRAS.get((error.name or "").partition(".")[0])) is None:
+        library, _, _ = (error.name or "").partition(".")
+        if library not in _EXTRAS:
             raise
-        raise CliError(missing("this", extra)) from None
+        # The message starts with "this needs the extra [ui]".
+        raise CliError(missing(what="this", extra=_EXTRAS[library])) from None

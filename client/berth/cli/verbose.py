@@ -35,4 +35,5 @@ def _disable() -> None:
     IO_LOG.removeHandler(_PRINTER)
 
 
+# The command does not get the flag's value, because the callback does all the work.
 verbose_option = click.option(*FLAGS, is_flag=True, hidden=True, expose_value=False, callback=_enable)

@@ -9,13 +9,14 @@ This module imports gRPC, so verbs import it only when they are about to call a 
 from collections.abc import Iterable
 from typing import Any, Final
 
-from berth.cli.printing import fields_of
+from berth.cli.printing import to_json_dict
 from berth.client import Client
 from berth.items import inline_group
 from berth.v1 import resources_pb2 as pb
 from berth.v1.group_service_pb2 import GROUP_OUTCOME_FITS, GROUP_OUTCOME_SCHEDULED, PlanGroupRequest
 from berth.v1.preemption_pb2 import PREEMPTION_OUTCOME_NOT_EVALUATED, PREEMPTION_OUTCOME_UNSCHEDULABLE
 
+# NOT_JUDGED means that Berth cannot tell whether the subject fits.
 _NOT_NEGATIVE: Final = (pb.VERDICT_CODE_FITS, pb.VERDICT_CODE_PLACED, pb.VERDICT_CODE_NOT_JUDGED)
 
 
@@ -47,7 +48,7 @@ async def verdict_of_item(client: Client, item: pb.Item, response: Any, profile:
 
 def as_member(item: pb.Item) -> pb.Item | PlanGroupRequest:
     """Return the argument with which PlanGroup plans the item's group. A manifest is sent as an inline group."""
-    return inline_group(fields_of(item.manifest)) if item.HasField("manifest") else item
+    return inline_group(to_json_dict(item.manifest)) if item.HasField("manifest") else item
 
 
 def _fits_without_verdict(response: Any) -> bool:
@@ -65,4 +66,5 @@ def _fits_without_verdict(response: Any) -> bool:
             return response.outcome not in (PREEMPTION_OUTCOME_UNSCHEDULABLE, PREEMPTION_OUTCOME_NOT_EVALUATED)
         case "SimulateResponse":
             return bool(response.fits)
-    return bool(response.diagnosis.feasible)
+        case _:  # the responses of Filter and Score, which count the candidates that fit
+            return bool(response.diagnosis.feasible)

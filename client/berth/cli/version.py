@@ -17,17 +17,18 @@ Examples:
 
 
 @click.command(epilog=_EXAMPLES)
-@click.option("--client", "alone", is_flag=True, help="Print only the client version; do not call a server.")
-@options.reads
-def version(session: Session, *, alone: bool) -> None:
+@click.option("--client", "client_only", is_flag=True, help="Print only the client version; do not call a server.")
+@options.pass_read_session
+def version(session: Session, *, client_only: bool) -> None:
     """Print the version of this program and of the server."""
     click.echo(f"client: {version_of('berth-scheduler')}{_built_from(revision())}")
-    if alone:
+    if client_only:
         return
+    # `kubectl berth` falls back to reading the cluster itself if it finds no server for that cluster.
     if session.kubernetes is not None and session.kubernetes.is_fallback:
         click.echo("server: none found, so other commands read the cluster of your kubeconfig")
         return
-    if session.finds_no_server:
+    if session.finds_no_server:  # the user chose no server, and none listens at the default address
         click.echo(f"server: none at {session.settings.server}; choose one with --server or BERTH_SERVER")
         return
     if session.cluster:

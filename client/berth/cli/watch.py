@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from berth.cli import columns, options
-from berth.cli.printing import fields_of, print_lines, print_record
+from berth.cli.printing import print_lines, print_record, to_json_dict
 from berth.cli.session import Session
 from berth.cli.table import RollingTable
 
@@ -31,28 +31,29 @@ Examples:
 def _outcome(row: "pb.Decision", _now: object) -> str:
     from berth.v1 import history_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
-    return columns.word(messages.DecisionOutcome, row.outcome)
+    return columns.enum_name(messages.DecisionOutcome, row.outcome)
 
 
 def _detail(row: "pb.Decision", _now: object) -> str:
     """Format where the items went and whom they evict, or else why they did not fit."""
-    placements = row.placements or row.nominations
+    placements = row.placements or row.nominations  # a decision to preempt has nominations instead of placements
     if not placements:
         return row.diagnosis.message
     names = sorted({placement.candidate.name for placement in placements})
-    where = f"on {_some(names, len(names))}"
+    where = f"on {_first_names(names, len(names))}"
     where = where if len(placements) == 1 else f"{len(placements)} members {where}"
     if not row.nominations:
         return where
     if not row.victim_count:
         return f"{where}, after terminating Pods have gone"
     victims = [f"{victim.namespace}/{victim.name}" for victim in row.victims]
-    return (
-        f"{where}; evicts {_some(victims, row.victim_count) if victims else f'{row.victim_count} in other namespaces'}"
-    )
+    if not victims:  # the caller may see none of them
+        return f"{where}; evicts {row.victim_count} in other namespaces"
+    return f"{where}; evicts {_first_names(victims, row.victim_count)}"
 
 
-def _some(names: list[str], total: int) -> str:
+def _first_names(names: list[str], total: int) -> str:
+    """List the first three names, and count the rest of the `total`: `a, b, c and 2 more`."""
     shown = names[:3]
     return ", ".join(shown) + (f" and {total - len(shown)} more" if total > len(shown) else "")
 
@@ -72,34 +73,35 @@ COLUMNS: Final = (
 
 @click.command(epilog=_EXAMPLES)
 @click.argument("what", type=click.Choice(["decisions"]), metavar="decisions", expose_value=False)
-@options.namespaced
+@options.namespace_option
 @options.all_namespaces
 @click.option("--since", default="", metavar="ID", help="Start after the decision with this ID.")
 @click.option("--once", is_flag=True, help="Print the decisions so far and exit.")
 @options.output("table", "wide", "json", "yaml", default="table")
 @options.no_headers
-@options.reads
-def watch(session: Session, since: str, form: str, *, everywhere: bool, once: bool, no_headers: bool) -> None:
+@options.pass_read_session
+def watch(session: Session, since: str, output_format: str, *, everywhere: bool, once: bool, no_headers: bool) -> None:
     """Print the recent decisions, then each new one, until Ctrl-C."""
-    session = session.without_fallback()
+    session = session.requiring_server()
     namespace = "" if everywhere else session.settings.namespace
     rolling = RollingTable(headers=not no_headers)
 
     async def show(client: "Client") -> None:
         from berth.v1 import history_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
+        # With --cluster, the data is read once, so no further decisions can follow.
         async for event in _events(session, client, since, namespace, once=once or bool(session.cluster)):
             if event.type == messages.WATCH_EVENT_TYPE_GAP:
                 lost = (
                     f"{event.missed} decisions were" if event.missed else "the leader changed; decisions may have been"
                 )
                 click.echo(f"warning: {lost} missed", err=True)
-            if form in ("json", "yaml"):
+            if output_format in ("json", "yaml"):
                 for decision in event.decisions:
-                    print_record(fields_of(decision), form)
+                    print_record(to_json_dict(decision), output_format)
             elif rows := event.decisions:
                 moment = rows[-1].decided_at.ToDatetime(UTC)
-                table = columns.table_of(COLUMNS, rows, moment, wide=form == "wide", namespaces=everywhere)
+                table = columns.table_of(COLUMNS, rows, moment, wide=output_format == "wide", namespaces=everywhere)
                 print_lines(rolling.lines(table))
 
     session.follow(show)
@@ -115,11 +117,12 @@ async def _events(
     """
     from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
 
-    has_answered = is_connected = False
+    has_answered = False  # whether any event has ever arrived
+    is_connected = False  # whether one has arrived since the last error, so that each outage gets one warning
     while True:
         try:
             stream = client.watch_decisions(since_id=since, namespace=namespace, once=once)
-            async for event in session.in_time(stream, pause=_HEARTBEAT_SECONDS):
+            async for event in session.with_timeout(stream, pause=_HEARTBEAT_SECONDS):
                 since = event.resume_id
                 has_answered = True
                 is_connected = True

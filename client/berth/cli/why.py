@@ -14,8 +14,8 @@ import click
 
 from berth.cli import inputs, options, subjects
 from berth.cli.failures import CliError, CommandLineError, ServerError
-from berth.cli.manifests import needs_simulation, single_items, subjects_of, tree_of
-from berth.cli.printing import fields_of, print_data, print_lines
+from berth.cli.manifests import needs_simulation, only_item_or_tree, subjects_of
+from berth.cli.printing import print_data, print_lines, to_json_dict
 from berth.cli.scope import ANY
 from berth.cli.session import Session
 
@@ -39,22 +39,22 @@ Examples:
 
 @click.command(epilog=_EXAMPLES)
 @click.argument("item", nargs=-1, callback=subjects.parse, metavar="[[KIND/]NAME... | KIND NAME...]")
-@inputs.workload_options
-@options.namespaced
+@inputs.manifest_options  # -f, --kinds and --strict
+@options.namespace_option
 @options.all_namespaces
 @click.option("-l", "--selector", default="", metavar="SELECTOR", help="Without a name: select by labels.")
 @options.profile_option
 @options.output("text", "json", "yaml", default="text")
 @options.exit_code_option
-@options.reads
+@options.pass_read_session
 def why(
     session: Session,
     item: Sequence[tuple[str, str]],
     files: tuple[str, ...],
-    kinds: str,
+    kinds_file: str,
     selector: str,
     profile: str,
-    form: str,
+    output_format: str,
     *,
     everywhere: bool,
     exit_code: bool,
@@ -65,22 +65,28 @@ def why(
     Without a name, group all Pending Pods and Runs of any scheduler by cause. KIND is run, pod, group, or any kind
     that owns Pods, such as deployment, job or rayjob. If evictions would help, the answer names the victims.
     """
-    if (everywhere or selector) and (files or not all(map(subjects.is_workload, item))):
+    # `item` has a kind and a name for each argument.
+    names_only_workloads = all(map(subjects.is_workload, item))
+    if (everywhere or selector) and (files or not names_only_workloads):
         raise click.UsageError("-A and -l cannot be used with -f or the name of one Run, Pod or group")
     if files and item:
         raise click.UsageError("name one item, or give its manifest with -f")
-    application = inputs.application_of(session, files, kinds)
-    question = _Question(session, "" if everywhere else session.settings.namespace, selector, profile, exit_code)
-    answer, errors = (_of_files(session, application, profile), []) if files else question.answer(item)
-    if form == "text":
+    application = inputs.read_manifests(session, files, kinds_file)
+    errors: list[CliError] = []
+    if files:
+        answer = _of_files(session, application, profile)
+    else:
+        namespace = "" if everywhere else session.settings.namespace
+        answer, errors = _Question(session, namespace, selector, profile, needs_verdict=exit_code).answer(item)
+    if output_format == "text":
         print_lines(answer.lines)
     else:
-        print_data(answer.data, form)
+        print_data(answer.data, output_format)
     for error in errors:
-        session.failure(error).show()
+        session.reworded(error).show()
     if errors:
         raise click.exceptions.Exit(max(error.exit_code for error in errors))
-    inputs.finish(answer.verdict, answer.data, application, exit_code=exit_code, strict=strict)
+    inputs.exit_if_flags_ask(answer.verdict, answer.data, application, exit_code=exit_code, strict=strict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,33 +106,36 @@ class _Question:
         Return the explanation and a list of errors. If there are several names, an unknown name goes to that list, and
         the other names are still explained.
         """
-        # The next lines limit what is listed if there is no server; see `Scope`.
+        # The scope tells `--cluster kubernetes` what it must read: for which kinds of question (`asked`), for which
+        # objects (`names`, where ANY is a wildcard and an empty list sets no limit), and whether it needs the Nodes.
         asked = dict.fromkeys(chain.from_iterable(map(self._subjects, named)))
         needs_nodes = self.needs_verdict or any(map(options.is_group, named))
         names = [(kind or ANY, name) for kind, name in named] or [(ANY, ANY)]
         if any(kind == "Run" or options.is_group((kind, name)) for kind, name in named):
             names = []  # only for Pods and workloads can a part of the cluster be enough
-        session = self.session.about(*asked, names=names, needs_nodes=needs_nodes)
+        session = self.session.with_scope(*asked, names=names, needs_nodes=needs_nodes)
         if len(named) > 1:
             return session.call(lambda client: self._several(client, named))
         return session.call(lambda client: self._one(client, named[0] if named else None)), []
 
     def _subjects(self, named: tuple[str, str]) -> Sequence[str]:
-        """Return the `Scope.subjects` for one argument. A bare name may be of any kind, so it adds none."""
-        if named[0] == options.ANY_KIND:
+        """Return the kinds of question in one argument, such as "Pod". A bare name does not show any."""
+        kind, _ = named
+        if kind == options.ANY_KIND:
             return ()
         if subjects.is_workload(named):
             return ("Pod",)
-        return subjects_of(named if options.is_group(named) else self.session.item(*named))
+        return subjects_of(named if options.is_group(named) else self.session.item_ref(*named))
 
     async def _one(self, client: "Client", named: tuple[str, str] | None) -> "Explanation":
         from berth.cli.explanation import explained, explained_name  # noqa: PLC0415 - imports gRPC
 
         if named is None or subjects.is_workload(named):
             return await self._pending(client, named)
-        if named[0] == options.ANY_KIND:
-            return await explained_name(client, self.session, named[1], self.profile)
-        asked = named if options.is_group(named) else self.session.item(*named)
+        kind, name = named
+        if kind == options.ANY_KIND:
+            return await explained_name(client, self.session, name, self.profile)
+        asked = named if options.is_group(named) else self.session.item_ref(*named)
         return await explained(client, self.session, asked, self.profile)
 
     async def _pending(self, client: "Client", named: tuple[str, str] | None) -> "Explanation":
@@ -137,6 +146,7 @@ class _Question:
         try:
             return await explained_pending(client, self.session, self.namespace, self.selector, workload, self.profile)
         except ServerError as error:
+            # A tentative argument, such as `team/a`, was only assumed to be a custom resource. It was a mistake.
             if isinstance(named, subjects.Tentative) and error.reason == "UNKNOWN_ITEM":
                 raise named.usage_error(error.message) from None
             raise
@@ -159,9 +169,10 @@ class _Question:
                 if error.reason != "UNKNOWN_ITEM":
                     raise
                 errors.append(ServerError(error.reason, error.message))
+        # An empty line separates the answers.
         lines = [line for answer in answers for line in ("", *answer.lines)][1:]
         verdict = first_negative(answer.verdict for answer in answers)
-        data = {"items": [answer.data for answer in answers], "verdict": fields_of(verdict)}
+        data = {"items": [answer.data for answer in answers], "verdict": to_json_dict(verdict)}
         return Explanation(lines, data, verdict), errors
 
 
@@ -174,20 +185,20 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Ex
     from berth.errors import InvalidArgumentError  # noqa: PLC0415 - imports gRPC
     from berth.v1.resources_pb2 import VERDICT_CODE_REFUSED, VERDICT_CODE_UNSCHEDULABLE  # noqa: PLC0415 - imports protobuf
 
-    items = single_items(application) if len(application.workloads) == 1 else None
-    single = (tree_of(items) or items[0]) if items else None
+    single = only_item_or_tree(application)
 
     async def ask(client: "Client") -> Explanation:
-        first = None
+        first = None  # the explanation of `single`: of its first Pod, if it has replicas
         if single is not None and not needs_simulation(application):
             try:
                 first = await explained(client, session, single, profile)
             except InvalidArgumentError as error:
-                raise inputs.located(application, error) from None
+                raise inputs.with_file_and_line(application, error) from None
             # An explanation is about the scheduler. A refusal by the API server is shown as a simulation shows it.
             if first.verdict.code != VERDICT_CODE_REFUSED:
                 inputs.warn_of_invalid_fields(application, [first.verdict])
                 is_unschedulable = first.verdict.code == VERDICT_CODE_UNSCHEDULABLE
+                # Many clusters let Pods with GPUs tolerate the taint of GPU Nodes. Say so if that would help.
                 if is_unschedulable and any(await Scenario(session, application).fit_if_tolerating(client, profile)):
                     return replace(first, lines=[*first.lines, caveat(TAINT_CAVEAT)])
                 return first
@@ -202,7 +213,7 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Ex
             data |= _fields_of_first_pod(first, report) | {"verdict": data["verdict"]}
         return Explanation(report.lines(remedies=True), data, report.verdict)
 
-    return session.about(*subjects_of(*(entry.manifest for entry in application.entries))).call(ask)
+    return session.with_scope(*subjects_of(*(entry.manifest for entry in application.entries))).call(ask)
 
 
 def _fields_of_first_pod(first: "Explanation", report: "SimulationReport") -> dict[str, Any]:

@@ -45,7 +45,12 @@ def workload() -> None:
 @workload.command(epilog=_EXAMPLES, no_args_is_help=False, context_settings={"max_content_width": 100})
 @click.argument("paths", nargs=-1, metavar="[FILE|DIR|-]...")
 @click.option(
-    "-f", "--filename", "more", multiple=True, metavar="FILE|DIR|-", help="A path to read, as with kubectl. Repeatable."
+    "-f",
+    "--filename",
+    "filenames",
+    multiple=True,
+    metavar="FILE|DIR|-",
+    help="A path to read, as with kubectl. Repeatable.",
 )
 @click.option("-R", "-r", "--recursive", is_flag=True, help="Process directories recursively.")
 @click.option(
@@ -93,7 +98,7 @@ def workload() -> None:
 @verbose_option
 def lint(
     paths: tuple[str, ...],
-    more: tuple[str, ...],
+    filenames: tuple[str, ...],
     output: Format,
     kubernetes: str,
     gates: str | None,
@@ -109,12 +114,12 @@ def lint(
     and counted. Unknown fields are errors. A PriorityClass that is not in the input is assumed to exist. Errors go to
     stdout, one per line; warnings and the summary go to stderr.
     """
-    sources = (*paths, *more)
+    sources = (*paths, *filenames)
     if not sources:
         raise click.UsageError("nothing to read; name files or folders, or - for standard input")
     release = RELEASES[kubernetes]
     target = Target(release=release, rules=_rules(rules, skip, release), gates=_gates(gates, release))
-    summary = Summary()
+    summary = Summary()  # filled in while the findings are iterated
     findings = lint_documents(_documents(sources, recursive=recursive), target, summary, strict=strict)
     if not recursive:
         findings = chain(findings, _unread(sources))
@@ -124,9 +129,11 @@ def lint(
 def _unread(sources: Iterable[str]) -> Iterator[Finding]:
     """Warn about subdirectories that were skipped without -R. Unlike kubectl, a linter must not skip them silently."""
     for source in dict.fromkeys(sources):
+        # The walk yields nothing for a file.
         _, subdirectories, _ = next(os.walk(source), (source, [], []))
         if any(not name.startswith(".") for name in subdirectories):
-            yield Finding(shown(source), 0, "", "", "subdirectories were not read; use -R", severity="warning")
+            message = "subdirectories were not read; use -R"
+            yield Finding(shown(source), line=0, label="", field="", message=message, severity="warning")
 
 
 def _show(findings: Iterable[Finding], summary: Summary, output: Format) -> int:
@@ -158,6 +165,7 @@ def _show(findings: Iterable[Finding], summary: Summary, output: Format) -> int:
 
 
 def _rules(name: str, skip: Iterable[str], release: Release) -> Rules:
+    """Return the rule set `name` without the rules of --skip. A rule that the release enforces cannot be skipped."""
     for rule in skip:
         if getattr(release.rules, rule):
             raise click.UsageError(f"--skip: servers of Kubernetes {release.name} always check {rule}")

@@ -10,7 +10,7 @@ import click
 
 from berth.cli import options
 from berth.cli.lookup import candidate_for, with_uid
-from berth.cli.printing import fields_of, print_data
+from berth.cli.printing import print_data, to_json_dict
 from berth.cli.session import Session
 
 if TYPE_CHECKING:
@@ -34,18 +34,18 @@ Examples:
   berth bind group/training                              bind all members of a group
   berth bind --reservation 7d2a4e5e-2f5c-4a0e-9b53-1f4f5f0f8a11
 """
-_FORMS: Final = ("text", "json", "yaml", "name")
+_FORMATS: Final = ("text", "json", "yaml", "name")
 
 
 @click.command(epilog=_RESERVE_EXAMPLES)
 @click.argument("item", type=options.item_or_group, metavar="[run/|pod/]NAME")
 @click.argument("candidate", metavar="CANDIDATE | group/NAME", default="")
-@options.namespaced
+@options.namespace_option
 @click.option("--hold", type=options.seconds, metavar="TIME", help="How long the reservation lasts.  [default: 30s]")
 @options.owner_token_option
 @options.profile_option
-@options.output(*_FORMS, default="text")
-@options.connected
+@options.output(*_FORMATS, default="text")
+@options.pass_session
 def reserve(
     session: Session,
     item: tuple[str, str],
@@ -53,30 +53,39 @@ def reserve(
     hold: float | None,
     owner_token: str,
     profile: str,
-    form: str,
+    output_format: str,
 ) -> None:
     """Reserve capacity for a Run or Pod on the named Runtime Pod or Node.
 
     For a group, Berth chooses where each member goes. Repeat the command to extend the reservation.
     """
-    if options.is_group(item) == bool(candidate):
+    needs_candidate = not options.is_group(item)
+    if needs_candidate != bool(candidate):
         raise click.UsageError("name an item and a candidate, or a group alone")
     if options.is_group(item):
         from berth.cli import groups  # noqa: PLC0415 - imports gRPC
 
-        groups.reserve(session, item, hold=hold, owner_token=owner_token, profile=profile, form=form, must_fit=True)
+        groups.reserve(
+            session,
+            item,
+            hold=hold,
+            owner_token=owner_token,
+            profile=profile,
+            output_format=output_format,
+            must_fit=True,
+        )
         return
 
     async def ask(client: "Client") -> "placement_pb.ReserveResponse":
-        named = await with_uid(client, session.item(*item))
+        named = await with_uid(client, session.item_ref(*item))
         where = await candidate_for(client, named, candidate)
         return await client.reserve(named, where, hold=hold, owner_token=owner_token, profile=profile)
 
     answer = session.call(ask)
     reservation = answer.reservation
-    if form in ("json", "yaml"):
-        print_data(fields_of(answer), form)
-    elif form == "name":
+    if output_format in ("json", "yaml"):
+        print_data(to_json_dict(answer), output_format)
+    elif output_format == "name":
         click.echo(f"reservation/{reservation.id}")
     else:
         click.echo(f"{'/'.join(item).lower()}: reserved on {reservation.candidate.name}, id {reservation.id}")
@@ -84,9 +93,9 @@ def reserve(
 
 @click.command(epilog=_RELEASE_EXAMPLES)
 @click.argument("reservation", metavar="ID | group/NAME")
-@options.namespaced
+@options.namespace_option
 @options.owner_token_option
-@options.connected
+@options.pass_session
 def release(session: Session, reservation: str, owner_token: str) -> None:
     """Release a reservation, or all reservations of a group. Succeeds even if there is nothing to release."""
     if named := options.group_name(reservation):
@@ -103,17 +112,17 @@ def release(session: Session, reservation: str, owner_token: str) -> None:
 @click.argument("item", type=options.item_or_group, metavar="[[run/|pod/]NAME", required=False)
 @click.argument("candidate", metavar="CANDIDATE | group/NAME]", required=False)
 @click.option("--reservation", metavar="ID", help="Bind the Run or Pod that has this reservation.")
-@options.namespaced
+@options.namespace_option
 @options.owner_token_option
 @options.output("text", "json", "yaml", default="text")
-@options.connected
+@options.pass_session
 def bind(
     session: Session,
     item: tuple[str, str] | None,
     candidate: str | None,
     reservation: str | None,
     owner_token: str,
-    form: str,
+    output_format: str,
 ) -> None:
     """Assign a Run to a Runtime Pod, or a Pod to a Node.
 
@@ -127,29 +136,27 @@ def bind(
             raise click.UsageError("name the group alone: the server chooses its candidates")
         from berth.cli import groups  # noqa: PLC0415 - imports gRPC
 
-        groups.bind(session, item, owner_token=owner_token, form=form)
+        groups.bind(session, item, owner_token=owner_token, output_format=output_format)
         return
-    # Exactly one of an item and --reservation must be given, and a candidate goes with the item.
-    if (reservation is None) == (item is None) or (item is None) != (candidate is None):
+    is_by_name = item is not None and candidate is not None and reservation is None
+    is_by_reservation = item is None and candidate is None and reservation is not None
+    if not (is_by_name or is_by_reservation):
         raise click.UsageError("name an item and a candidate, or a --reservation")
+    reservation_id = (reservation or "").removeprefix("reservation/")
 
     async def ask(client: "Client") -> "placement_pb.BindResponse":
         if item is None or candidate is None:
-            return await client.bind((reservation or "").removeprefix("reservation/"), owner_token=owner_token)
-        named = await with_uid(client, session.item(*item))
+            return await client.bind(reservation_id, owner_token=owner_token)
+        named = await with_uid(client, session.item_ref(*item))
         return await client.bind((named, await candidate_for(client, named, candidate)), owner_token=owner_token)
 
     answer = session.call(ask)
-    if form != "text":
-        print_data(fields_of(answer), form)
+    if output_format != "text":
+        print_data(to_json_dict(answer), output_format)
         return
     from berth.v1 import placement_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
-    what = (
-        "/".join(item).lower()
-        if item is not None
-        else "reservation/" + (reservation or "").removeprefix("reservation/")
-    )
+    what = "/".join(item).lower() if item is not None else f"reservation/{reservation_id}"
     words = {messages.BIND_OUTCOME_BOUND: "bound", messages.BIND_OUTCOME_ALREADY_BOUND: "already bound"}
     outcome = words.get(answer.outcome, f"unknown outcome {answer.outcome} of the bind")
     click.echo(f"{what}: {outcome} to {answer.candidate.name}")

@@ -94,7 +94,8 @@ class Domain:
         For example, four Nodes with 8 GPUs each have 2 free. That makes 8 free GPUs, but a Pod can get only 2.
         """
         size = max((tile.capacity for tile in self.tiles if not tile.unavailable), default=0)
-        return 0 < size <= self.free and self.largest * 2 <= size
+        is_one_candidate_free = 0 < size <= self.free
+        return is_one_candidate_free and self.largest * 2 <= size
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +120,7 @@ class Inventory:
 
         def rank(name: str) -> tuple[bool, bool, bool, bool, str]:
             is_rare = 2 * owners[name] <= len(self.candidates)
+            # False sorts before True.
             return is_rare, name != "runs", not name.endswith("gpu"), name != "cpu", name
 
         return sorted(owners, key=rank)
@@ -126,7 +128,9 @@ class Inventory:
     def groupings(self) -> list[str]:
         """Return what the map can be grouped by, the default first. Rack and zone labels precede the other labels."""
         keys = {key for candidate in self.candidates for key in self.labels.get(candidate.node, ())} - {_HOSTNAME}
-        topology = sorted((key for key in keys if key.endswith(("rack", "zone"))), key=lambda key: (key[-4:], key))
+        racks = sorted(key for key in keys if key.endswith("rack"))
+        zones = sorted(key for key in keys if key.endswith("zone"))
+        topology = racks + zones
         of_runs = [POOL, NODE] if self.kind == "Run" else []
         return [*of_runs, *topology, NOTHING, *sorted(keys.difference(topology))]
 
@@ -134,7 +138,9 @@ class Inventory:
         """Return the candidate's domain under the grouping `by`, or None if the candidate's Node lacks that label."""
         if by == POOL:
             return f"{candidate.namespace}/{candidate.runtime}"
-        return candidate.node or None if by == NODE else self.labels.get(candidate.node, {}).get(by)
+        if by == NODE:
+            return candidate.node or None
+        return self.labels.get(candidate.node, {}).get(by)
 
 
 @dataclass(slots=True)
@@ -159,7 +165,8 @@ class Map:
     def amount(self, value: int) -> str:
         """Format an amount of the resource. Cores get one decimal, because millicores do not fit a tile."""
         if (self.kind, self.resource) == ("Pod", "cpu") and value > 1000:
-            return f"{value // 100 / 10:.1f}".removesuffix(".0")
+            tenths_of_cores = value // 100
+            return f"{tenths_of_cores / 10:.1f}".removesuffix(".0")
         return rounded(self.kind, self.resource, value)
 
     def short_names(self) -> dict[str, str]:
@@ -209,7 +216,9 @@ def map_of(inventory: Inventory, resource: str = "", by: str = "", *, search: st
         capacity, total = (use.capacity, use.used) if use is not None else (0, 0)
         # The server counts held capacity as used, and capacity that is kept for a waiting item as free.
         used = max(total - held[uid], 0)
-        reserved = total - used + min(kept[uid], max(capacity - total, 0))
+        free = max(capacity - total, 0)
+        reserved = (total - used) + min(kept[uid], free)
+        # An available Node has a `restriction`, such as Cordoned, if it takes only Pods that tolerate its state.
         unavailable = candidate.restriction if candidate.available else candidate.reason or "Unavailable"
         tile = Tile(candidate.candidate.name, candidate.namespace, capacity, used, reserved, unavailable)
         tile.taints = [taint for taint in candidate.taints if not taint.endswith(":PreferNoSchedule")]
@@ -223,11 +232,15 @@ def _end_of_host(name: str) -> str:
 
 
 def _end(name: str) -> str:
-    return name if len(name) <= _NAME_WIDTH + 1 else f"…{name[1 - _NAME_WIDTH :]}"
+    """Keep the end of a name. A name that is only one character too long stays whole."""
+    kept = _NAME_WIDTH - 1  # the ellipsis takes a character
+    return name if len(name) <= _NAME_WIDTH + 1 else f"…{name[-kept:]}"
 
 
 def _start_and_end(name: str) -> str:
-    return f"{name[: _NAME_WIDTH // 2]}…{name[1 - _NAME_WIDTH // 2 :]}"
+    start = _NAME_WIDTH // 2
+    end = start - 1  # the ellipsis takes a character
+    return f"{name[:start]}…{name[-end:]}"
 
 
 def _reserved(reservations: Iterable[pb.Reservation], resource: str) -> tuple[Counter[str], Counter[str]]:

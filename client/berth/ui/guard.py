@@ -33,6 +33,7 @@ class Guard:
 
     def __init__(self, port: int) -> None:
         self.token = secrets.token_urlsafe(24)
+        # A browser leaves the default port 80 out of the Host header.
         self._hosts = {f"{name}:{port}".removesuffix(":80") for name in ("127.0.0.1", "localhost")}
         # Browsers do not separate cookies by port.
         self._cookie = f"berth-ui-{port}"
@@ -48,7 +49,9 @@ class Guard:
         # Another site may link to a page, but may not load one as a frame, an image or a script.
         is_embedded = request.headers.get("Sec-Fetch-Dest", "document") != "document"
         is_foreign = request.headers.get("Sec-Fetch-Site") in ("cross-site", "same-site")
-        if request.headers.get("Origin", f"http://{host}") != f"http://{host}" or (is_foreign and is_embedded):
+        own_origin = f"http://{host}"
+        has_other_origin = request.headers.get("Origin", own_origin) != own_origin
+        if has_other_origin or (is_foreign and is_embedded):
             raise web.HTTPForbidden(text="Requests from other sites are refused.\n")
         if request.method == "GET" and self._is_token(request.query.get("token", "")):
             path = request.rel_url.without_query_params("token").raw_path_qs
@@ -61,6 +64,7 @@ class Guard:
         return await handler(request)
 
     def _is_token(self, given: str) -> bool:
+        # `compare_digest` raises an error for a string that is not ASCII.
         return given.isascii() and secrets.compare_digest(given, self.token)
 
 

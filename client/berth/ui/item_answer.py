@@ -17,7 +17,7 @@ from berth.v1.resources_pb2 import VERDICT_CODE_PLACED, Item, Verdict
 
 @dataclass(frozen=True, slots=True)
 class ItemAnswer:
-    """The response of Explain, the text of `berth why`, and the preview of a preemption if one is relevant."""
+    """The response of Explain, the text of `berth why` as nested `blocks`, and any preview of a preemption."""
 
     answer: ExplainResponse
     blocks: list[Block]
@@ -36,7 +36,7 @@ class ItemAnswer:
 async def read(client: Client, session: Session, item: Item, profile: str, rows: int) -> ItemAnswer:
     """Explain the item, with the plugins' results for `rows` candidates."""
     explanation = await explained(client, session, item, profile, matrix_rows=rows)
-    assert explanation.answer is not None
+    assert explanation.answer is not None  # only the explanation of a group or a workload has none
     # The preview has a section of its own.
     blocks = [block for block in outline(explanation.lines) if block.role != "preview"]
     return ItemAnswer(explanation.answer, blocks, explanation.preview, explanation.verdict)

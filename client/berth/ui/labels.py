@@ -33,10 +33,13 @@ class Labels:
 
 async def node_labels(source: Source, nodes: Collection[str] = ()) -> Labels:
     """Return the labels. They are read every ten minutes, and sooner if one of `nodes` is new."""
+    # The cache reuses a result for `rest` times the duration of its read, and for `at_least` seconds.
     reading = await source.read("labels", lambda: _read(source), at_least=_SECONDS, rest=_NEW_NODE_REST)
     labels = reading.value
+    if not source.is_live or labels.problem:
+        return labels  # a snapshot gets no new Nodes, and without the right to list, every Node would look new
     is_rested = source.clock() - reading.at > labels.seconds * _NEW_NODE_REST
-    if is_rested and source.is_live and not labels.problem and any(name not in labels.of for name in nodes):
+    if is_rested and any(name not in labels.of for name in nodes):
         source.forget("labels")
         return await node_labels(source)
     return labels
@@ -51,13 +54,14 @@ async def _read(source: Source) -> Labels:
     except InvalidArgumentError as error:
         if not is_not_watched(error):
             raise
-        return Labels()
+        return Labels()  # the server watches no Nodes
 
 
 async def _listed(source: Source) -> dict[str, dict[str, str]]:
     labels: dict[str, dict[str, str]] = {}
     token = ""
     while True:
+        # Nodes are the candidates for items of the kind Pod.
         page = await source.client.list_candidates(kind="Pod", include_labels=True, page_size=_PAGE, page_token=token)
         labels |= {node.candidate.name: dict(node.labels) for node in page.candidates}
         token = page.next_page_token

@@ -21,8 +21,8 @@ def outline(lines: Iterable[str]) -> list[Block]:
     # The path from an invisible root to the latest block. A line of depth 0 becomes a child of the root.
     parents = [Block("")]
     for line in map(as_line, filter(None, lines)):
-        del parents[line.depth + 1 :]
-        if line.counted is not None:
+        del parents[line.depth + 1 :]  # the line's parent is now the last
+        if line.counted is not None:  # a row that counts the candidates which were rejected for one reason
             parents[-1].counts.append(line.counted)
         else:
             block = Block(line.text, role=line.role)

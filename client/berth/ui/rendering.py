@@ -52,7 +52,8 @@ def stylesheet() -> str:
     `p40` and `r50`, and `s8` divides a bar into 8 segments.
     """
     lengths = "".join(f".p{length}{{--p:{length}%}}.r{length}{{--r:{length}%}}" for length in range(101))
-    slots = "".join(f".s{slots}{{--slots:{slots}}}" for slots in range(2, 17))
+    # A bar has at most 16 segments.
+    slots = "".join(f".s{count}{{--slots:{count}}}" for count in range(2, 17))
     return f"{(STATIC / 'berth.css').read_text(encoding='utf-8')}{lengths}{slots}\n"
 
 
@@ -77,6 +78,7 @@ def _environment() -> Environment:
         lstrip_blocks=True,
         auto_reload=False,
     )
+    # The functions and modules that the templates use.
     environment.globals |= {"url": url, "object_url": object_url, "percent": percent, "counted": counted}
     environment.globals |= {"span": span, "amounts": amounts, "matrices": matrices, "layout": cluster_map}
     environment.filters |= {"breakable": _breakable, "cut": cut, "caveat": caveat, "all_clear": all_clear}

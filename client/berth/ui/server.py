@@ -62,13 +62,14 @@ _Show = Callable[[Source, Query], Awaitable[Page]]
 
 def run(session: Session, *, namespace: str, port: int | None, browser: bool) -> None:
     """Serve until Ctrl-C or SIGTERM. Raises CliError."""
+    # With `--cluster kubernetes`, the warnings about what cannot be listed go to the pages instead of the terminal.
     warnings: list[str] = []
     if session.kubernetes is not None:
         session = replace(session, kubernetes=replace(session.kubernetes, warn=warnings.append))
 
     async def serve(client: Client) -> None:
         source = Source(session, client, namespace=namespace, warnings=warnings)
-        await source.info()
+        await source.info()  # fail now if the server does not answer
         stop = asyncio.Event()
         with suppress(NotImplementedError):  # Windows
             asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
@@ -92,7 +93,7 @@ def listen(port: int | None) -> socket.socket:
         return socket.create_server((_LOOPBACK, DEFAULT_PORT if port is None else port))
     except OSError as error:
         if port is None:
-            return listen(0)
+            return listen(0)  # any free port
         raise CliError(f"cannot listen on port {port}: {error.strerror}; choose another with --port") from None
 
 
@@ -100,6 +101,7 @@ async def start(source: Source, listener: socket.socket) -> tuple[web.AppRunner,
     """Start to serve. Return the runner, which the caller cleans up, and the URL with the token."""
     port = listener.getsockname()[1]
     guard = Guard(port)
+    # The form is URL-encoded, which can triple the size of its manifest.
     app = web.Application(middlewares=[guard.check], client_max_size=4 * what_if.MAX_MANIFEST_BYTES)
     app.on_response_prepare.append(add_headers)
     app.router.add_get("/static/berth.css", partial(_static, stylesheet(), "text/css"))
@@ -143,7 +145,7 @@ async def _open_first_page(source: Source, _request: web.Request) -> web.Respons
     """Redirect to the waiting page if anything waits, or else to the map, which also reports any error."""
     with suppress(BerthError):
         answer = (await waiting.read(source, source.namespace)).value.answer
-        if answer.pending or answer.stalled:
+        if answer.pending or answer.stalled:  # `stalled` has the workloads that lack Pods, and Pods that await a resize
             raise web.HTTPSeeOther("/waiting")
     raise web.HTTPSeeOther("/")
 
@@ -157,7 +159,9 @@ async def _reload(source: Source, request: web.Request) -> web.Response:
         return await _respond(source, "", partial(_not_reloaded, error), request)
     origin = str(request.url.origin())
     referrer = request.headers.get("Referer", "")
-    raise web.HTTPSeeOther(referrer if referrer.startswith(f"{origin}/") and referrer != str(request.url) else "/")
+    # After a failed reload, the button is on the error page at /reload, which a browser cannot GET.
+    can_return = referrer.startswith(f"{origin}/") and referrer != str(request.url)
+    raise web.HTTPSeeOther(referrer if can_return else "/")
 
 
 async def _not_reloaded(error: Exception, _source: Source, _query: Query) -> Page:
@@ -197,10 +201,10 @@ async def _respond(source: Source, section: str, show: _Show, request: web.Reque
             message = f"The connection to {server} failed. This page updates when the server answers again."
         page = Page("error.html", _TITLES[status], {"message": message, "status": status})
     age = 0.0
-    if page.reading is not None:
+    if page.reading is not None:  # cached data, which was read `at` one time and is reused `until` another
         age = source.clock() - page.reading.at
         refresh_after = max(page.reading.until - source.clock(), 0.1)
-    if not source.is_live:
+    if not source.is_live:  # files and `--cluster kubernetes` are snapshots
         age = source.clock() - source.read_at
     refreshes = source.is_live and (page.reading is not None or status != 200)
     frame = {"title": page.title, "section": section, "source": source, "query": query, "path": request.path}

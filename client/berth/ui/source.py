@@ -70,7 +70,9 @@ class Source:
         """Closes the client of the latest reload."""
         self._reloading = asyncio.Lock()
         self._objects = 0
+        """The number of objects in the cluster, as of the last call of `info`."""
         self._reads: OrderedDict[Hashable, asyncio.Task[Reading[Any]]] = OrderedDict()
+        """The latest read of each key, running or finished. The least recently used comes first."""
 
     @property
     def is_live(self) -> bool:
@@ -79,8 +81,8 @@ class Source:
 
     @property
     def can_reload(self) -> bool:
-        """Whether this is a snapshot that can be read again."""
-        return not self.is_live and "-" not in (self.session.cluster, *self.session.more)
+        """Whether this is a snapshot that can be read again. Standard input (`-`) can be read only once."""
+        return not self.is_live and "-" not in (self.session.cluster, *self.session.more_clusters)
 
     async def reload(self) -> None:
         """Read the snapshot again. If that raises EmbeddedError or BerthError, the earlier one stays."""
@@ -125,8 +127,9 @@ class Source:
         of the call, and for `at_least` seconds. A failure is not reused.
         """
         task = self._reads.get(key)
-        if task is None or (task.done() and (task.exception() or task.result().until <= self.clock())):
-            task = self._reads[key] = asyncio.create_task(self._timed(ask, at_least, rest))
+        if task is None or self._has_failed_or_expired(task):
+            task = asyncio.create_task(self._timed(ask, at_least, rest))
+            self._reads[key] = task
             # Retrieve any exception, or asyncio would log it if every request has gone away meanwhile.
             task.add_done_callback(lambda done: done.cancelled() or done.exception())
         self._reads.move_to_end(key)
@@ -135,9 +138,16 @@ class Source:
         # A request that is cancelled must not cancel the call that other requests share.
         return await asyncio.shield(task)
 
+    def _has_failed_or_expired(self, task: asyncio.Task[Reading[Any]]) -> bool:
+        if not task.done():
+            return False
+        return task.exception() is not None or task.result().until <= self.clock()
+
     def pause_after(self, seconds: float, rest: int = _REST) -> float:
         """Return how long to wait after a read that took `seconds`."""
-        return max(rest * min(seconds, self._objects / _OBJECTS_PER_SECOND / _REST), MIN_SECONDS)
+        # With the usual `rest`, a read of this length gives a pause of 1 s for every _OBJECTS_PER_SECOND objects.
+        longest_counted_read = self._objects / _OBJECTS_PER_SECOND / _REST
+        return max(rest * min(seconds, longest_counted_read), MIN_SECONDS)
 
     def forget(self, key: Hashable) -> None:
         """Drop a result before it expires."""

@@ -3,7 +3,7 @@
 import pytest
 
 from berth.amounts import rounded
-from berth.cli.table import some
+from berth.cli.table import abridged_list
 
 
 @pytest.mark.parametrize(
@@ -32,4 +32,4 @@ def test_only_large_amounts_are_rounded(kind: str, resource: str, value: int, wa
 )
 def test_as_many_names_as_fit(names: list[str], width: int, want_line: str) -> None:
     """The omitted names are shown as a count."""
-    assert some(names, width) == want_line
+    assert abridged_list(names, width) == want_line

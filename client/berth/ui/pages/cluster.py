@@ -5,7 +5,7 @@ from typing import Final
 
 from berth import listing
 from berth.cli import columns
-from berth.cli.failures import optional
+from berth.cli.failures import skip_if_unavailable
 from berth.ui.cluster_map import Inventory, map_of
 from berth.ui.labels import node_labels
 from berth.ui.pages.page import Page, Query, first
@@ -38,6 +38,7 @@ async def show(source: Source, query: Query) -> Page:
     if "domain" in query:
         layout.domains = [domain for domain in layout.domains if (domain.value or "") == query["domain"]]
     pages = layout.pages()
+    # The URL counts pages from 1. Any value that is no page shows the first.
     page_index = next((index for index in range(len(pages)) if str(index + 1) == query.get("page")), 0)
     named = query.get("in", ""), query.get("name")
     chosen = next(
@@ -45,7 +46,7 @@ async def show(source: Source, query: Query) -> Page:
         None,
     )
     reservations = [
-        (reservation, columns.word(ReservationState, reservation.state))
+        (reservation, columns.enum_name(ReservationState, reservation.state))
         for reservation in inventory.reservations
         if chosen is not None and reservation.candidate.uid == chosen.candidate.uid
     ]
@@ -62,10 +63,12 @@ def _kinds(info: GetServerInfoResponse, asked: str | None) -> list[str]:
 
     If there is a tab for Nodes, an empty tab for Runtime Pods is hidden, unless the URL has `asked` for it.
     """
+    # The server has a view of each kind that it wants to watch. `absent` says why it cannot list that kind.
     views = {view.kind: view for view in info.views if not view.absent}
-    if "pods" not in info.counts:
+    if "pods" not in info.counts:  # only a server that watches Pods and Nodes counts Pods
         return ["Run"] if "Run" in views else []
     nodes = views["Node"].objects if "Node" in views else 0
+    # The count of candidates is that of the Nodes plus that of the Runtime Pods.
     has_runtime_pods = info.counts.get("candidates", 0) != nodes
     is_used = asked == "Run" or info.counts.get("runs") or has_runtime_pods
     return ["Pod", "Run"] if "Run" in views and is_used else ["Pod"]
@@ -82,7 +85,7 @@ class PlacedItems:
 async def _read_placed(source: Source, kind: str, candidate: CandidateSummary) -> PlacedItems:
     placed = PlacedItems()
     name = candidate.candidate.name
-    with optional(placed.notes, f"its {kind}s"):
+    with skip_if_unavailable(placed.notes, f"its {kind}s"):
         page: ListPodsResponse | ListRunsResponse
         if kind == "Pod":
             page = await source.client.list_pods(candidate=name, page_size=_MAX_ITEMS)
@@ -111,7 +114,7 @@ async def read_inventory(source: Source, kind: str, namespace: str) -> Inventory
     labels = await node_labels(source, [candidate.node for candidate in candidates if kind == "Pod"])
     notes = [labels.problem] if labels.problem else []
     reservations: list[Reservation] = []
-    with optional(notes, "reservations"):
+    with skip_if_unavailable(notes, "reservations"):
         reservations = await first(listing.reservations(source.client, namespace=namespace), _MAX_RESERVATIONS)
     if len(reservations) == _MAX_RESERVATIONS:
         notes.append(f"Only the oldest {_MAX_RESERVATIONS} reservations are marked.")

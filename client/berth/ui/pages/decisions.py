@@ -12,6 +12,7 @@ _SHOWN: Final = 200
 _MAX_NAMESPACES: Final = 16
 
 
+# The functions that format the cells of `berth watch decisions`, by the header of the column.
 _CELLS: Final = {column.head: column.cell for column in watch.COLUMNS}
 
 
@@ -65,11 +66,12 @@ class Decisions:
 
     async def _read(self, source: Source, namespace: str) -> _Feed:
         # Inserting the feed again moves it to the end, so the first feed is the least recently shown.
-        feed = self._feeds[namespace] = self._feeds.pop(namespace, _Feed())
+        feed = self._feeds.pop(namespace, _Feed())
+        self._feeds[namespace] = feed
         if len(self._feeds) > _MAX_NAMESPACES:
             del self._feeds[next(iter(self._feeds))]
         events = source.client.watch_decisions(since_id=feed.since, namespace=namespace, once=True)
-        async for event in source.session.in_time(events):
+        async for event in source.session.with_timeout(events):
             if event.type == pb.WATCH_EVENT_TYPE_GAP:
                 feed.rows.clear()
                 feed.has_gap = True
@@ -77,5 +79,6 @@ class Decisions:
             for decision in event.decisions:
                 feed.add(decision)
         # Once the page is full, the missed decisions are too old to be shown anyway.
-        feed.has_gap &= len(feed.rows) < _SHOWN
+        if len(feed.rows) >= _SHOWN:
+            feed.has_gap = False
         return feed

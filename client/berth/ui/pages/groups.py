@@ -8,7 +8,7 @@ from typing import Final
 from berth import listing
 from berth.cli import columns, group_text, groups
 from berth.cli.explanation import explained
-from berth.cli.failures import is_not_watched, optional
+from berth.cli.failures import is_not_watched, skip_if_unavailable
 from berth.errors import InvalidArgumentError
 from berth.ui.cluster_map import Map, map_of
 from berth.ui.labels import node_labels
@@ -50,7 +50,7 @@ async def show_all(source: Source, query: Query) -> Page:
             return await first(listing.groups(source.client, namespace=query["namespace"]), _MAX_GROUPS)
         except InvalidArgumentError as error:
             if is_not_watched(error):
-                return None
+                return None  # the server does not watch groups, which the page tells apart from an empty list
             raise
 
     reading = await source.read(("groups", query["namespace"]), read)
@@ -60,7 +60,10 @@ async def show_all(source: Source, query: Query) -> Page:
 
 async def show(source: Source, query: Query) -> Page:
     """Show the tree that contains the group that the path names."""
-    named = "PodGroup" if query["kind"] == "podgroups" else "CompositePodGroup", query["name"]
+    kind = "PodGroup" if query["kind"] == "podgroups" else "CompositePodGroup"
+    name = query["name"]
+    named = (kind, name)
+    # Fill the cache of labels first, so that their time does not count as the time of the read below.
     await node_labels(source)
     reading = await source.read(("group", query["namespace"], named), lambda: _read(source, query["namespace"], named))
     plan = reading.value.plan
@@ -68,16 +71,16 @@ async def show(source: Source, query: Query) -> Page:
     values = {
         "tree": reading.value,
         "plan": plan,
-        "kind": named[0],
+        "kind": kind,
         "blocks": [block for block in blocks if block.role != "preview"],  # the preview has a section of its own
     }
     helpers = {"text": group_text, "nearest": _nearest, "outcome": _outcome}
-    return Page("group.html", named[1], values | helpers, reading)
+    return Page("group.html", name, values | helpers, reading)
 
 
 async def _read(source: Source, namespace: str, named: groups.Named) -> Tree:
     session = source.session_in(namespace)
-    tree = Tree(await groups.planned(source.client, session, named, ""))
+    tree = Tree(await groups.plan_dry_run(source.client, session, named, profile=""))
     if tree.plan.outcome != pb.GROUP_OUTCOME_FITS:
         why = await explained(source.client, session, named)
         tree.lines = why.lines
@@ -86,12 +89,12 @@ async def _read(source: Source, namespace: str, named: groups.Named) -> Tree:
     member = next(group_text.members_of(tree.plan), None)
     if member is None or not root.domains:
         return tree
-    with optional(tree.notes, "the map"):
+    with skip_if_unavailable(tree.notes, "the map"):
         inventory = await read_inventory(source, member.kind, namespace if member.kind == "Run" else "")
         tree.notes += inventory.notes
         # The map shows the first resource that a member lacks, or else the default resource.
         lacking = [lack.resource for domain in root.domains for why in domain.diagnosis.reasons for lack in why.lacks]
-        layout = map_of(inventory, next(iter(lacking), ""), root.topology_key)
+        layout = map_of(inventory, resource=next(iter(lacking), ""), by=root.topology_key)
         by_value = {domain.value: domain for domain in layout.domains}
         nearest = [by_value[domain.value] for domain in _nearest(root) if domain.value in by_value]
         layout.domains = nearest[:_MAP_DOMAINS]
@@ -107,6 +110,7 @@ def _nearest(group: pb.GroupResult) -> list[pb.DomainResult]:
 
     def rank(domain: pb.DomainResult) -> tuple[bool, bool, bool, int]:
         lacks = domain.nearest_miss.members
+        # False sorts before True. A domain without a count of lacking members comes last.
         return domain.value != group.domain, domain.outcome != pb.GROUP_OUTCOME_FITS, not lacks, lacks
 
     return sorted(group.domains, key=rank)[:_MAX_DOMAINS]
@@ -114,7 +118,7 @@ def _nearest(group: pb.GroupResult) -> list[pb.DomainResult]:
 
 def _outcome(value: int) -> tuple[str, str]:
     """Return an outcome as words, and the CSS class of its badge."""
-    words = columns.word(pb.GroupOutcome, value).replace("_", " ").capitalize()
+    words = columns.enum_name(pb.GroupOutcome, value).replace("_", " ").capitalize()
     if value in (pb.GROUP_OUTCOME_FITS, pb.GROUP_OUTCOME_SCHEDULED):
         return words, "good"
     if value in (pb.GROUP_OUTCOME_HELD, pb.GROUP_OUTCOME_NOT_TRIED):

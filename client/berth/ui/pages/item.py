@@ -6,7 +6,9 @@ from berth.ui import item_answer
 from berth.ui.pages.page import Page, Query
 from berth.ui.source import Source
 
-_ROWS: Final = {"": 20, "more": 200}
+# How many candidates the page shows at first, and after a click on the link for more.
+_FEW_ROWS: Final = 20
+_MORE_ROWS: Final = 200
 
 
 async def show(source: Source, query: Query) -> Page:
@@ -15,11 +17,12 @@ async def show(source: Source, query: Query) -> Page:
     namespace = query["namespace"]
     name = query["name"]
     session = source.session_in(namespace)
-    rows = _ROWS.get(query.get("rows", ""), _ROWS[""])
+    rows = _MORE_ROWS if query.get("rows") == "more" else _FEW_ROWS
+    cache_key = ("item", kind, namespace, name, rows)
     reading = await source.read(
-        ("item", kind, namespace, name, rows),
-        lambda: item_answer.read(source.client, session, session.item(kind, name), "", rows),
+        cache_key, lambda: item_answer.read(source.client, session, session.item_ref(kind, name), profile="", rows=rows)
     )
     plan = reading.value.answer.plan
-    values = {"kind": kind, "found": reading.value, "group": plan.unschedulable.group or plan.fits.group}
+    group = plan.unschedulable.group or plan.fits.group  # either result names the item's group, if it has one
+    values = {"kind": kind, "found": reading.value, "group": group}
     return Page("item.html", name, values, reading)

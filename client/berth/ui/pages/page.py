@@ -13,7 +13,10 @@ Query = Mapping[str, str]
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """A template with its values. A page that has a `reading` is refreshed when that expires."""
+    """A template with its values.
+
+    `reading` is the cached data from which the page was built, if any. The browser refreshes the page when it expires.
+    """
 
     template: str
     title: str

@@ -11,7 +11,7 @@ from zlib import crc32
 
 from berth import listing
 from berth.cli import columns, pending_text
-from berth.cli.failures import optional
+from berth.cli.failures import skip_if_unavailable
 from berth.ui.outline import Block, outline
 from berth.ui.pages.page import Page, Query, first
 from berth.ui.source import Reading, Source
@@ -35,7 +35,7 @@ class Row:
     @property
     def state(self) -> str:
         """The state of the queue entry."""
-        return columns.word(pb.PendingState, self.entry.state).replace("_", " ").lower() if self.entry else ""
+        return columns.enum_name(pb.PendingState, self.entry.state).replace("_", " ").lower() if self.entry else ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +61,7 @@ async def show(source: Source, query: Query) -> Page:
     """Show all causes, or one (`cause`), for a `namespace` and a label `selector`."""
     reading = await read(source, query["namespace"], query.get("selector", ""), query.get("cause", ""))
     answer = reading.value.answer
+    # `stalled` has the workloads that lack Pods, and Pods that await a resize. The page of one cause omits them.
     stalled = [] if query.get("cause") else outline(pending_text.stalled(answer, namespaces=not query["namespace"]))
     values = reading.value._asdict() | {"total": pending_text.total(answer), "stalled": stalled}
     return Page("waiting.html", "Waiting", values, reading)
@@ -77,7 +78,7 @@ async def _read(source: Source, namespace: str, selector: str, only: str) -> Wai
     answer = await client.explain_pending(
         namespace=namespace, label_selector=selector, max_names=_MANY if only else _FEW
     )
-    # Pods come first in each section, as in `berth why -A`.
+    # The causes of items that do not fit come first. Within each section Pods come first, as in `berth why -A`.
     pending = sorted(answer.causes, key=lambda cause: (not cause.unschedulable, cause.kind != "Pod"))
     all_causes = (*pending, *answer.unready_causes, *answer.restarted_causes)
     causes = [cause for cause in all_causes if only in ("", _key(cause))]
@@ -87,7 +88,7 @@ async def _read(source: Source, namespace: str, selector: str, only: str) -> Wai
     # A direct read of Kubernetes has no server, and so no real queue.
     has_queue = source.session.kubernetes is None
     if has_queue:
-        with optional(notes, "queue positions"):
+        with skip_if_unavailable(notes, "queue positions"):
             queue = {row.item.uid: row for row in await first(listing.pending(client, namespace=namespace), _MAX_QUEUE)}
     if len(queue) == _MAX_QUEUE:
         notes.append(
@@ -100,7 +101,7 @@ async def _read(source: Source, namespace: str, selector: str, only: str) -> Wai
         shared = cause.example.queue.item if is_shared else None
         items = [Row(key.namespace, key.name, ages.get(key.uid, ""), queue.get(key.uid, shared)) for key in cause.items]
         section = _section(cause, answer)
-        shown.append(Cause(_key(cause), cause, outline(pending_text.advice(cause, ())), items, section))
+        shown.append(Cause(_key(cause), cause, outline(pending_text.advice(cause, preemption=())), items, section))
     return Waiting(answer, shown, notes)
 
 
@@ -116,10 +117,10 @@ async def _ages(source: Source, namespace: str, causes: list[pb.PendingCause]) -
     """Return the age of each item that the causes name, by UID."""
     ages = {}
     now = await source.now()
-    for kind, rows in (("Pod", listing.pods), ("Run", listing.runs)):
+    for kind, list_rows in (("Pod", listing.pods), ("Run", listing.runs)):
         of_kind = [cause for cause in causes if cause.kind == kind]
         if names := sorted({key.name for cause in of_kind for key in cause.items})[:_MANY]:
-            async for row in rows(source.client, namespace=namespace, names=names):
+            async for row in list_rows(source.client, namespace=namespace, names=names):
                 ages[row.key.uid] = columns.age(row.created_at, now)
     return ages
 

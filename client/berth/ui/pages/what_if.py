@@ -18,7 +18,7 @@ import click
 from berth import application
 from berth.cli import candidate_specs
 from berth.cli.candidate_specs import CandidateSpec
-from berth.cli.failures import CliError, optional
+from berth.cli.failures import CliError, skip_if_unavailable
 from berth.cli.inputs import default_kinds
 from berth.cli.scenario import Scenario
 from berth.cli.simulation_report import SimulationReport, is_runs
@@ -97,13 +97,15 @@ async def _simulated(source: Source, form: Query) -> dict[str, Any]:
     drain = [candidate_specs.candidate(f"node/{name}") for name in form["drain"].replace(",", " ").split()]
     if not parsed.entries and not drain:
         raise CliError("There is nothing to place. Paste a workload, or name a Node to drain.")
-    report = await Scenario(session, parsed, add=_added(form), drain=drain, remedies=True).ask(source.client, "")
+    report = await Scenario(session, parsed, add=_added(form), drain=drain, remedies=True).ask(
+        source.client, profile=""
+    )
     results = report.results()
     notes = list(parsed.warnings)
     if parsed.skipped:
         notes.append(f"Skipped, because they need no capacity: {', '.join(sorted(parsed.skipped))}.")
     maps = []
-    with optional(notes, "the map"):
+    with skip_if_unavailable(notes, "the map"):
         maps = await _maps(source, report, drain)
     blocks = list(zip(results, map(outline, report.details(remedies=True)), strict=True))
     shown = {"summary": report.summary(), "results": blocks, "remedies": outline(report.remedies())}
@@ -136,17 +138,21 @@ def _added(form: Query) -> list[CandidateSpec]:
 
 async def _maps(source: Source, report: SimulationReport, drain: list[CandidateSpec]) -> list[Map]:
     """Return a map of the Nodes, and one of the Runtime Pods of each namespace that gets Runs."""
-    pools: dict[tuple[str, str], list[SimulationResult]] = {("Pod", ""): []} if drain or report.answer.added else {}
+    # The results for each map, by the kind of item and the namespace.
+    pools: dict[tuple[str, str], list[SimulationResult]] = {}
+    of_nodes = ("Pod", "")
+    if drain or report.answer.added:  # changed Nodes get a map even if no Pod is placed
+        pools[of_nodes] = []
     for outcome in report.results():
         namespace = outcome.group.root.namespace or outcome.namespace
-        pools.setdefault(("Run", namespace) if is_runs(outcome) else ("Pod", ""), []).append(outcome)
+        pools.setdefault(("Run", namespace) if is_runs(outcome) else of_nodes, []).append(outcome)
     maps = []
     for (kind, namespace), results in pools.items():
         inventory = (await inventory_of(source, kind, namespace)).value
         # Show the first resource that is lacking, grouped by the first topology key of a group.
         lacking = (lack.resource for result in results for why in result.diagnosis.reasons for lack in why.lacks)
         keys = (result.group.root.topology_key for result in results if result.group.root.topology_key)
-        layout = map_of(inventory, next(lacking, ""), next(keys, ""))
+        layout = map_of(inventory, resource=next(lacking, ""), by=next(keys, ""))
         if kind == "Pod":
             _change(layout, report, {drained.name for drained in drain})
         placed = Counter[str]()
@@ -167,5 +173,6 @@ def _change(layout: Map, report: SimulationReport, drained: set[str]) -> None:
             tile.change = "drained" if tile.name in drained else ""
             numbers = range(1, added.get(tile.name, 0) + 1)
             domain.tiles += [
-                Tile(f"{tile.name}-new-{number}", "", tile.capacity, 0, change="new") for number in numbers
+                Tile(f"{tile.name}-new-{number}", namespace="", capacity=tile.capacity, used=0, change="new")
+                for number in numbers
             ]

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from berth.amounts import rounded
-from berth.cli.table import GAP, Table, cut, some
+from berth.cli.table import GAP, Table, abridged_list, cut
 from berth_server.api import results
 from berth_server.api.decisions import Decision, DecisionsRequest
 from berth_server.api.group_results import GroupSummary
@@ -235,7 +235,7 @@ class Console:
             return
         leading_cells = [[cut(str(cell), _CELL_WIDTH) for cell in row[:-1]] for row in rows]
         space = WIDTH - sum(max(map(len, column)) + len(GAP) for column in zip(head[:-1], *leading_cells, strict=True))
-        last_cells = [some([cell] if isinstance(cell, str) else cell or ["-"], space) for *_, cell in rows]
+        last_cells = [abridged_list([cell] if isinstance(cell, str) else cell or ["-"], space) for *_, cell in rows]
         for line in Table(head, [[*cells, end] for cells, end in zip(leading_cells, last_cells, strict=True)]).lines():
             self._out(cut(line, WIDTH))
         self._out(f"and {left_out} more\n" if left_out > 0 else "")
@@ -275,7 +275,7 @@ def news(before: Items, after: Items, clock: str) -> Iterator[str]:
     for what, names in (("placed", placed), ("finished", over)):
         if names:
             head = f"{'':{len(clock)}}  {what}: "
-            yield head + some(names, WIDTH - len(head))
+            yield head + abridged_list(names, WIDTH - len(head))
 
 
 def preemptions(decisions: Sequence[Decision]) -> Iterator[str]:
@@ -284,7 +284,7 @@ def preemptions(decisions: Sequence[Decision]) -> Iterator[str]:
         if decision.result.preemption is not None and (victims := decision.result.preemption.victims):
             clock = time.strftime("%H:%M:%S", time.localtime(decision.wall / 1_000_000))
             head = f"{clock}  {decision.kind} {decision.namespace}/{decision.name} preempts: "
-            yield head + some([f"{victim.namespace}/{victim.name}" for victim in victims], WIDTH - len(head))
+            yield head + abridged_list([f"{victim.namespace}/{victim.name}" for victim in victims], WIDTH - len(head))
 
 
 def _use(row: results.CandidateSummary) -> str:

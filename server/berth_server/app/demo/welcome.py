@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from berth.channel import DEFAULT_TARGET
-from berth.cli.table import Table, cut, some
+from berth.cli.table import Table, abridged_list, cut
 from berth_server.api.explanation import ExplainPendingRequest, PendingCause
 from berth_server.api.ports import Inspection
 from berth_server.app.demo.console import grpcurl_call, pasteable, say, target_of, until_quiet
@@ -33,7 +33,7 @@ async def welcome(
     runs = (item for item in service.state.items.values() if item.kind == RUN and item.holds_capacity)
     if placed := [f"{run.namespace}/{run.name} on {run.assigned_name}" for run in runs]:
         head = f"Runs placed ({len(placed)}): "
-        out(f"{head}{some(placed, WIDTH - len(head))}\n")
+        out(f"{head}{abridged_list(placed, WIDTH - len(head))}\n")
     if causes:
         out(f"{waiting.pending} of {waiting.selected} Pods and Runs are Pending. For example:\n")
         rows = [[_name(cause), cause.summary] for cause in causes[:_CAUSES]]
